@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import orjson
 
-from mesh.documents.field_diff import field_changes
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
 
@@ -25,16 +23,6 @@ spec:
 def write(path: Path, **names: int) -> str:
     path.write_text("---\n".join(TIMEOUT.format(name=n, seconds=s) for n, s in names.items()))
     return str(path)
-
-
-def test_fields_that_differ() -> None:
-    def field_diff(before: Any, after: Any) -> list[str]:
-        return [str(change) for change in field_changes(before, after)]
-
-    before, after = {"a": [1, 2], "b": 1, "kri": "x"}, {"a": [1], "b": {"c": 2}, "d": None}
-    assert field_diff(before, after) == ["- a[1]: 2", '~ b: 1 -> {"c":2}', "+ d: null"]
-    assert field_diff(None, {"a": 1}) == ["+ a: 1"]
-    assert field_diff({"a": 1, "creationTime": "x"}, {"a": 1}) == []
 
 
 async def test_apply_is_all_or_nothing(api: Api, cli: Cli, tmp_path: Path) -> None:

@@ -17,9 +17,7 @@ from cp.zones import admission, claims, global_side, supervision
 from kds.kuma import messages
 from kds.kuma.zone.client import CallEnded
 from kds.link_status import allowed_deletions
-from kds.rules.outgoing import may_travel
-from mesh.records import LINK_STATUS, ZONE_PERMISSIONS
-from mesh.records.permissions import Permissions
+from mesh.records import LINK_STATUS
 from mesh.resource import ResourceKey
 from raftmesh.version import version
 from raftstore.errors import Unavailable
@@ -338,7 +336,3 @@ async def test_the_consent_to_deletions_is_used_once(api: Api) -> None:
         assert (await api.put("/zone-links/east/confirmation", {})).status == 200
         await eventually(lambda: len(view().list("Dataplane")) == 1)
         await eventually(lambda: not allowed_deletions(view(), "east"))
-
-
-def test_the_record_that_allows_a_zone_never_travels() -> None:
-    assert not may_travel(ZONE_PERMISSIONS.resource(Permissions(), "east"))

@@ -5,21 +5,17 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of
 from cp.auth.tokens import ZONE
-from cp.restore.lost_revocations import with_first_report
 from cp.zones import claims, zone_side
 from cp.zones.claims import is_connected, waiting_rival
 from dp.ports import free_ports
 from kds.events import position
 from kds.takeover import why_refused
 from mesh.records import LINK_STATUS
-from mesh.records.links import Held, LinkStatus
 from mesh.records.permissions import ZONE_REVOCATIONS
-from mesh.resource import Resource
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
 from raftstore.state.records import State
@@ -182,18 +178,6 @@ async def test_a_restored_global_refuses_a_token_that_its_zones_know_to_be_revok
     assert "would be valid again" in (await cli("zone", "confirm", api=top)).out
     assert (await cli("zone", "take-over", "east", "--yes", api=top)).status == 0  # west may lie
     await eventually(lambda: names(east, PERMISSIONS))
-
-
-def test_only_the_first_report_of_a_zone_of_the_backup_counts() -> None:
-    after = RESTORE_EPOCH_GAP + 1
-    zones = [Resource("Zone", "", name, version=at) for name, at in (("old", 5), ("new", after))]
-    known = View.of(zones, after)
-    report = LinkStatus("old", peer_epoch=1, held_by_peer=(Held("GlobalSecret", 1, 2),), revoked="an-id")
-    first = with_first_report(report, LinkStatus("old"), known)
-    assert with_first_report(replace(report, revoked="another"), first, known).revoked == "an-id"
-    assert not with_first_report(replace(report, zone="new"), None, known).revoked
-    released = with_first_report(replace(report, held_by_peer=()), first, known)
-    assert not with_first_report(report, released, known).revoked
 
 
 def ingress(*services: str) -> Any:

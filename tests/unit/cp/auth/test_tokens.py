@@ -18,6 +18,7 @@ from cp.auth.tokens import (
     new_key,
     of_dataplanes,
     read_public_key,
+    time_for,
     user_claims,
     verify,
 )
@@ -87,3 +88,10 @@ def test_what_proves_nothing() -> None:
         verify(revoked, USER_KEYS, token, NOW)
     with pytest.raises(NoSigningKey, match="in mesh 'm'"):
         issue(reader, of_dataplanes("m"), {}, NOW, 60)
+
+
+@pytest.mark.parametrize(("begins_s", "expected_s"), [(50, 100), (150, 150), (250, 200), ("soon", 100)])
+def test_a_token_cannot_move_the_time_of_its_check_beyond_the_clocks_bounds(
+    begins_s: object, expected_s: int
+) -> None:
+    assert time_for(jwt.encode({"nbf": begins_s}, None, "none"), (100, 200)) == expected_s

@@ -10,11 +10,13 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from chaos.hostile.samples import sample
-from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
+from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone, may_travel
 from kds.rules.receiver import Receiver, Withheld
 from kds.rules.sent import all_copies, changed_copies
 from mesh.documents.codec import decode, to_document
 from mesh.kinds.base import POLICY_KDS, Kds, Kind
+from mesh.records import ZONE_PERMISSIONS
+from mesh.records.permissions import Permissions
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import Resource
@@ -265,3 +267,7 @@ def test_a_key_stays_in_its_zone_and_the_copy_is_valid(kind: str, source: dict[s
     )
     for_zone = ToZone(Receiver(name="east", is_kuma=False)).convert(own, view)
     assert isinstance(for_zone, Resource) and for_zone.spec == own.spec
+
+
+def test_the_record_that_allows_a_zone_never_travels() -> None:
+    assert not may_travel(ZONE_PERMISSIONS.resource(Permissions(), "east"))

@@ -19,7 +19,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 from chaos.memory.admission import AdmitAll
 from cp.limits import BODY_BYTES_MAX
 from cp.proxies.server.bootstrap import NOT_A_CA, TOKEN_REQUIRED, Bootstrap, Settings
-from cp.proxies.server.bootstrap_config import Admin, Parameters, build, socket_path
 from mesh.documents.codec import decode
 from mesh.resource import Resource
 from raftstore.net.certificate_parts import certificate_builder, common_name, new_ec_key
@@ -342,21 +341,6 @@ def leaf_certificate() -> str:
     key, name, now_s = new_ec_key(), common_name("leaf"), time.time()
     builder = certificate_builder(name, name, key.public_key(), now_s, now_s + 86_400)
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
-
-
-def test_paths_of_sockets_stay_within_what_unix_allows() -> None:
-    assert socket_path("/tmp", "kuma-al", "web-1", "default") == "/tmp/kuma-al-web-1-default.sock"
-    assert len(socket_path("/" + "x" * 200, "kuma-al", "web-1", "default")) <= 107
-
-
-def test_an_ip_needs_no_name_resolution() -> None:
-    def kind(*hosts: str) -> str:
-        addresses = [(host, 5678) for host in hosts]
-        parameters = Parameters("m", "n", "s", addresses, b"", admin=Admin("127.0.0.1", 9901))
-        return str(build(parameters)["staticResources"]["clusters"][1]["type"])
-
-    assert kind("10.0.0.1", "fd00::1") == "STATIC"
-    assert kind("10.0.0.1", "cp.example.com") == "STRICT_DNS"
 
 
 @pytest.mark.parametrize(

@@ -33,6 +33,7 @@ INVALID = {
     "expired": (signed(exp=NOW - 61), "expired"),
     "not yet valid": (signed(nbf=NOW + 61), "not valid yet"),
     "without expiry": (signed(exp=None), "exp"),
+    "expiry as text": (signed(exp="never"), "expired"),
     "other issuer": (signed(iss="https://id"), "issuer"),
     "other audience": (signed(aud="wiki"), "Audience"),
     "other client": (signed(aud=["wiki", "mesh"], azp="wiki"), "another client"),
@@ -55,6 +56,7 @@ def test_invalid_id_tokens(name: str) -> None:
         {"email_verified": "false"},
         {"email": "a\nb"},
         {"email": 1},
+        {"email": ""},
     ],
 )
 def test_claims_that_give_no_user(changed: dict[str, Any]) -> None:
@@ -66,3 +68,22 @@ def test_claims_that_give_no_user(changed: dict[str, Any]) -> None:
 def test_no_account_has_the_name_of_the_administrator() -> None:
     user = mapped_user(replace(SETTINGS, username_claim="sub"), {"sub": "mesh-system:admin", "groups": "ops"})
     assert user == User("oidc:mesh-system:admin", ("a",))
+
+
+def test_a_mapping_by_name_matches_only_that_user() -> None:
+    settings = replace(SETTINGS, mappings=(LoginMapping("", "jane@example.com", ("a",)),))
+    assert mapped_user(settings, JANE).groups == ("a",)
+    with pytest.raises(LoginRefused):
+        mapped_user(settings, JANE | {"email": "eve@example.com"})
+
+
+def test_an_encryption_key_verifies_no_id_token() -> None:
+    key = jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key(), as_dict=True) | {"use": "enc"}
+    with pytest.raises(LoginRefused, match="keys"):
+        verified_claims(SETTINGS, signed(), {"keys": [key]}, NOW)
+
+
+@pytest.mark.parametrize("skew_s", [-60, 60])
+def test_the_clocks_may_differ_by_a_minute(skew_s: int) -> None:
+    future = 2**40  # only the given time counts, not the system's
+    assert verified_claims(SETTINGS, signed(iat=future, nbf=future, exp=future), KEYS, future + skew_s)

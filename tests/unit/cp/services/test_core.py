@@ -525,6 +525,7 @@ def test_the_successor_of_an_unreachable_proxy_decides_protocols_and_names_but_t
     ]
 
 
+@pytest.mark.slow
 def test_an_event_costs_what_it_touches() -> None:
     services = [dataplane(f"s{n}-1", 8080, service=f"s{n}") for n in range(50)]
     world = World(MESH, GENERATOR, *services)
@@ -611,6 +612,7 @@ def settled_offers(world: World) -> list[Any]:
     return [each for record in records for each in record.spec.available_services]
 
 
+@pytest.mark.slow
 def test_twenty_thousand_sets_of_tags_are_merged_except_for_what_routes_select() -> None:
     def tags(first: int) -> Any:
         return lambda n: {"kuma.io/service": f"s{first}", "version": f"v{n % 2}", "instance": f"i{n}"}
@@ -624,6 +626,7 @@ def test_twenty_thousand_sets_of_tags_are_merged_except_for_what_routes_select()
     assert [each.instances for each in offers if each.tags.get("instance") == "i999"] == [1]
 
 
+@pytest.mark.slow
 def test_a_mesh_with_too_many_services_moves_to_parts_and_delays_no_other(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -1,0 +1,178 @@
+"""A worker withholds updates on its xDS streams after a restore. The streams are real, and time is virtual."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+
+import pytest
+
+from chaos.fake_envoy import FakeEnvoy
+from chaos.memory.store import MemoryStore
+from chaos.stored_resources import transaction_of
+from cp.limits import RECONNECT_S
+from cp.proxies.lifecycle.connections import Connection, Connections
+from cp.restore.holds import CERTIFICATE_WAIT_S, CONTROLLER, Holds
+from cp.runtime.view.live import LiveView
+from mesh.proxies.types import CACHED_EPOCHS
+from mesh.records import RESTORE_EPOCH
+from mesh.records.values import Epoch
+from mesh.transactions import submit_and_wait
+from tests.support.cp.runtime.controllers import run_controller
+from tests.support.virtualtime import run
+from tests.support.xds.fixtures import StaticSource
+from tests.support.xds.server.stream import Wire
+from tests.support.xds.streams import open_stream
+from xds.encode import encode
+from xds.types import CLUSTER
+
+
+class RestoredWorker:
+    """Serves one cluster to one proxy."""
+
+    def __init__(self, cluster: str) -> None:
+        self.store = MemoryStore()
+        self.live = LiveView(self.store)
+        self.source = StaticSource()
+        self.source.put((CLUSTER, encode(CLUSTER, cluster, b"")))
+        self.certificates: list[str] = []
+        self.connections = Connections()
+        self.holds = Holds(self.live, self.connections, lambda key: self.certificates, lambda *_: frozenset())
+        self.wire = Wire()
+
+    async def set_epoch(self, epoch: str, *confirmed: str) -> None:
+        record = RESTORE_EPOCH.resource(Epoch(epoch, confirmed), "0")
+        await submit_and_wait(transaction_of(record), self.store, self.live)
+
+    async def connect(self, envoy: FakeEnvoy) -> Connection:
+        self.envoy = envoy
+        self.stream = open_stream(self.wire, self.source, observers=[self.connections, self.holds])
+        self.stream.on_message(*envoy.hello())
+        await self.serve(1)
+        (connection,) = self.connections
+        return connection
+
+    async def serve(self, seconds: float) -> None:
+        for _ in range(10):
+            await asyncio.sleep(seconds / 10)
+            while self.wire.sent:
+                self.stream.on_message(*self.envoy.receive(self.wire.sent.pop(0)))
+
+
+@contextlib.asynccontextmanager
+async def worker_in(epoch: str, cluster: str) -> AsyncIterator[RestoredWorker]:
+    worker = RestoredWorker(cluster)
+    await asyncio.sleep(1000)  # the wait for proxies must count from the worker's start, not from time zero
+    tasks = [
+        asyncio.create_task(worker.live.run()),
+        asyncio.create_task(run_controller(CONTROLLER, worker.store, worker.live, worker.holds)),
+    ]
+    try:
+        await worker.set_epoch(epoch)
+        yield worker
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+
+async def running_envoy() -> FakeEnvoy:
+    """Return a proxy that got the cluster "latest" in the epoch "before"."""
+    envoy = FakeEnvoy("default.web")
+    async with worker_in("before", "latest") as worker:
+        await worker.connect(envoy)
+    assert epochs(envoy) == {"latest": "before"}
+    return envoy
+
+
+def epochs(envoy: FakeEnvoy) -> dict[str, str]:
+    """Return the proxy's clusters, each with the epoch in its version."""
+    return {name: version.partition("@")[2] for name, version in envoy.versions.get(CLUSTER, {}).items()}
+
+
+def test_a_backup_is_sent_only_after_a_confirmation_and_the_wait_for_other_proxies() -> None:
+    async def scenario() -> None:
+        envoy = await running_envoy()
+        async with worker_in("after", "outdated") as worker:
+            connection = await worker.connect(envoy)
+            assert connection.held is not None
+            await worker.set_epoch("after", connection.held.token)
+            await worker.serve(RECONNECT_S / 2)
+            assert epochs(envoy) == {"latest": "before"}
+            await worker.serve(RECONNECT_S + 60)
+            assert epochs(envoy) == {"outdated": "after"}
+            assert not len(worker.holds)
+            assert [connection.held for connection in worker.connections] == [None]
+
+    run(scenario())
+
+
+def test_time_alone_releases_nothing() -> None:
+    async def scenario() -> None:
+        envoy = await running_envoy()
+        async with worker_in("after", "outdated") as worker:
+            await worker.connect(envoy)
+            await worker.serve(RECONNECT_S + 60)
+            assert epochs(envoy) == {"latest": "before"}
+
+    run(scenario())
+
+
+def test_without_a_restore_a_change_is_sent_at_once() -> None:
+    async def scenario() -> None:
+        envoy = await running_envoy()
+        async with worker_in("before", "newer") as worker:
+            await worker.connect(envoy)
+            assert "newer" in epochs(envoy)
+
+    run(scenario())
+
+
+def test_an_unchanged_proxy_is_released_once_the_new_epoch_has_an_id() -> None:
+    async def scenario() -> None:
+        envoy = await running_envoy()
+        async with worker_in("", "latest") as worker:
+            await worker.connect(envoy)
+            assert len(worker.holds) == 1
+            await worker.set_epoch("after")
+            await worker.serve(1)
+            assert epochs(envoy) == {"latest": "after"}
+
+    run(scenario())
+
+
+def test_a_proxy_that_connected_before_the_epoch_had_an_id_learns_it() -> None:
+    async def scenario() -> None:
+        envoy = FakeEnvoy("default.web")
+        async with worker_in("", "latest") as worker:
+            await worker.connect(envoy)
+            await worker.set_epoch("first")
+            await worker.serve(1)
+            assert epochs(envoy) == {"latest": "first"}
+
+    run(scenario())
+
+
+def test_the_comparison_waits_a_limited_time_for_the_certificate() -> None:
+    async def scenario() -> None:
+        envoy = await running_envoy()
+        async with worker_in("after", "latest") as worker:
+            worker.certificates.append("never-issued")
+            await worker.connect(envoy)
+            assert len(worker.holds) == 1
+            await worker.serve(2 * CERTIFICATE_WAIT_S)
+            assert not len(worker.holds)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(("cached", "is_served"), [("", True), ("after", True), ("before", False)])
+def test_a_starting_proxy_keeps_a_cache_from_before_the_restore(cached: str, is_served: bool) -> None:
+    async def scenario() -> None:
+        envoy = FakeEnvoy("default.web", {CACHED_EPOCHS: cached})
+        async with worker_in("after", "outdated") as worker:
+            await worker.connect(envoy)
+            assert bool(epochs(envoy)) is is_served
+
+    run(scenario())

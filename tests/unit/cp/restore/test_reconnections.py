@@ -1,0 +1,127 @@
+"""Which proxies and addresses are known to be alive after a restore."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from chaos.builders import Json, dataplane
+from cp.restore.reconnections import ReconnectionTracker, held_proxies
+from mesh.documents.codec import decode
+from mesh.records import LINK_STATUS
+from mesh.records.links import LinkStatus
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+from raftstore.limits import RESTORE_EPOCH_GAP
+
+# Log indexes before and after the restore.
+BACKUP = 5
+RESTORED = RESTORE_EPOCH_GAP
+TIME = "2026-01-01T00:00:00Z"
+
+
+def written_at(version: int, document: Json) -> Resource:
+    return replace(decode(document), version=version)
+
+
+def insight(name: str, version: int = RESTORED, *, held: str = "", **fields: object) -> Resource:
+    status = {"lastUpdateTime": TIME, "held": {"reason": held} if held else None}
+    stream = {"id": "cp-1/0/1", "connectTime": TIME, "status": status, **fields}
+    return written_at(
+        version, {"type": "DataplaneInsight", "mesh": "default", "name": name, "subscriptions": [stream]}
+    )
+
+
+def restored(*resources: Resource) -> View:
+    return View.of(resources, RESTORED + 1)
+
+
+def test_only_connected_proxies_that_reported_since_the_restore_are_listed_as_held() -> None:
+    view = restored(
+        insight("held", held="differs"),
+        insight("released"),
+        insight("in-backup", BACKUP, held="differs"),
+        insight("gone", held="differs", disconnectTime=TIME),
+        insight("just-connected", status=None),
+    )
+    assert [key.name for key, _ in held_proxies(view)] == ["held"]
+
+
+@pytest.mark.parametrize(
+    ("update", "awaited"),
+    [
+        (insight("web"), 0),
+        (insight("web", status={}), 1),
+        (insight("web", status=None), 1),
+        (insight("web", status=None, disconnectTime=TIME), 0),
+    ],
+)
+def test_a_proxy_of_the_backup_is_awaited_until_it_reports_or_disconnects(
+    update: Resource, awaited: int
+) -> None:
+    tracker = ReconnectionTracker(
+        restored(insight("web", BACKUP), insight("gone", BACKUP, disconnectTime=TIME))
+    )
+    assert tracker.awaited_count("default") == 1
+    assert tracker.awaited_count("other") == 0
+    tracker.update(restored(update), [update.key])
+    assert tracker.awaited_count("default") == awaited
+
+
+@pytest.mark.parametrize(
+    ("insights", "is_confirmed"),
+    [
+        ([], True),
+        ([insight("web")], True),
+        ([insight("web", held="endpoints")], True),
+        ([insight("web", held="differs")], False),
+        ([insight("web", BACKUP)], False),
+        ([insight("web", disconnectTime=TIME)], False),
+    ],
+)
+def test_an_address_is_confirmed_by_a_proxy_that_agrees_with_the_backup(
+    insights: list[Resource], is_confirmed: bool
+) -> None:
+    disconnected = LINK_STATUS.resource(LinkStatus("east"), "east")
+    view = restored(written_at(BACKUP, dataplane("web")), disconnected, *insights)
+    assert ReconnectionTracker(view).unconfirmed_addresses() == (
+        set() if is_confirmed else {("192.168.0.1", 80)}
+    )
+
+
+@pytest.mark.parametrize(
+    ("ingress_at", "link_at", "connected", "is_confirmed"),
+    [
+        (BACKUP, RESTORED, True, True),
+        (BACKUP, RESTORED, False, False),
+        (BACKUP, BACKUP, True, False),
+        (RESTORED, RESTORED, False, True),
+    ],
+)
+def test_a_remote_ingress_is_confirmed_by_the_global_control_plane(
+    ingress_at: int, link_at: int, connected: bool, is_confirmed: bool
+) -> None:
+    networking = {"address": "10.0.0.1", "port": 1, "advertisedAddress": "192.0.2.1", "advertisedPort": 2}
+    ingress = written_at(ingress_at, {"type": "ZoneIngress", "name": "west", "networking": networking})
+    link = replace(LINK_STATUS.resource(LinkStatus("east", connected), "east"), version=link_at)
+    unconfirmed = ReconnectionTracker(restored(ingress, link)).unconfirmed_addresses()
+    assert (("192.0.2.1", 2) not in unconfirmed) is is_confirmed
+
+
+@pytest.mark.parametrize(
+    ("reasons", "is_stale"),
+    [
+        (["differs", "differs", ""], True),
+        (["differs", "differs", "", ""], False),
+        (["waits", "waits", "differs", "differs"], True),
+    ],
+)
+def test_a_backup_is_stale_if_most_services_that_could_compare_it_differ(
+    reasons: list[str], is_stale: bool
+) -> None:
+    resources = [written_at(BACKUP, dataplane("new"))]
+    for number, reason in enumerate(reasons):
+        resources += [written_at(BACKUP, dataplane(f"s{number}")), insight(f"s{number}", held=reason)]
+    tracker = ReconnectionTracker(restored(*resources))
+    assert bool(tracker.staleness_reason(ResourceKey("Dataplane", "default", "new"))) is is_stale

@@ -1,0 +1,55 @@
+"""Received resources become conditional transactions that stay within the log's limits."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.builders import mesh, mesh_timeout
+from chaos.stored_resources import resource, view_of
+from kds.apply.batch import Batch, CopyChange, Unit, transactions, unit_of
+from kds.rules.incoming import FromGlobal, FromZone
+from raftstore.limits import TXN_PRECONDITIONS_MAX
+from raftstore.types import Absent, Delete, Exists, Key, Put, VersionIs
+
+KEY = Key("Secret", "default", "k" * 87)  # 100 bytes
+
+
+@pytest.mark.parametrize(
+    ("writes_max", "bytes_max", "expected"),
+    [(9, 9000, [3]), (2, 9000, [2, 1]), (9, 2528, [2, 1]), (9, 2527, [1, 1, 1]), (9, 1, [1, 1, 1])],
+)
+def test_transactions_are_filled_up_to_their_limits(
+    writes_max: int, bytes_max: int, expected: list[int]
+) -> None:
+    # With its key, which counts twice, and the overhead, it has 1,264 bytes.
+    unit = Unit([Put(KEY, b"x" * 1000)], [])
+    assert [len(txn.writes) for txn in transactions([unit] * 3, writes_max, bytes_max)] == expected
+
+
+def test_a_transaction_leaves_room_for_the_preconditions_of_its_link() -> None:
+    keys = [Key("Mesh", "", str(number)) for number in range(TXN_PRECONDITIONS_MAX)]
+    units = [Unit([Delete(key)], [Exists(key)]) for key in keys]
+    sizes = [len(txn.preconditions) for txn in transactions(units, len(units), 1 << 30)]
+    assert sizes == [TXN_PRECONDITIONS_MAX - 2, 2]
+
+
+def test_a_local_change_is_a_compare_and_swap() -> None:
+    timeout = resource(mesh_timeout("t"))
+    key = Key(*timeout.key)
+    assert unit_of(CopyChange(timeout.key, timeout, 0)).preconditions == [
+        Absent(key),
+        Exists(Key("Mesh", "", "default")),
+    ]
+    assert unit_of(CopyChange(timeout.key, None, 7)) == Unit([Delete(key)], [VersionIs(key, 7)])
+
+
+def test_only_the_global_control_plane_can_delete_a_mesh() -> None:
+    stored = resource(mesh(), is_global=True)
+    on_zone = Batch(view_of([stored]), FromGlobal())
+    on_global = Batch(view_of([stored]), FromZone("east"))
+    on_zone.remove(stored.key)
+    on_global.remove(stored.key)
+    assert on_zone.deletes_mesh
+    assert on_global.is_global
+    assert not on_global.deletes_mesh
+    assert not on_global.units

@@ -1,0 +1,175 @@
+"""A zone commits the messages of a Kuma global control plane to an in-memory log."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from dataclasses import replace
+
+import pytest
+
+from chaos.builders import MTLS, Json, dataplane, mesh, mesh_timeout, policy, secret
+from chaos.memory.store import MemoryStore
+from chaos.stored_resources import transaction_of
+from cp.runtime.view.live import LiveView
+from kds.apply import writer as writer_module
+from kds.apply.lists import Message
+from kds.apply.writer import CopyWriter, Destination
+from kds.port import CallRefused
+from kds.rules.held_changes import LinkHold
+from kds.rules.incoming import FromGlobal
+from mesh.documents.codec import decode
+from mesh.records import CONFIRMATION
+from mesh.records.links import Allowed, Held
+from mesh.resource import ORIGIN, Resource
+from mesh.transactions import submit_and_wait
+from raftstore.types import Delete, Exists, Key, Txn
+
+
+def from_global(document: Json) -> Resource:
+    return decode(document | {"labels": {ORIGIN: "global"}})
+
+
+MESH = from_global(mesh())
+OLD = from_global(mesh_timeout("t", "1s"))
+NEW = from_global(mesh_timeout("t", "2s"))
+OTHER = from_global(mesh_timeout("other"))
+
+
+@pytest.fixture
+async def zone() -> AsyncIterator[Destination]:
+    store = MemoryStore()
+    live = LiveView(store)
+    feed = asyncio.create_task(live.run())
+    await submit_and_wait(transaction_of(MESH), store, live)
+    yield Destination(store=store, live=live, actor="kds", cause="sync", via="global")
+    feed.cancel()
+    await asyncio.wait([feed])
+
+
+def connect(zone: Destination, *held: Held) -> CopyWriter:
+    return CopyWriter("east", FromGlobal(), zone, held, LinkHold(from_global=True))
+
+
+def full_list(*copies: Resource) -> Message:
+    return Message(copies[0].kind, copies, is_complete=True)
+
+
+async def put(zone: Destination, *resources: Json | Resource) -> None:
+    await submit_and_wait(transaction_of(*resources), zone.store, zone.live)
+
+
+def has(zone: Destination, expected: Resource) -> bool:
+    stored = zone.live.view.get(*expected.key)
+    return stored is not None and stored.spec == expected.spec
+
+
+async def test_a_replaced_version_in_the_first_list_reveals_a_restore(zone: Destination) -> None:
+    await put(zone, OLD, OTHER)
+    await connect(zone).write(full_list(NEW, OTHER))
+    writer = connect(zone)
+    await writer.write(full_list(OLD))
+    await writer.settle()
+    assert has(zone, NEW)
+    assert has(zone, OTHER)
+    assert [(held.changed, held.deleted) for held in writer.summary()] == [(1, 1)]
+
+    # A user's later edit is applied, even if it returns to an old version.
+    await writer.write(Message(OLD.kind, [OLD]))
+    assert has(zone, OLD)
+
+
+async def test_a_held_change_is_released_when_the_sender_catches_up(zone: Destination) -> None:
+    await put(zone, OLD)
+    await connect(zone).write(full_list(NEW))
+    writer = connect(zone)
+    await writer.write(full_list(OLD))
+    assert writer.summary()
+    await writer.write(Message(NEW.kind, [NEW]))
+    assert not writer.summary()
+
+
+async def test_a_new_version_in_the_first_list_is_no_sign_of_a_restore(zone: Destination) -> None:
+    await put(zone, OLD, OTHER)
+    writer = connect(zone)
+    await writer.write(full_list(NEW))
+    assert has(zone, OTHER), "deletions wait until all kinds are listed"
+    await writer.settle()
+    assert has(zone, NEW)
+    assert not has(zone, OTHER)
+
+
+async def test_a_restored_sender_cannot_delete_the_ca_in_use(zone: Destination) -> None:
+    key = from_global(secret("default.ca-builtin-key-ca-1", b"key"))
+    await put(zone, key)
+    await connect(zone).write(full_list(from_global(mesh(mtls=MTLS))))
+    writer = connect(zone)
+    await writer.write(full_list(MESH))
+    await writer.settle()
+    await writer.write(Message("Secret", [], [key.key]))
+    assert has(zone, key)
+    assert "Secret" in writer.held
+
+
+async def test_a_missing_security_policy_is_held_until_it_is_confirmed(zone: Destination) -> None:
+    strict = from_global(policy("MeshTLS", "strict"))
+    await put(zone, strict)
+    writer = connect(zone)
+    await writer.write(Message("MeshTLS", [], is_complete=True))
+    await writer.settle()
+    await writer.write(Message("MeshTLS", []))
+    assert has(zone, strict)
+    assert list(writer.held) == ["MeshTLS"]
+    await put(zone, CONFIRMATION.resource(Allowed(deletions={"MeshTLS": 1}), "east"))
+    await writer.retry()
+    assert not has(zone, strict)
+    assert not writer.held
+
+
+async def test_a_hold_ends_if_the_sender_no_longer_lists_its_kind(zone: Destination) -> None:
+    writer = connect(zone, Held("MeshTimeout", 1, 1))
+    await writer.settle()
+    assert not writer.held
+
+
+async def test_a_deleted_mesh_stays_if_a_proxy_registers_at_the_same_time(zone: Destination) -> None:
+    unused = from_global(mesh("unused"))
+    await put(zone, unused)
+    writer = connect(zone)
+    await writer.settle()
+    await asyncio.gather(
+        zone.store.submit(transaction_of(dataplane("web"))), writer.write(Message("Mesh", [], [MESH.key]))
+    )
+    assert has(zone, MESH)
+    assert writer.held["Mesh"].names == ("default",)
+
+
+async def test_a_resource_of_the_zone_is_not_overwritten_until_its_name_is_free(zone: Destination) -> None:
+    writer = connect(zone)
+    await asyncio.gather(
+        zone.store.submit(transaction_of(mesh_timeout("t", "1s"))), writer.write(full_list(NEW))
+    )
+    assert has(zone, OLD)
+    assert list(writer.refused) == [NEW.key]
+    await submit_and_wait(Txn((Delete(Key(*NEW.key)),)), zone.store, zone.live)
+    await writer.retry()
+    assert has(zone, NEW)
+    assert not writer.refused
+
+
+async def test_a_list_that_is_split_into_chunks_loses_nothing(
+    zone: Destination, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(writer_module, "COPIES_PER_STEP", 1)
+    writer = connect(zone)
+    await writer.write(full_list(NEW, OTHER))
+    await writer.settle()
+    assert has(zone, NEW)
+    assert has(zone, OTHER)
+
+
+async def test_a_removed_link_writes_nothing(zone: Destination) -> None:
+    writer = connect(replace(zone, preconditions=[Exists(Key("Zone", "", "east"))]))
+    with pytest.raises(CallRefused, match="removed or replaced"):
+        await writer.write(full_list(NEW))
+    assert not has(zone, NEW)
