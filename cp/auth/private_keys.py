@@ -20,7 +20,11 @@ RSA_BITS_FAST_MAX = 4096
 
 
 def load_private_key(pem: bytes) -> PrivateKey:
-    """Return the RSA or ECDSA key in a PEM text. Raises ValueError with what is wrong, without the text."""
+    """Parse an RSA or ECDSA private key from PEM.
+
+    Raises:
+        ValueError: The key is unreadable, too large or corrupt. The message never contains key material.
+    """
     if len(pem) > KEY_BYTES_MAX:
         raise ValueError(f"the private key is longer than {KEY_BYTES_MAX} bytes of PEM")
     try:
@@ -39,10 +43,13 @@ def load_private_key(pem: bytes) -> PrivateKey:
 
 
 def _is_consistent(key: rsa.RSAPrivateNumbers) -> bool:
-    """Whether the parts are those of one RSA key (RFC 8017, 3.2), but for the primality of p and q."""
+    """Return whether an RSA key's numbers fit together (RFC 8017, 3.2), without testing that p and q are prime."""
     p, q, d = key.p, key.q, key.d
     n, e = key.public_numbers.n, key.public_numbers.e
-    if min(p, q, e) < 3 or not p & q & e & 1 or p * q != n or not 0 < d < n:
+    if any(number < 3 or number % 2 == 0 for number in (p, q, e)):
         return False
-    halves = (d * e - 1) % (p - 1) == 0 == (d * e - 1) % (q - 1)
-    return halves and key.dmp1 == d % (p - 1) and key.dmq1 == d % (q - 1) and key.iqmp * q % p == 1
+    if p * q != n or not 0 < d < n:
+        return False
+    exponents_are_inverse = (d * e - 1) % (p - 1) == 0 and (d * e - 1) % (q - 1) == 0
+    crt_exponents_match = key.dmp1 == d % (p - 1) and key.dmq1 == d % (q - 1)
+    return exponents_are_inverse and crt_exponents_match and key.iqmp * q % p == 1

@@ -1,17 +1,19 @@
-"""What a proxy may be beyond Kuma's claims (proxy_claims.py), by the claim `Binding` of its token: docs/adr/0058.
+"""Keep a proxy from registering with labels, tags or services that its token does not contain (ADR 58).
+
+Labels and tags decide which certificate and which policies a proxy gets. Kuma's claims (proxy_claims.py) restrict only
+those that they mention. The additional claim `Binding` says how the others are treated:
 
 | `Binding` | the proxy registers |
 |---|---|
 | `dataplane` | exactly the types, labels and tags in the claim `Dataplane` |
-| `claims` | the services, type, labels and tags that Kuma's claims name; other labels and tags are left out |
-| `none`, or no such claim | whatever Kuma's claims do not forbid |
-
-Pure functions. Their checks raise InvalidToken.
+| `claims` | the services, type, labels and tags that Kuma's claims name; other labels and tags are dropped |
+| `none`, or no such claim | anything that Kuma's claims do not forbid |
 """
 
 from __future__ import annotations
 
 import re
+from enum import Enum, auto
 from typing import Any, cast, get_args
 
 import msgspec
@@ -33,8 +35,27 @@ _DELEGATED = "delegated-gateway"
 _NUMBER = re.compile(r"-[0-9]+$")
 
 
+class WrittenBy(Enum):
+    """The author of a stored Dataplane.
+
+    Attributes:
+        OPERATOR: A user applied it. A proxy that connects under its name uses it unchanged.
+        PROXY: A proxy registered it. A proxy that connects under its name may replace it.
+    """
+
+    OPERATOR = auto()
+    PROXY = auto()
+
+
 class Description(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The claim `Dataplane`. tags: each different set of tags, sorted. local: it may have a local address."""
+    """The parts of a Dataplane that determine its proxy's identity, as stored in the token claim `Dataplane`.
+
+    Attributes:
+        types: The proxy's types, such as sidecar, gateway or egress.
+        labels: The labels that the proxy sets itself.
+        tags: The distinct tag sets of its inbounds or gateway, sorted.
+        local: Whether it has an address that is local to a machine, such as a loopback address.
+    """
 
     types: tuple[str, ...]
     labels: dict[str, str] = {}
@@ -48,11 +69,11 @@ class Description(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def pairs(self) -> set[Pair]:
-        return {pair for each in (self.labels, *self.tags) for pair in each.items()}
+        return {pair for mapping in (self.labels, *self.tags) for pair in mapping.items()}
 
 
 def describe(dataplane: Resource[Dataplane], reader: Reader) -> Description:
-    """Return what decides who the proxy of a Dataplane is."""
+    """Extract the types, labels and tags that determine a proxy's identity from its Dataplane."""
     claimed = dict(claimed_labels(dataplane))
     labels = claimed.pop("labels", {})
     tag_sets = sorted({tuple(sorted(tags.items())) for tags in claimed.values() if tags})
@@ -67,43 +88,68 @@ def describe(dataplane: Resource[Dataplane], reader: Reader) -> Description:
 
 
 def bound_claims(dataplane: Resource[Dataplane], *, any_name: bool = False) -> dict[str, Any]:
-    """The claims of a token for this Dataplane. Kuma's claims say as much of it as they can, for zones of Kuma."""
+    """Return the claims of a token that admits only proxies with this Dataplane's types, labels and tags.
+
+    Kuma's own claims are filled in as far as possible, because a zone that runs Kuma checks only those.
+
+    Args:
+        any_name: Whether the token is valid under any proxy name, so that several instances can share it.
+    """
     own = describe(dataplane, NoResources())
     kind = own.types[0] if len(own.types) == 1 and own.types[0] in ZONE_PROXY_TYPES else SIDECAR
     tags = {SERVICE_TAG: sorted(own.services)} if dataplane.spec.services else {}
-    name, workload = "" if any_name else dataplane.name, own.labels.get(WORKLOAD, "")
+    name = "" if any_name else dataplane.name
+    workload = own.labels.get(WORKLOAD, "")
     claims = dataplane_claims(name, dataplane.mesh, tags, kind, workload)
     return claims | {"Binding": "dataplane", "Dataplane": msgspec.to_builtins(own)}
 
 
 def names_something(claims: Claims) -> bool:
-    """Return whether Kuma's claims limit a token to some of the proxies of its mesh."""
+    """Return whether a token is restricted by a proxy name, tags, a workload or a non-default proxy type."""
     return any(map(claims.get, ("Name", "Tags", "Workload"))) or claims.get("Type") not in (None, "", SIDECAR)
 
 
 def services_of(claims: Claims) -> set[str]:
-    """Return the services that a new token admits."""
+    """Return the names of the services as which a proxy could register with a token that is being issued."""
     return _description(claims).services if claims["Binding"] == "dataplane" else _services(claims)
 
 
 def grants(claims: Claims) -> dict[str, list[str]] | None:
-    """Return the values of labels and tags that a new token gives to a sidecar; None if it gives more than that."""
+    """Return the label and tag values that a new token would let a sidecar have, in order to authorize its issuer.
+
+    Returns:
+        The values by key, or None if no such list describes the token: it allows arbitrary labels, or it admits a
+        gateway or zone proxy.
+    """
     if claims["Binding"] == "dataplane":
-        own = _description(claims)
-        types, pairs, services = set(own.types), own.pairs, own.services
+        bound = _description(claims)
+        types = set(bound.types)
+        pairs = bound.pairs
     else:
-        types, pairs, services = {claims["Type"]}, _named_pairs(claims), _services(claims)
-    pairs |= {(SERVICE_TAG, service) for service in services}
+        types = {claims["Type"]}
+        pairs = _named_pairs(claims)
     if claims["Binding"] == "none" or types != {SIDECAR}:
         return None
-    return {name: sorted(value for key, value in pairs if key == name) for name, _ in pairs}
+    pairs |= {(SERVICE_TAG, service) for service in services_of(claims)}
+    values_by_key: dict[str, list[str]] = {}
+    for key, value in sorted(pairs):
+        values_by_key.setdefault(key, []).append(value)
+    return values_by_key
 
 
 # --- admitting ----------------------------------------------------------------------------
 
 
 def binding_of(claims: Claims, setting: str) -> Binding:
-    """Return the binding that applies to a token. setting: `dpServer.authn.dpProxy.tokenBinding`."""
+    """Return how strictly a token fixes its proxy's labels and tags: "dataplane", "claims" or "none".
+
+    Args:
+        setting: The value of `dpServer.authn.dpProxy.tokenBinding`. Unless it is "newTokens", it overrides the token's
+            claim. It never weakens a token that was issued for an exact Dataplane.
+
+    Raises:
+        InvalidToken: The token asks for a binding that this release does not know, and so cannot enforce.
+    """
     binding = claims.get("Binding", "none")
     if binding not in get_args(Binding):
         raise InvalidToken(
@@ -115,46 +161,74 @@ def binding_of(claims: Claims, setting: str) -> Binding:
 
 
 def check_own(claims: Claims, binding: Binding, dataplane: Resource, reader: Reader) -> set[Pair]:
-    """Check a Dataplane that the proxy registers. Returns the labels and tags that must be left out of it."""
-    # If all inbounds with a service are ignored, the workload stands for it.
-    served = set(identity.services_of(dataplane))
+    """Check the Dataplane with which a proxy registers itself against the proxy's token.
+
+    Returns:
+        The labels and tags that the token does not cover. The caller must drop them before storing the Dataplane.
+
+    Raises:
+        InvalidToken: The Dataplane has a type, service, label or tag that the token forbids.
+    """
+    # These go into the certificate. If all inbounds with a service are ignored, the workload takes their place.
+    certified_services = set(identity.services_of(dataplane))
     if binding == "dataplane":
-        _check_equal(_description(claims), describe(dataplane, reader))
-        _check_services(served, _description(claims).services)
+        bound = _description(claims)
+        _check_equal(bound, describe(dataplane, reader))
+        _check_services(certified_services, bound.services)
         return set()
     _check_claims(claims, binding, dataplane, reader)
     if binding == "none":
         return set()
-    own, services = describe(dataplane, reader), _services(claims)
-    kind = claims.get("Type") or SIDECAR
-    if {GATEWAY if each == _DELEGATED else each for each in own.types} != {kind}:
-        raise InvalidToken(f"the token does not admit a proxy of type {' and '.join(own.types)}; {_REMEDY}")
-    _check_services(own.services | served, services)
-    implied = {(key, service) for service in services for key in (SERVICE_TAG, WORKLOAD)}
-    return own.pairs - _named_pairs(claims) - implied - {(DISPLAY_NAME, dataplane.name)}
+
+    actual = describe(dataplane, reader)
+    allowed_services = _services(claims)
+    # The claim `Type` does not tell built-in gateways from delegated ones.
+    types = {GATEWAY if proxy_type == _DELEGATED else proxy_type for proxy_type in actual.types}
+    if types != {claims.get("Type") or SIDECAR}:
+        raise InvalidToken(
+            f"the token does not admit a proxy of type {' and '.join(actual.types)}; {_REMEDY}"
+        )
+    _check_services(actual.services | certified_services, allowed_services)
+
+    covered = _named_pairs(claims) | {(DISPLAY_NAME, dataplane.name)}
+    for service in allowed_services:
+        covered |= {(SERVICE_TAG, service), (WORKLOAD, service)}
+    return actual.pairs - covered
 
 
 def check_stored(
-    claims: Claims, binding: Binding, stored: Resource, reader: Reader, *, by_operator: bool
+    claims: Claims, binding: Binding, stored: Resource, reader: Reader, written_by: WrittenBy
 ) -> None:
-    """Check that the proxy may be the Dataplane that an operator wrote, or may replace the one that a proxy did."""
-    is_named = bool(claims.get("Name"))
-    if binding != "dataplane":
-        _check_claims(claims, binding, stored, reader)
-        if binding == "claims" and not by_operator and not is_named:
-            check_own(claims, binding, stored, reader)
+    """Raise InvalidToken unless a token lets a proxy use or replace the Dataplane that is stored under its name."""
+    if binding == "dataplane":
+        _check_stored_against_description(claims, stored, reader, written_by)
         return
-    bound, actual = _description(claims), describe(stored, reader)
-    if by_operator and not is_named:
+    _check_claims(claims, binding, stored, reader)
+    if binding == "claims" and written_by is WrittenBy.PROXY and not claims.get("Name"):
+        # A token for any name may only replace a Dataplane that it could have registered itself.
+        check_own(claims, binding, stored, reader)
+
+
+def _check_stored_against_description(
+    claims: Claims, stored: Resource, reader: Reader, written_by: WrittenBy
+) -> None:
+    is_named = bool(claims.get("Name"))
+    bound = _description(claims)
+    actual = describe(stored, reader)
+    if written_by is WrittenBy.OPERATOR and not is_named:
+        # The proxy would gain this Dataplane's labels just by choosing its name. The address is the operator's choice.
         _check_equal(msgspec.structs.replace(bound, local=True), actual)
     if not set(actual.types) <= set(bound.types):
         raise InvalidToken(f"the stored Dataplane is of type {' and '.join(actual.types)}; {_REMEDY}")
-    _check_services(actual.services, bound.services)
-    # Without a service, only labels and tags tell whose it is. A name does if an administrator chose it, which is
-    # certain only for a token without a service.
-    is_unknown = not actual.services and (bound.services or not is_named)
+    if actual.services:
+        _check_services(actual.services, bound.services)
+        return
+    if is_named and not bound.services:
+        # A service owner cannot issue a token without a service, so an administrator chose this name.
+        return
+    # Only labels and tags are left to show who owns the Dataplane. Having none must not match every token.
     is_covered = actual.pairs <= bound.pairs and bool(actual.pairs) == bool(bound.pairs)
-    if is_unknown and not is_covered:
+    if not is_covered:
         raise InvalidToken(
             f"the stored Dataplane {stored.name!r} has no service, and its labels or tags differ from the token's; "
             "choose another name, or remove that proxy"
@@ -162,10 +236,15 @@ def check_stored(
 
 
 def check_new(claims: Claims, binding: Binding, sent: Resource, left_out: set[Pair], reader: Reader) -> None:
-    """Check a Dataplane that is not stored yet against the selectors of its mesh.
+    """Check that a proxy which registers for the first time neither misses its policies nor gets another's.
 
-    What is left out never counts. But if something selects by it, the proxy would start without the policies that
-    its operator expects. And a token without a name must not take one that means another proxy.
+    Args:
+        sent: The Dataplane that the proxy sent.
+        left_out: Its labels and tags that are dropped because the token does not cover them.
+
+    Raises:
+        InvalidToken: A resource selects proxies by a dropped label, or the proxy chose a name that belongs to another
+            service.
     """
     for key, value in sorted(left_out):
         for wanted in (value, "*"):
@@ -174,6 +253,7 @@ def check_new(claims: Claims, binding: Binding, sent: Resource, left_out: set[Pa
                     f"{kind} {name!r} selects proxies by {key}={value}, which the token does not contain; "
                     f"{_REMEDY}, or with --tag {key}={value}"
                 )
+    # An unbound token may have any identity, and a name in the token was authorized when the token was issued.
     if binding == "none" or claims.get("Name"):
         return
     services = _description(claims).services if binding == "dataplane" else _services(claims)
@@ -185,13 +265,18 @@ def check_new(claims: Claims, binding: Binding, sent: Resource, left_out: set[Pa
 
 
 def is_foreign_name(reader: Reader, mesh: str, name: str, services: set[str]) -> bool:
-    """Whether the name of a proxy says none of these services, but says another one or is selected by a resource."""
-    said = _services_in(name)
-    is_of_other = any(
-        reader.lookup("dataplane_by_service", mesh, each) or MESH_SERVICE.get(reader, mesh, each)
-        for each in said
-    )
-    return not said & services and bool(is_of_other or reader.lookup("by_selected", mesh, DISPLAY_NAME, name))
+    """Return whether a proxy of `services` would pose as another proxy by taking this name.
+
+    That is the case if the name suggests another existing service, as `backend-1` suggests `backend`, or if a resource
+    selects proxies by this name. A name that suggests one of `services` is always allowed.
+    """
+    suggested = _services_in(name)
+    if suggested & services:
+        return False
+    for service in suggested:
+        if reader.lookup("dataplane_by_service", mesh, service) or MESH_SERVICE.get(reader, mesh, service):
+            return True
+    return bool(reader.lookup("by_selected", mesh, DISPLAY_NAME, name))
 
 
 def _check_claims(claims: Claims, binding: Binding, dataplane: Resource, reader: Reader) -> None:
@@ -204,10 +289,12 @@ def _check_claims(claims: Claims, binding: Binding, dataplane: Resource, reader:
 def _check_equal(bound: Description, actual: Description) -> None:
     for field in ("types", "labels", "tags"):
         if getattr(bound, field) != getattr(actual, field):
-            has, wanted = (msgspec.json.encode(getattr(each, field)).decode() for each in (actual, bound))
+            has = msgspec.json.encode(getattr(actual, field)).decode()
+            wanted = msgspec.json.encode(getattr(bound, field)).decode()
             raise InvalidToken(
                 f"the Dataplane has the {field} {has:.300}, and the token is for {wanted:.300}; {_REMEDY}"
             )
+    # A local address would make callers connect to a port on their own machines.
     if actual.local and not bound.local:
         raise InvalidToken(
             f"the Dataplane has a local address, but the token's Dataplane does not; {_REMEDY}"
@@ -233,12 +320,18 @@ def _named_pairs(claims: Claims) -> set[Pair]:
 
 
 def _services(claims: Claims) -> set[str]:
-    """The services in Kuma's claims: those in its tags, else its workloads, else those in its name."""
+    """Return the services that a token allows: its service tags, else its workloads, else those its name suggests."""
     pairs = _named_pairs(claims)
-    named = ({value for key, value in pairs if key == wanted} for wanted in (SERVICE_TAG, WORKLOAD))
-    return next(filter(None, named), None) or _services_in(claims.get("Name") or "")
+    for wanted in (SERVICE_TAG, WORKLOAD):
+        values = {value for key, value in pairs if key == wanted}
+        if values:
+            return values
+    return _services_in(claims.get("Name") or "")
 
 
 def _services_in(name: str) -> set[str]:
-    """`backend-1` is an instance of `backend`. `backend-admin` is not."""
+    """Return the service names that a proxy name suggests: the name itself, with and without a numeric suffix.
+
+    So `backend-1` suggests `backend`, but `backend-admin` does not.
+    """
     return {name, _NUMBER.sub("", name)} - {""}

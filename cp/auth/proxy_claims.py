@@ -1,12 +1,12 @@
-"""Which proxies a token admits: a pure function of its claims and the proxy's resource.
+"""Check a proxy's resource against the token claims that Kuma defines: name, mesh, type, tags, workload and zone.
 
 | token | admits |
 |---|---|
-| of a mesh (`/tokens/dataplane`) | its Dataplanes: sidecars, gateways, and zone proxies with `networking.listeners` |
-| of a zone (`/tokens/zone`) | ZoneIngress and ZoneEgress of that zone, as its scope says |
+| dataplane token | the Dataplanes of its mesh: sidecars, gateways, and zone proxies with `networking.listeners` |
+| zone token | the ZoneIngresses and ZoneEgresses of its zone, as far as its scope lists them |
 
-An empty claim allows any value here; proxy_binding.py limits that. A claim that is not empty admits only proxies
-that have what it names: a token for one service does not admit a zone proxy, which belongs to no service and receives
+An empty claim allows any value here; proxy_binding.py adds stricter rules. A claim with a value admits only proxies
+that have this value. So a token for one service does not admit a zone proxy, which belongs to no service and receives
 the keys of external services.
 """
 
@@ -29,43 +29,51 @@ GATEWAY = "gateway"  # a type that Kuma's tokens do not have
 
 
 def check_names(claims: Claims, mesh: str, name: str) -> None:
-    """Check that a token of a mesh admits a Dataplane of that name. Raises InvalidToken."""
-    _equal("proxy name from requestor", name, claims.get("Name"))
-    _equal("proxy mesh from requestor", mesh, claims.get("Mesh"))
+    """Raise InvalidToken if a dataplane token was issued for another proxy name or another mesh."""
+    _check_claim("proxy name from requestor", name, claims.get("Name"))
+    _check_claim("proxy mesh from requestor", mesh, claims.get("Mesh"))
 
 
 def check_zone(claims: Claims, zone: str) -> None:
-    """Check that a token of a mesh admits proxies in a zone. Raises InvalidToken."""
-    _equal("zone of this control plane", zone, claims.get(IN_ZONE))
+    """Raise InvalidToken if a dataplane token is restricted to a zone other than `zone`."""
+    _check_claim("zone of this control plane", zone, claims.get(IN_ZONE))
 
 
 def check_dataplane(claims: Claims, dataplane: Resource[Dataplane]) -> None:
-    """Check that a token of a mesh admits a proxy with this Dataplane. Raises InvalidToken."""
+    """Raise InvalidToken unless a Dataplane has the proxy type, tags and workload that its token requires."""
+    _check_type(claims, dataplane)
+    _check_tags(dataplane, claims.get("Tags") or {})
+    _check_claim("workload of the proxy", dataplane.labels.get(WORKLOAD, ""), claims.get("Workload"))
+    _check_service_of_workload(claims, dataplane)
+
+
+def _check_type(claims: Claims, dataplane: Resource[Dataplane]) -> None:
     wanted = claims.get("Type") or SIDECAR
     types = types_of(dataplane)
     is_gateway = dataplane.spec.is_builtin_gateway or dataplane.spec.is_delegated_gateway
-    if wanted != SIDECAR and types != {wanted} and not (wanted == GATEWAY and is_gateway):
+    has_wanted_type = types == {wanted} or (wanted == GATEWAY and is_gateway)
+    # SIDECAR is Kuma's default type, which admits every Dataplane.
+    if wanted != SIDECAR and not has_wanted_type:
         listed_types = " and ".join(sorted(types))
         raise InvalidToken(
             f"the token admits proxies of type {str(wanted)!r}; this proxy is of type {listed_types}"
         )
-    tags = claims.get("Tags") or {}
-    # Any proxy can set a workload label, also an egress; so the token must name the proxy or its type.
-    for_sidecars = tags or (claims.get("Workload") and not claims.get("Name") and wanted == SIDECAR)
-    if for_sidecars and types != {SIDECAR}:
+    # An egress gets the keys of external services, and can set any workload label. So a workload alone does not admit
+    # it: the token must also name the proxy or its type.
+    names_only_workload = claims.get("Workload") and not claims.get("Name") and wanted == SIDECAR
+    if (claims.get("Tags") or names_only_workload) and types != {SIDECAR}:
         raise InvalidToken(
             "a token that is limited by tags or a workload does not admit a zone proxy; "
             "generate a token for the proxy's name, without tags"
         )
-    _check_tags(dataplane, tags)
-    _equal("workload of the proxy", dataplane.labels.get(WORKLOAD, ""), claims.get("Workload"))
-    _check_service_of_workload(claims, dataplane)
 
 
 def _check_service_of_workload(claims: Claims, dataplane: Resource) -> None:
-    """Check that a token for a workload that names no services admits only the service of that name."""
-    named, workload = claims.get("Tags") or {}, dataplane.labels.get(WORKLOAD, "")
-    if SERVICE_TAG in named or not (claims.get("Workload") or (workload and WORKLOAD in named)):
+    """Raise InvalidToken if a token names a workload but no service, and the proxy's service has another name."""
+    token_tags = claims.get("Tags") or {}
+    workload = dataplane.labels.get(WORKLOAD, "")
+    names_workload = claims.get("Workload") or (workload and WORKLOAD in token_tags)
+    if SERVICE_TAG in token_tags or not names_workload:
         return
     for service in (tags.get(SERVICE_TAG, workload) for tags in _tag_sets(dataplane)):
         if service != workload:
@@ -76,19 +84,21 @@ def _check_service_of_workload(claims: Claims, dataplane: Resource) -> None:
 
 
 def check_workload(claims: Claims, dataplane: Resource, reader: Reader) -> None:
-    """Check that a token for certain services gives no SPIFFE ID of another workload. Raises InvalidToken.
+    """Raise InvalidToken if a proxy's workload label would give it the SPIFFE ID of a service outside its token.
 
-    The proxy chooses its own labels. Call `check_dataplane` first.
+    A proxy chooses its own labels, and a MeshIdentity can build SPIFFE IDs from this one. Call `check_dataplane` first.
     """
-    tags, workload = claims.get("Tags") or {}, dataplane.labels.get(WORKLOAD)
-    if (
-        SERVICE_TAG not in tags
-        or WORKLOAD in tags
-        or claims.get("Workload")
-        or workload in (None, *tags[SERVICE_TAG])
-    ):
+    tags = claims.get("Tags") or {}
+    if SERVICE_TAG not in tags:
+        # The token is not limited to services.
         return
-    # Also those that do not select it: its document lacks the labels that the control plane adds.
+    if WORKLOAD in tags or claims.get("Workload"):
+        # `check_dataplane` has compared the label with the token.
+        return
+    workload = dataplane.labels.get(WORKLOAD)
+    if workload in (None, *tags[SERVICE_TAG]):
+        return
+    # Every MeshIdentity counts, because it may select the proxy by labels that the control plane adds later.
     for identity in MESH_IDENTITY.list(reader, dataplane.mesh):
         path = (identity.spec.spiffe_id and identity.spec.spiffe_id.path) or PATH
         if ".Workload" in path or WORKLOAD in path:
@@ -99,24 +109,27 @@ def check_workload(claims: Claims, dataplane: Resource, reader: Reader) -> None:
 
 
 def check_origin(sent: Resource) -> None:
-    """Check that a proxy does not pass for a copy from Global, whose zone and other labels a write would not check.
-    Raises InvalidToken."""
+    """Raise InvalidToken if a proxy labels its own resource as synchronized from the global control plane.
+
+    The zone and the other labels of such a resource would not be validated when it is written.
+    """
     if sent.origin == "global":
         raise InvalidToken(f"the label {ORIGIN} is 'global'; remove it: a proxy belongs to its zone")
 
 
 def check_scope(claims: Claims, kind: str, zone: str) -> None:
-    """Check that a token of a zone admits a proxy of that kind in `zone`. Raises InvalidToken."""
-    wanted, scope = TYPE_OF_KIND[kind], claims.get("Scope")
+    """Raise InvalidToken unless a zone token is valid in `zone`, and its scope includes this kind of zone proxy."""
+    wanted = TYPE_OF_KIND[kind]
+    scope = claims.get("Scope")
     if not isinstance(scope, list) or wanted not in scope:
         raise InvalidToken(f"the token's scope is {scope!r}; it must contain {wanted!r}")
-    _equal("zone of this control plane", zone, claims.get("Zone"))
+    _check_claim("zone of this control plane", zone, claims.get("Zone"))
 
 
 def check_zone_proxy(zone: str, proxy: Resource) -> None:
-    """Check that a ZoneIngress or ZoneEgress belongs to `zone`. Raises InvalidToken.
+    """Raise InvalidToken if a ZoneIngress or ZoneEgress belongs to a zone other than `zone`.
 
-    One that was written here may still have the zone's previous name.
+    A resource that was created in this control plane passes, because the zone may have been renamed since.
     """
     written_here = proxy.version > 0 and proxy.origin != "global"
     if proxy.spec.zone not in ("", zone) and not written_here:
@@ -125,7 +138,7 @@ def check_zone_proxy(zone: str, proxy: Resource) -> None:
         )
 
 
-def _equal(what: str, asked: str, claim: Any) -> None:
+def _check_claim(what: str, asked: str, claim: Any) -> None:
     if claim and claim != asked:
         raise InvalidToken(f"{what}: {asked} is different than in token: {claim}")
 
@@ -136,18 +149,20 @@ def types_of(dataplane: Resource[Dataplane]) -> set[str]:
     if networking is None:
         return {SIDECAR}
     types = {TYPE_OF_KIND.get(listener.type or "", SIDECAR) for listener in networking.listeners}
-    return types | ({SIDECAR} if networking.inbound or networking.gateway or not types else set())
+    if networking.inbound or networking.gateway or not types:
+        types.add(SIDECAR)
+    return types
 
 
 def _check_tags(dataplane: Resource, allowed: Any) -> None:
-    """Check that each tag set of the proxy has each tag of the token, with an allowed value."""
+    """Raise InvalidToken unless every inbound or gateway of a proxy has all of the token's tags with allowed values."""
     if not isinstance(allowed, Mapping):
         raise InvalidToken("the token's claim Tags must be an object")
     # Labels count as well: a proxy may have no tags. The service is never taken from a label.
     labels = {name: value for name, value in dataplane.labels.items() if name != SERVICE_TAG}
     for tags in _tag_sets(dataplane):
         for tag, values in allowed.items():
-            present = {each[tag] for each in (tags, labels) if tag in each}
+            present = {source[tag] for source in (tags, labels) if tag in source}
             if not present:
                 raise InvalidToken(f"dataplane has no tag {tag!r} required by the token")
             for value in present.difference(values):
@@ -159,7 +174,7 @@ def _check_tags(dataplane: Resource, allowed: Any) -> None:
 
 
 def _tag_sets(dataplane: Resource[Dataplane]) -> list[Mapping[str, str]]:
-    """The tags of the gateway, or of each inbound; also of ignored inbounds, which may be served later."""
+    """Return the tags of a Dataplane's gateway, or of each inbound. Ignored inbounds count, as they may serve later."""
     networking = dataplane.spec.networking
     if networking is None:
         return [{}]

@@ -1,8 +1,8 @@
-"""Renews the tokens of proxies and zones (ADR 59). Pure functions of a view and a time.
+"""Renew the tokens of proxies and zones before they expire (ADR 59).
 
-A renewed token has the claims and the lifetime of its predecessor, and also its id (`jti`) and time of issue (`iat`).
-So whatever revokes one of them, by id or by name, revokes all: at every replica and zone, and without reading the
-token's record. It is signed with the newest key, and has the time of its renewal in the claim `Renewed`.
+A renewed token keeps the claims and the lifetime of its predecessor, including its ID (`jti`) and issue time (`iat`).
+Revoking any token of such a chain, by ID or by name, therefore revokes all of them at every replica and zone. The new
+token is signed with the newest key, and has the time of its renewal in the claim `Renewed`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,13 @@ class NotRenewable(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Renewal:
-    """The token to use from now on. due_s: when to renew it. expires_s: when it expires. Both in Unix seconds."""
+    """The response to a request for token renewal.
+
+    Attributes:
+        token: The token to use from now on. It is the presented one if no renewal was due.
+        due_s: When the client should renew it, in Unix seconds.
+        expires_s: When it expires, in Unix seconds.
+    """
 
     token: str
     due_s: float
@@ -38,8 +44,12 @@ def renew(
 ) -> Renewal:
     """Return a new token if half of this one's lifetime has passed, otherwise the same one.
 
-    is_issuer: the setting `enableIssuer` for such tokens. Raises InvalidToken, also for an expired or revoked token,
-    and NotRenewable.
+    Args:
+        is_issuer: Whether this control plane may issue such tokens (the setting `enableIssuer`).
+
+    Raises:
+        InvalidToken: The token is forged, expired or revoked.
+        NotRenewable: The token is valid, but this control plane cannot renew it.
     """
     claims = verifier.verify(reader, keys, token, now_s)
     if reason := refusal_reason(reader, keys, token, claims, verifier, is_issuer=is_issuer):
@@ -75,11 +85,13 @@ def refusal_reason(
 
 
 def lifetime_s(claims: Mapping[str, Any]) -> int:
-    """For how long a verified token with `iat` was issued; at least 1 s."""
+    """Return the seconds from a verified token's issue or last renewal to its expiry, and at least 1."""
     start_s = claims.get(RENEWED)
     if not isinstance(start_s, int):
-        # After a revocation by name, `iat` is some seconds ahead (Revocations.issue_time).
-        start_s, valid_from_s = claims["iat"], claims.get("nbf", 0)
+        start_s = claims["iat"]
+        valid_from_s = claims.get("nbf", 0)
+        # After a revocation by name, `iat` is some seconds ahead (Revocations.issue_time), so `nbf` is more exact.
+        # That is not true of Kuma's tokens, whose `nbf` is minutes earlier.
         if start_s - valid_from_s < _KUMA_SKEW_S:
             start_s = min(start_s, valid_from_s + SKEW_S)
     return max(int(claims["exp"] - start_s), 1)

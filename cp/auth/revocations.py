@@ -29,12 +29,15 @@ ISSUERS = "Issuers"
 
 
 def qualified_issuer(mode: str, user: str) -> str:
-    """Return a user's entry in that claim. Global's lists reach its zones, whose users may have the same names."""
+    """Return a user's entry for the token claim `Issuers`, prefixed with the control plane's mode.
+
+    The global revocation lists also apply in zones, where a different user may have the same name.
+    """
     return f"{mode}/{user}"
 
 
 def issuers_in(claims: Mapping[str, Any]) -> list[str]:
-    """Return the entries of the claim `Issuers`; none if it is absent or malformed."""
+    """Return the users in a token's chain of issuers (the claim `Issuers`), or [] if it is absent or malformed."""
     issuers = claims.get(ISSUERS)
     return list(map(str, issuers)) if isinstance(issuers, list) else []
 
@@ -51,8 +54,8 @@ class Revocations:
     Attributes:
         ids: The IDs of revoked tokens.
         expires: The expiry of some of these tokens.
-        names: For each revoked name, the latest issue time that is covered.
-        issuers: The same for each revoked issuer.
+        names: For subject revoked name, the latest issue time that is covered.
+        issuers: The same for subject revoked issuer.
     """
 
     ids: frozenset[str] = frozenset()
@@ -61,57 +64,67 @@ class Revocations:
     issuers: Mapping[str, int] = field(default_factory=dict)
 
     def covers(self, claims: Mapping[str, Any]) -> bool:
-        """Return whether the token with these claims is revoked. One without a time of issue counts as old."""
+        """Return whether a token is revoked by its ID, by its subject's name, or by one of its issuers."""
         if str(claims.get("jti", "")) in self.ids:
             return True
         issued_s = claims.get("iat")
         if not isinstance(issued_s, int | float):
+            # Omitting the issue time must not evade a revocation, so such a token counts as old.
             issued_s = 0
         cutoffs = (self.names.get(name_in(claims)), *map(self.issuers.get, issuers_in(claims)))
         return any(until_s is not None and not issued_s > until_s for until_s in cutoffs)
 
     def issue_time(self, name: str, now_s: int) -> int:
-        """Return the `iat` of a new token for this name: after its revocation, even if that was in the same second."""
+        """Return the `iat` for a new token, late enough that an earlier revocation of its name does not cover it."""
         return max(now_s, self.names.get(name, 0) + 1)
 
     def with_id(self, token_id: str, expires_s: int | None = None) -> Revocations:
-        """Return the list with one more token. expires_s: only from a verified token, as it ends the revocation."""
+        """Return a copy of the list that also revokes one token ID.
+
+        Args:
+            expires_s: The token's expiry, after which the entry may be dropped. Take it only from a verified token: a
+                forged value would end the revocation early.
+        """
         expires = {} if expires_s is None else {token_id: expires_s}
         return replace(self, ids=self.ids | {token_id}, expires={**self.expires, **expires})
 
     def with_ids(self, token_ids: Iterable[str]) -> Revocations:
-        """Return the list with these tokens."""
+        """Return a copy of the list that also revokes these token IDs."""
         return replace(self, ids=self.ids.union(token_ids))
 
     def with_name(self, name: str, until_s: int) -> Revocations:
-        """Return the list with all tokens that were issued for this name so far."""
+        """Return a copy of the list that also revokes all tokens issued for a user, proxy or zone until `until_s`."""
         return replace(self, names={**self.names, name: self.issue_time(name, until_s)})
 
     def with_issuer(self, issuer: str, until_s: int) -> Revocations:
-        """Return the list with all tokens that name this issuer, and were issued until a time."""
+        """Return a copy of the list that also revokes all tokens issued by or through a user until `until_s`."""
         return replace(self, issuers={**self.issuers, issuer: max(until_s, self.issuers.get(issuer, 0))})
 
     def pruned(self, now_s: float) -> Revocations:
-        """Return the list without tokens that are known to have expired."""
-        kept = {each: at_s for each, at_s in self.expires.items() if now_s < at_s + KEPT_S}
+        """Return a copy of the revocation list without the tokens that are known to have expired an hour ago."""
+        kept = {token_id: at_s for token_id, at_s in self.expires.items() if now_s < at_s + KEPT_S}
         return replace(self, ids=self.ids - (self.expires.keys() - kept.keys()), expires=kept)
 
     def encode(self) -> bytes:
-        """Return the value of the secret."""
+        """Serialize the revocation list as the comma-separated text that its secret stores."""
         entries = sorted(self.ids)
         for form, times in (("expires", self.expires), ("name", self.names), ("issuer", self.issuers)):
-            entries += [f"{form}:{quote(each, safe='@')}:{at_s}" for each, at_s in sorted(times.items())]
+            entries += [
+                f"{form}:{quote(subject, safe='@')}:{at_s}" for subject, at_s in sorted(times.items())
+            ]
         return ",".join(entries).encode()
 
 
 @lru_cache(maxsize=32)
 def parse(value: bytes) -> Revocations:
-    """Read the value of the secret, which may be written by hand: every unknown entry is an id."""
+    """Parse the text of a revocation secret. It may be hand-written, so any unknown entry counts as a token ID."""
     ids: set[str] = set()
     times: dict[str, dict[str, int]] = {"expires": {}, "name": {}, "issuer": {}}
     for entry in map(str.strip, value.decode(errors="replace").replace("\n", ",").split(",")):
         if timed := _TIMED.fullmatch(entry):
-            known, name = times[timed[1]], unquote(timed[2])
+            known = times[timed[1]]
+            name = unquote(timed[2])
+            # Merged lists may repeat a name. The latest time revokes the most.
             known[name] = max(int(timed[3]), known.get(name, 0))
         elif entry:
             ids.add(entry)

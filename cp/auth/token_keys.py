@@ -1,7 +1,7 @@
-"""The keys that verify one type of token: secrets in the log, and public keys in the settings.
+"""Verify tokens as the settings prescribe: with stored signing keys, with configured public keys, or with both.
 
-With public keys, tokens can only be issued where the private key is, and with
-`useSecrets: false` the control plane has no key that could sign one.
+Public keys let an operator sign tokens offline. With `useSecrets: false`, no key that the control plane holds can
+sign a token that it would accept.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import jwt
 from cp.auth.tokens import (
     InvalidToken,
     Keys,
+    candidate_keys,
     claims_if_signed,
     key_id,
     read_public_key,
@@ -32,10 +33,13 @@ from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 
 @dataclass(frozen=True, slots=True)
 class Verifier:
-    """Verifies tokens according to one section of the settings. public: by mesh, then by key id.
+    """Verifies one type of token according to its section of the control plane's settings.
 
-    closes_on_expiry: whether the token of an open stream must not have expired either.
-    renews: the setting `enableRenewal`.
+    Attributes:
+        use_secrets: Whether the signing keys in the store are accepted.
+        public: The configured public keys as PEM, by mesh and then by key ID. The mesh "" applies to all meshes.
+        closes_on_expiry: Whether an open stream ends when its token expires.
+        renews: Whether such tokens may be renewed (the setting `enableRenewal`).
     """
 
     use_secrets: bool
@@ -44,30 +48,41 @@ class Verifier:
     renews: bool = True
 
     def public_keys(self, keys: Keys) -> dict[str, bytes]:
-        """Return the keys in the settings for one type of token, by key id."""
+        """Return the configured public keys by key ID. A key for the token's mesh overrides a general one."""
         return dict(self.public.get("", {})) | dict(self.public.get(keys.mesh, {}))
 
     def verify(
         self, reader: Reader, keys: Keys, token: str, now_s: float, *, is_open: bool = False
     ) -> dict[str, Any]:
-        """Return the claims of the token. is_open: it is that of an open stream. Raises InvalidToken."""
-        public, ignore_expiry = self.public_keys(keys), is_open and not self.closes_on_expiry
+        """Verify a token with the keys that the settings allow, and return its claims.
+
+        Args:
+            is_open: Whether the token belongs to a stream that is already open. The settings may let such a stream
+                outlive the token's expiry, but never its revocation.
+
+        Raises:
+            InvalidToken: The token is forged, expired, revoked or of the wrong type.
+        """
+        public = self.public_keys(keys)
         if not self.use_secrets and not public:
             raise InvalidToken("no key is configured to verify such tokens")
-        ignore_expiry = ignore_expiry or _is_readmitted(reader, keys, token, now_s)
+        may_outlive_token = is_open and not self.closes_on_expiry
+        ignore_expiry = may_outlive_token or _is_readmitted(reader, keys, token, now_s)
         return verify(
             reader, keys, token, now_s, public, use_secrets=self.use_secrets, ignore_expiry=ignore_expiry
         )
 
     def signed_claims(self, reader: Reader, keys: Keys, token: str) -> dict[str, Any]:
-        """Return the claims of a token with a valid signature, otherwise {}. This must not decide on access."""
+        """Return a token's claims if its signature is valid, otherwise {}.
+
+        Never grant access on this result: the token may be expired or revoked.
+        """
         try:
             kid = key_id(token)
         except (jwt.PyJWTError, ValueError):
             return {}
-        if (configured := self.public_keys(keys).get(kid)) is not None:
-            return claims_if_signed(token, [configured])
-        return claims_if_signed(token, keys.verifying(reader, kid) if self.use_secrets else [])
+        pems = candidate_keys(reader, keys, kid, self.public_keys(keys), use_secrets=self.use_secrets)
+        return claims_if_signed(token, pems)
 
 
 def _is_readmitted(reader: Reader, keys: Keys, token: str, now_s: float) -> bool:
@@ -75,12 +90,22 @@ def _is_readmitted(reader: Reader, keys: Keys, token: str, now_s: float) -> bool
     readmitted = READMITTED_TOKENS.get(reader, keys.revocations)
     if not readmitted or len(token) > TOKEN_CHARS_MAX:
         return False
+    # Unverified claims suffice here, because the caller goes on to check the signature.
     claims = unverified_claims(token)
-    return isinstance(claims.get("exp"), int | float) and now_s < readmitted.get(str(claims.get("jti")), 0)
+    waived_until_s = readmitted.get(str(claims.get("jti")), 0)
+    # A token without an expiry was never valid, and must not become so.
+    return isinstance(claims.get("exp"), int | float) and now_s < waived_until_s
 
 
 def verifier(settings: Validator, path: str) -> Verifier:
-    """Read the keys of the section at `path`. Raises Unusable, which names the invalid key."""
+    """Build a token verifier from a section of the settings, loading its public keys.
+
+    Args:
+        path: The section's name, for error messages.
+
+    Raises:
+        Unusable: A key has no ID, cannot be read, or is not an RSA key.
+    """
     public: dict[str, dict[str, bytes]] = {}
     for number, key in enumerate(settings.public_keys):
         where = f"{path}.publicKeys[{number}]"
@@ -96,7 +121,11 @@ def verifier(settings: Validator, path: str) -> Verifier:
 
 
 def stream_verifier(settings: ProxyToken, path: str) -> Verifier:
-    """The same for the tokens of proxies or zones, whose section is at `path`."""
+    """Build a verifier for proxy or zone tokens, including the settings for renewal and for expiry on open streams.
+
+    Args:
+        path: The name of the settings section, for error messages.
+    """
     validator = verifier(settings.validator, f"{path}.validator")
     return replace(
         validator, closes_on_expiry=settings.close_streams_on_expiry, renews=settings.enable_renewal

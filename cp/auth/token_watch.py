@@ -26,14 +26,21 @@ from raftstore.types import Commit
 
 # Added to the expiry time of a token: `verify` still accepts it at exactly that time.
 _TICK_S = 0.001
-# The year 33658. Later times, infinity and not-a-number are no times to wait for.
+# The year 33658. No timer is set for a later time, for infinity or for NaN.
 UNIX_S_MAX = 1e12
 _REVOKED_BY = ("jti", "iat", "Name", "Zone", ISSUERS)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class WatchedToken:
-    """The token of one stream. claims: those by which it can be revoked. proxy: whose stream it is, if any."""
+    """The token of one open stream, registered to be verified again when it may have become invalid.
+
+    Attributes:
+        keys: Locates the signing keys and revocation lists for its type.
+        claims: The claims by which the token can be revoked.
+        check: Verifies the token, and closes the stream if it is invalid.
+        proxy: The resource of the stream's proxy, or None if the client is not a proxy.
+    """
 
     keys: Keys
     claims: Mapping[str, Any]
@@ -42,13 +49,18 @@ class WatchedToken:
 
 
 class TokenWatch:
-    """The tokens of the open streams of one server. clock: Unix seconds."""
+    """Verifies the tokens of a server's open streams again when they expire, are revoked, or lose their key.
+
+    Args:
+        live: The worker's copy of all resources, whose changes trigger the checks.
+        clock: Returns Unix seconds.
+    """
 
     def __init__(self, live: LiveView, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
         self._open: dict[Keys, dict[WatchedToken, None]] = {}
-        self._of_proxy: dict[ResourceKey, dict[WatchedToken, None]] = {}
-        self._ends: dict[WatchedToken, float] = {}
+        self._by_proxy: dict[ResourceKey, dict[WatchedToken, None]] = {}
+        self._expiries: dict[WatchedToken, float] = {}
         self._unchecked: dict[WatchedToken, None] = {}
         self._checking: asyncio.Handle | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -56,25 +68,29 @@ class TokenWatch:
         live.subscribe(self._on_view_change)
 
     def __len__(self) -> int:
-        """The number of tokens of which anything is kept."""
-        return len(set(self._ends).union(self._unchecked, *self._open.values(), *self._of_proxy.values()))
+        """Return the number of tokens that any internal table still holds, so that tests can detect leaks."""
+        return len(set(self._expiries).union(self._unchecked, *self._open.values(), *self._by_proxy.values()))
 
     def add(
         self, keys: Keys, token: str, check: Callable[[], None], proxy: ResourceKey | None = None
     ) -> WatchedToken:
-        """Watch a token until `remove`. check: verifies it, and ends the stream if it is invalid; must not block.
-        proxy: a resource that the token has to cover, also after it has changed."""
+        """Start watching an open stream's token, and return the handle for `remove`.
+
+        Args:
+            check: Verifies the token, and closes the stream if it is invalid. It must not block.
+            proxy: The resource of the stream's proxy. The token is also checked whenever this resource changes.
+        """
         claims = unverified_claims(token)
         watched = WatchedToken(
             keys, {name: claims[name] for name in _REVOKED_BY if name in claims}, check, proxy
         )
         if proxy is not None:
-            self._of_proxy.setdefault(proxy, {})[watched] = None
+            self._by_proxy.setdefault(proxy, {})[watched] = None
         self._open.setdefault(keys, {})[watched] = None
         expires_s = claims.get("exp")
-        # Where streams need no token nobody has verified this one: it may claim any number, or none.
+        # If authentication is turned off, the token is unverified, and its expiry may be any value.
         if isinstance(expires_s, int | float) and 0 <= expires_s < UNIX_S_MAX:
-            self._ends[watched] = end_s = expires_s + SKEW_S + _TICK_S
+            self._expiries[watched] = end_s = expires_s + SKEW_S + _TICK_S
             if self._timer is None or end_s < self._wake_s:
                 self._arm(end_s)
         return watched
@@ -85,12 +101,12 @@ class TokenWatch:
         if not self._open[watched.keys]:
             del self._open[watched.keys]
         if watched.proxy is not None:
-            del self._of_proxy[watched.proxy][watched]
-            if not self._of_proxy[watched.proxy]:
-                del self._of_proxy[watched.proxy]
-        self._ends.pop(watched, None)
+            del self._by_proxy[watched.proxy][watched]
+            if not self._by_proxy[watched.proxy]:
+                del self._by_proxy[watched.proxy]
+        self._expiries.pop(watched, None)
         self._unchecked.pop(watched, None)
-        if not self._ends and self._timer is not None:
+        if not self._expiries and self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
@@ -98,7 +114,7 @@ class TokenWatch:
     def watching(
         self, keys: Keys, token: str, check: Callable[[], None], proxy: ResourceKey | None = None
     ) -> Iterator[None]:
-        """Watch a token during a block, and check it at once: it may have been revoked since its admission."""
+        """Watch a token during a `with` block. It is checked on entry, as it may have been revoked meanwhile."""
         watched = self.add(keys, token, check, proxy)
         try:
             check()
@@ -109,28 +125,29 @@ class TokenWatch:
     # --- revocations, keys and time ---------------------------------------------------------------
 
     def _on_view_change(self, view: View, changes: Changes, commit: Commit | None) -> None:
-        if self._open and (
-            secrets := [key for key in changes.keys if key.kind in ("Secret", "GlobalSecret")]
-        ):
+        if not self._open:
+            return
+        secrets = [key for key in changes.keys if key.kind in ("Secret", "GlobalSecret")]
+        if secrets:
             for keys, tokens in list(self._open.items()):
                 self._recheck(_affected(view, secrets, keys, tokens))
-        # At once, because the stream would get the certificate of whatever its Dataplane has become.
+        # These checks are not deferred: the stream would get a certificate for the Dataplane's new identity meanwhile.
         for key in changes.keys:
-            for watched in list(self._of_proxy.get(key, ())):
+            for watched in list(self._by_proxy.get(key, ())):
                 watched.check()
         # With a MeshIdentity, the labels that a proxy chose become its name (proxy_claims.check_workload).
         for mesh in {key.mesh for key in changes.keys if key.kind == "MeshIdentity"}:
             self._recheck(self._open.get(of_dataplanes(mesh), ()))
 
-    def _on_time(self) -> None:
+    def _check_expired(self) -> None:
         self._timer = None
         now_s = self._clock()
-        ended = [watched for watched, end_s in self._ends.items() if end_s <= now_s]
+        ended = [watched for watched, end_s in self._expiries.items() if end_s <= now_s]
         for watched in ended:
-            del self._ends[watched]
+            del self._expiries[watched]
         self._recheck(ended)
-        if self._ends:
-            self._arm(min(self._ends.values()))
+        if self._expiries:
+            self._arm(min(self._expiries.values()))
 
     def _arm(self, end_s: float) -> None:
         """Set the timer for the expiry of a token. It also fires periodically: the system clock may be changed."""
@@ -138,30 +155,30 @@ class TokenWatch:
             self._timer.cancel()
         wait_s = min(max(end_s - self._clock(), 0.0), CLOCK_CHECK_S)
         self._wake_s = self._clock() + wait_s
-        self._timer = asyncio.get_running_loop().call_later(wait_s, self._on_time)
+        self._timer = asyncio.get_running_loop().call_later(wait_s, self._check_expired)
 
     # --- checking ---------------------------------------------------------------------------------
 
     def _recheck(self, tokens: Iterable[WatchedToken]) -> None:
-        """Check these tokens: the first ones now, the others in the next event-loop iterations."""
+        """Verify these tokens again in batches, one for each event-loop iteration, so that the loop is not blocked."""
         self._unchecked.update(dict.fromkeys(tokens))
         if self._checking is None:
-            self._check_some()
+            self._check_next_batch()
 
-    def _check_some(self) -> None:
+    def _check_next_batch(self) -> None:
         self._checking = None
         for watched in list(islice(self._unchecked, TOKENS_AT_ONCE)):
             if watched in self._unchecked:  # a check may end other streams, too
                 del self._unchecked[watched]
                 watched.check()
         if self._unchecked:
-            self._checking = asyncio.get_running_loop().call_soon(self._check_some)
+            self._checking = asyncio.get_running_loop().call_soon(self._check_next_batch)
 
 
 def _affected(
     view: View, secrets: Sequence[ResourceKey], keys: Keys, tokens: Iterable[WatchedToken]
 ) -> list[WatchedToken]:
-    """The tokens that may be affected by these changed secrets."""
+    """Return the tokens to verify again after secrets changed: all for a signing key, else only the revoked ones."""
     names = {key.name for key in secrets if (key.kind, key.mesh) == (keys.kind, keys.mesh)}
     if any(name.startswith((keys.prefix, keys.public_prefix)) for name in names):
         return list(tokens)

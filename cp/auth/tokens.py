@@ -1,14 +1,14 @@
-"""Tokens of users, proxies and zones: signed by keys that are resources, so by any replica.
+"""Issue and verify the tokens of users, proxies and zones: RS256 JSON web tokens with Kuma's claims.
 
-RS256 JSON web tokens with Kuma's claims. A signing key is a secret, `<prefix>-<serial>`; the
-highest serial signs, and every existing key verifies. To rotate a key, add one, and remove the old one
-once the tokens that it signed have expired. Another secret lists the revoked tokens (cp/auth/revocations.py).
+Signing keys are secrets named `<prefix>-<serial>` in the replicated store, so any replica can sign. The key with the
+highest serial signs, and every existing key verifies. To rotate a key, add a new one, and remove the old one once its
+tokens have expired. Another secret lists the revoked tokens (cp/auth/revocations.py).
 
-A zone under Global signs with a key of its own, `<prefix>-local-<serial>`, so its tokens are valid nowhere else. Their
-key id, `local-<serial>-<serial of Global's key>`, ties them to the newest key of Global: when that key is removed, the
-tokens that zones issued or renewed in its time end, too.
+A zone under a global control plane signs with its own key, `<prefix>-local-<serial>`, so its tokens are valid nowhere
+else. Their key ID, `local-<serial>-<global serial>`, also names the newest global key. Removing that key therefore
+invalidates the tokens that zones issued or renewed while it was the newest.
 
-Pure functions of a view and a time; parsed keys are cached by content.
+This module does no I/O. All times are Unix seconds.
 """
 
 from __future__ import annotations
@@ -57,10 +57,14 @@ class NoSigningKey(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """Where the signing keys of one type of token are stored: kind, mesh and name prefix of the secrets.
+    """Locates the secrets that hold the signing keys and the revocation list for one type of token.
 
-    claims: claims that only tokens of this type have. A configured public key may have signed tokens of other types
-    as well, whose missing claims must not be mistaken for claims that allow any value.
+    Attributes:
+        kind: "Secret" or "GlobalSecret".
+        mesh: The mesh that contains the secrets, or "" for GlobalSecrets.
+        prefix: The name of a signing key's secret, without the serial number.
+        revocations: The name of the secret with the revocation list.
+        claims: The claims that only tokens of this type have. They tell the types apart if one key signs several.
     """
 
     kind: str
@@ -71,60 +75,75 @@ class Keys:
 
     @property
     def public_prefix(self) -> str:
-        """The name prefix of the public keys that a zone gets from Global."""
+        """The name prefix of the secrets in which a zone receives the global control plane's public keys."""
         return self.prefix.replace("-signing-key", "-signing-public-key", 1)
 
     @property
     def local(self) -> Keys:
-        """The keys that a zone under Global has for itself."""
+        """The location of a zone's own signing keys, whose tokens are valid only in that zone."""
         return replace(self, prefix=f"{self.prefix}-{LOCAL}")
 
     @property
     def revocation_lists(self) -> tuple[ResourceKey, ...]:
-        """The secrets that list revoked tokens."""
+        """The resource keys of all secrets that can list revoked tokens of this type."""
         return (*self.kuma_revocation_lists, LOCAL_REVOCATIONS)
 
     @property
     def kuma_revocation_lists(self) -> tuple[ResourceKey, ...]:
-        """The lists that Kuma reads, too. Its users keep that of a mesh in either kind of secret."""
+        """The revocation secrets that Kuma also reads. A mesh's list can be a Secret or a GlobalSecret."""
         own = ResourceKey(self.kind, self.mesh, self.revocations)
         return (own, ResourceKey("GlobalSecret", "", self.revocations)) if self.mesh else (own,)
 
     def exist(self, reader: Reader) -> bool:
-        """Return whether there is a key that can sign."""
+        """Return whether the store contains a private key that can sign tokens of this type."""
         return self.newest(reader) is not None
 
     def newest(self, reader: Reader) -> tuple[str, bytes] | None:
-        """(key id, PEM) of the key that signs."""
-        local, shared = max(self.local.serials(reader), default=None), self.shared_serials(reader)
-        if local is not None and shared:
-            return f"{LOCAL}-{local[0]}-{max(shared)}", local[1]
-        serial = max(self.serials(reader), default=None)
-        return None if serial is None else (str(serial[0]), serial[1])
+        """Return the key ID and PEM of the private key that signs new tokens, or None if there is none.
+
+        A zone's own key is preferred to a shared one.
+        """
+        local_key = max(self.local.serials(reader), default=None)
+        shared_serials = self.shared_serials(reader)
+        if local_key is not None and shared_serials:
+            serial, pem = local_key
+            return f"{LOCAL}-{serial}-{max(shared_serials)}", pem
+        shared_key = max(self.serials(reader), default=None)
+        if shared_key is None:
+            return None
+        serial, pem = shared_key
+        return str(serial), pem
 
     def verifying(self, reader: Reader, kid: str) -> list[bytes]:
-        """The PEM of the keys with an id. A zone that was started alone has keys with the same ids as its Global."""
-        if local := _LOCAL_KEY_ID.fullmatch(kid):
-            if int(local[2]) not in self.shared_serials(reader):
-                return []
-            return [pem for serial, pem in self.local.serials(reader) if serial == int(local[1])]
-        return [pem for serial, pem in (*self.serials(reader), *self.of_global(reader)) if str(serial) == kid]
+        """Return the PEM of each stored key that may verify a token with the key ID `kid`.
+
+        There can be two, because a zone that began standalone has used the same IDs as its global control plane.
+        """
+        local_id = _LOCAL_KEY_ID.fullmatch(kid)
+        if local_id is None:
+            shared_keys = (*self.serials(reader), *self.of_global(reader))
+            return [pem for serial, pem in shared_keys if str(serial) == kid]
+        local_serial, global_serial = map(int, local_id.groups())
+        # Removing a global key must also invalidate the tokens that zones have renewed from its tokens.
+        if global_serial not in self.shared_serials(reader):
+            return []
+        return [pem for serial, pem in self.local.serials(reader) if serial == local_serial]
 
     def known_to_zone(self, reader: Reader, kid: str) -> str:
-        """Return the zone that also has the private key with this id; "" if there is none."""
+        """Return the zone from which a signing key was imported, and which can still sign with it, or ""."""
         secret = reader.get(self.kind, self.mesh, f"{self.prefix}-{kid}")
         return secret.labels.get(KNOWN_TO_ZONE, "") if secret is not None else ""
 
     def shared_serials(self, reader: Reader) -> set[int]:
-        """Return the serials of the private and public keys that are not local."""
+        """Return the serial numbers of all stored private and public keys, except for a zone's own keys."""
         return {serial for serial, _ in (*self.serials(reader), *self.of_global(reader))}
 
     def serials(self, reader: Reader) -> Iterator[tuple[int, bytes]]:
-        """(serial, PEM) of each existing key."""
+        """Yield the serial number and PEM of each stored private signing key."""
         yield from self._numbered(reader, self.prefix)
 
     def of_global(self, reader: Reader) -> Iterator[tuple[int, bytes]]:
-        """(serial, PEM) of the public keys with which a zone verifies what Global has signed."""
+        """Yield the serial number and PEM of each public key that this zone got from the global control plane."""
         yield from self._numbered(reader, self.public_prefix)
 
     def _numbered(self, reader: Reader, prefix: str) -> Iterator[tuple[int, bytes]]:
@@ -142,13 +161,13 @@ ZONE = Keys("GlobalSecret", "", ZONE_TOKEN_KEY, "zone-token-revocations", _OF_ZO
 
 
 def of_dataplanes(mesh: str) -> Keys:
-    """Return the keys of a mesh's proxy tokens. Each mesh has its own: a token of one is not valid in another."""
+    """Locate the signing keys for a mesh's Dataplane tokens. A token of one mesh is not valid in another."""
     prefix, revocations = token_key_prefix(mesh), revocation_list_name(mesh)
     return Keys("Secret", mesh, prefix, revocations, _OF_DATAPLANES)
 
 
 def of_proxies(mesh: str) -> Keys:
-    """Return the keys of a mesh's proxy tokens; for the mesh "", those of zone proxies."""
+    """Locate the signing keys for a mesh's proxies, or for zone ingresses and egresses if `mesh` is ""."""
     return of_dataplanes(mesh) if mesh else ZONE
 
 
@@ -156,13 +175,13 @@ def of_proxies(mesh: str) -> Keys:
 
 
 def new_key() -> bytes:
-    """Generate a signing key; returns PEM. Takes about a tenth of a second of CPU."""
+    """Generate an RSA signing key, and return it as PEM. This takes about a tenth of a second of CPU time."""
     key = rsa.generate_private_key(public_exponent=65537, key_size=KEY_BITS)
     return private_pem(key, is_traditional=True)
 
 
 def key_document(keys: Keys, pem: bytes, serial: int = 1) -> dict[str, Any]:
-    """Return the secret that holds a signing key."""
+    """Return the Secret or GlobalSecret document that stores a signing key under a serial number."""
     document = {"type": keys.kind, "name": f"{keys.prefix}-{serial}", "data": base64.b64encode(pem).decode()}
     return document | {"mesh": keys.mesh} if keys.mesh else document
 
@@ -187,7 +206,7 @@ def read_public_key(pem: bytes) -> rsa.RSAPublicKey:
 
 
 def public_pem(pem: bytes) -> str:
-    """Return the public key of a key, in the format of the settings. Raises ValueError."""
+    """Return the public part of an RSA key as PKCS #1 PEM. Raises ValueError if the key cannot be read."""
     form = serialization.PublicFormat.PKCS1
     return read_public_key(pem).public_bytes(serialization.Encoding.PEM, form).decode()
 
@@ -196,13 +215,17 @@ def public_pem(pem: bytes) -> str:
 
 
 def issue(reader: Reader, keys: Keys, claims: Mapping[str, Any], now_s: int, valid_s: float) -> str:
-    """Sign a token with the newest key. Raises NoSigningKey."""
+    """Create a token with a new ID that is valid for `valid_s` seconds, signed with the newest stored key.
+
+    Raises:
+        NoSigningKey: The store has no usable key for this type of token.
+    """
     issued_s = read_revocations(reader, keys).issue_time(name_in(claims), now_s)
-    return signed_with_newest(reader, keys, _completed({**claims, "iat": issued_s}, now_s, valid_s))
+    return signed_with_newest(reader, keys, _with_id_and_times({**claims, "iat": issued_s}, now_s, valid_s))
 
 
 def signed_with_newest(reader: Reader, keys: Keys, claims: dict[str, Any]) -> str:
-    """Return a token with exactly these claims. Raises NoSigningKey."""
+    """Sign these claims with the newest stored key, without adding an ID or times. Raises NoSigningKey."""
     newest = keys.newest(reader)
     if newest is None:
         where = f" in mesh {keys.mesh!r}" if keys.mesh else ""
@@ -215,16 +238,23 @@ def signed_with_newest(reader: Reader, keys: Keys, claims: dict[str, Any]) -> st
 
 
 def sign(pem: bytes, kid: str, claims: Mapping[str, Any], now_s: int, valid_s: float) -> str:
-    """Sign a token with a private key in PEM format, which verifiers know as `kid`. Raises ValueError."""
-    return _signed(pem, kid, _completed(claims, now_s, valid_s))
+    """Create a token that is valid for `valid_s` seconds, signed with a given private key instead of a stored one.
+
+    Args:
+        kid: The key ID under which verifiers know the public key.
+
+    Raises:
+        ValueError: `pem` is not a usable RSA private key.
+    """
+    return _signed(pem, kid, _with_id_and_times(claims, now_s, valid_s))
 
 
 def _signed(pem: bytes, kid: str, claims: dict[str, Any]) -> str:
     return jwt.encode(claims, _private(pem), algorithm=ALGORITHM, headers={"kid": kid})
 
 
-def _completed(claims: Mapping[str, Any], now_s: int, valid_s: float) -> dict[str, Any]:
-    """The claims with an id and times."""
+def _with_id_and_times(claims: Mapping[str, Any], now_s: int, valid_s: float) -> dict[str, Any]:
+    """Return the claims with a random token ID (`jti`), and the times `iat`, `nbf` and `exp`."""
     times = {
         "iat": claims.get("iat", now_s),
         "nbf": now_s - SKEW_S,
@@ -259,17 +289,24 @@ def user_claims(name: str, groups: Sequence[str]) -> dict[str, Any]:
 
 
 class _Signed(NamedTuple):
-    """A token whose signature was found to be that of the key `pem`."""
+    """A cache entry for a token whose signature has been verified.
+
+    Attributes:
+        kid: The key ID in the token's header.
+        pem: The key that verified the signature.
+        claims: The decoded claims.
+    """
 
     kid: str
     pem: bytes
     claims: dict[str, Any]
 
 
-# Each report of a proxy has its token. Only parsing and the signature are remembered: whether the key still exists, the
-# times and the revocations are checked each time. Nobody without a signed token can add an entry.
+# Proxies send their token with every report, so verified signatures are cached. The existence of the key, the times
+# and the revocations are still checked each time. Only a validly signed token adds an entry.
 _SIGNED: dict[str, _Signed] = {}
-_SIGNED_MAX, _SIGNED_CHARS_MAX = 5_000, 2_048
+_SIGNED_MAX = 5_000
+_SIGNED_CHARS_MAX = 2_048
 
 
 def token_in(headers: Mapping[str, str]) -> str:
@@ -278,7 +315,7 @@ def token_in(headers: Mapping[str, str]) -> str:
 
 
 def unverified_claims(token: str) -> dict[str, Any]:
-    """Return what a token claims, whoever signed it; {} if it is no token."""
+    """Decode a token's claims without verifying its signature. Return {} if the token is malformed."""
     if (known := _SIGNED.get(token)) is not None:
         return dict(known.claims)
     try:
@@ -288,7 +325,7 @@ def unverified_claims(token: str) -> dict[str, Any]:
 
 
 def key_id(token: str) -> str:
-    """Return the id of the key that a token claims to be signed with. Raises jwt.PyJWTError."""
+    """Return the unverified key ID in a token's header. Raises jwt.PyJWTError if the token is malformed."""
     known = _SIGNED.get(token)
     return known.kid if known is not None else str(jwt.get_unverified_header(token).get("kid", "0"))
 
@@ -303,48 +340,70 @@ def verify(
     use_secrets: bool = True,
     ignore_expiry: bool = False,
 ) -> dict[str, Any]:
-    """Return the claims of a token, if one of the keys signed it and it is not revoked. Raises InvalidToken.
+    """Check a token's signature, type, validity period and revocation, and return its claims.
 
-    public_keys: further keys by their `kid`, for tokens that were issued elsewhere.
-    use_secrets: whether the keys in the log are used as well.
-    ignore_expiry: for a stream that was admitted while its token was valid.
+    Args:
+        keys: Identifies the expected type of token, and its stored keys.
+        public_keys: Additional keys by key ID, for tokens that were signed offline. They take precedence.
+        use_secrets: Whether the stored keys are accepted as well.
+        ignore_expiry: Whether to skip the validity period, as for a stream that opened while the token was valid.
+
+    Raises:
+        InvalidToken: One of the checks failed.
     """
+    # Anybody can send a token, so the work of parsing it is bounded.
     if len(token) > TOKEN_CHARS_MAX:
         raise InvalidToken(f"the token is longer than {TOKEN_CHARS_MAX} characters")
     try:
         kid = key_id(token)
-        configured = dict(public_keys or {}).get(kid)
-        pems = [configured] if configured is not None else []
-        if configured is None and use_secrets:
-            pems = keys.verifying(reader, kid)
+        pems = candidate_keys(reader, keys, kid, public_keys or {}, use_secrets=use_secrets)
         if not pems:
             raise InvalidToken(
-                f"there is no signing key with the key id {kid[:40]!r}{_other_type(token, keys)}"
+                f"there is no signing key with the key id {kid[:40]!r}{_wrong_type_hint(token, keys)}"
             )
         claims = _signed_claims(token, pems)
     except (jwt.PyJWTError, ValueError) as error:
-        raise InvalidToken(f"the token is not valid: {error}{_other_type(token, keys)}") from error
-    if "Join" in claims and "Join" not in keys.claims:
-        raise InvalidToken("this is a join token; give it to the proxy with --join-token-file")
-    if foreign := claims.keys() & (_OF_USERS | _OF_ZONES | _OF_DATAPLANES) - keys.claims:
-        raise InvalidToken(f"the token is of another type: it has the claims {', '.join(sorted(foreign))}")
+        raise InvalidToken(f"the token is not valid: {error}{_wrong_type_hint(token, keys)}") from error
+    _check_type(claims, keys)
     if not ignore_expiry:
         _check_times(claims, now_s)
     if read_revocations(reader, keys).covers(claims):
         raise InvalidToken("the token is revoked")
+    # The caller gets a copy, so that it cannot change the cached claims.
     return dict(claims)
 
 
+def candidate_keys(
+    reader: Reader, keys: Keys, kid: str, public_keys: Mapping[str, bytes], *, use_secrets: bool
+) -> list[bytes]:
+    """Return the PEM keys to try for a key ID: the configured public key, or else the stored keys if `use_secrets`."""
+    if kid in public_keys:
+        return [public_keys[kid]]
+    return keys.verifying(reader, kid) if use_secrets else []
+
+
+def _check_type(claims: Mapping[str, Any], keys: Keys) -> None:
+    """Raise InvalidToken if the claims belong to another type of token, such as a user token sent by a proxy."""
+    # A join token has the signature of a proxy token, but may only be exchanged for one.
+    if "Join" in claims and "Join" not in keys.claims:
+        raise InvalidToken("this is a join token; give it to the proxy with --join-token-file")
+    # One offline key may sign several types. The claims that another type lacks would be read as "any value".
+    of_other_types = (_OF_USERS | _OF_ZONES | _OF_DATAPLANES) - keys.claims
+    foreign = claims.keys() & of_other_types
+    if foreign:
+        raise InvalidToken(f"the token is of another type: it has the claims {', '.join(sorted(foreign))}")
+
+
 def claims_if_signed(token: str, pems: Sequence[bytes]) -> dict[str, Any]:
-    """Return the claims if one of the keys signed the token, otherwise {}. It may be expired or revoked."""
+    """Return a token's claims if one of the keys signed it, otherwise {}. Expiry and revocation are not checked."""
     try:
         return dict(_signed_claims(token, pems)) if pems else {}
     except (jwt.PyJWTError, ValueError):
         return {}
 
 
-def _other_type(token: str, keys: Keys) -> str:
-    """Return the end of an error message if a token claims to be of another type than these keys sign, else ""."""
+def _wrong_type_hint(token: str, keys: Keys) -> str:
+    """Return a hint for an error message if the client sent the wrong type of token, otherwise ""."""
     claims = unverified_claims(token).keys()
     types = {"user": _OF_USERS, "zone": _OF_ZONES, "dataplane": _OF_DATAPLANES}
     given = next((name for name, own in types.items() if own & claims), "")
@@ -356,8 +415,10 @@ def _other_type(token: str, keys: Keys) -> str:
 
 
 def _signed_claims(token: str, pems: Sequence[bytes]) -> dict[str, Any]:
-    """The claims, if one of the keys signed the token. Raises jwt.PyJWTError and ValueError."""
-    if (known := _SIGNED.get(token)) is not None and known.pem in pems:
+    """Return a token's claims if one of the keys signed it. Otherwise raise jwt.PyJWTError or ValueError."""
+    known = _SIGNED.get(token)
+    # A cached signature counts only while its key is still accepted.
+    if known is not None and known.pem in pems:
         return known.claims
     for pem in pems[:-1]:
         with contextlib.suppress(jwt.InvalidSignatureError):
@@ -366,6 +427,7 @@ def _signed_claims(token: str, pems: Sequence[bytes]) -> dict[str, Any]:
 
 
 def _check_signature(token: str, pem: bytes) -> dict[str, Any]:
+    # `_check_times` checks the times against the cluster's clock. PyJWT would use this machine's.
     options: Any = {"verify_exp": False, "verify_nbf": False, "verify_iat": False, "verify_aud": False}
     claims = jwt.decode(token, read_public_key(pem), algorithms=[ALGORITHM], options=options)
     if len(token) <= _SIGNED_CHARS_MAX:
@@ -376,16 +438,24 @@ def _check_signature(token: str, pem: bytes) -> dict[str, Any]:
 
 
 def time_for(token: str, bounds: tuple[float, float]) -> float:
-    """Return the time at which to verify a token while it is only known to be within these bounds (Unix seconds)."""
+    """Choose the time at which to verify a token, so that it passes if it is valid at any time within `bounds`.
+
+    Args:
+        bounds: The earliest and latest possible current time. They differ while the replicas' clocks disagree.
+    """
     earliest, latest = bounds
-    begins = (
-        unverified_claims(token).get("nbf") if earliest < latest and len(token) <= TOKEN_CHARS_MAX else None
-    )
-    return min(begins, latest) if isinstance(begins, int | float) and begins > earliest else earliest
+    if earliest >= latest or len(token) > TOKEN_CHARS_MAX:
+        return earliest
+    not_before = unverified_claims(token).get("nbf")
+    if isinstance(not_before, int | float) and not_before > earliest:
+        # The claim is not verified yet, so it must not move the time beyond the bounds.
+        return min(not_before, latest)
+    return earliest
 
 
 def _check_times(claims: Mapping[str, Any], now_s: float) -> None:
-    expires, begins = claims.get("exp"), claims.get("nbf", 0)
+    expires = claims.get("exp")
+    begins = claims.get("nbf", 0)
     if not isinstance(expires, int | float) or isinstance(expires, bool):
         raise InvalidToken("the token has no expiry time (exp)")
     if not isinstance(begins, int | float):
@@ -398,11 +468,11 @@ def _check_times(claims: Mapping[str, Any], now_s: float) -> None:
 
 
 def read_revocations(reader: Reader, keys: Keys) -> Revocations:
-    """Return the revoked tokens of this type."""
+    """Return the merged revocation lists that apply to one type of token."""
     return read_lists(reader, keys.revocation_lists)
 
 
 def read_lists(reader: Reader, lists: Sequence[ResourceKey]) -> Revocations:
-    """Return the union of some revocation lists."""
+    """Read token revocation lists from these secrets, and merge them. Missing secrets are skipped."""
     secrets = (reader.get(*key) for key in lists)
     return parse(b",".join(secret.spec.value() for secret in secrets if secret is not None))

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import orjson
 
 from cp.auth.pod_tokens import PodToken, PodTokens, check_name, is_proxy_of, not_found, pod_token
-from cp.auth.proxy_binding import binding_of, check_new, check_own, check_stored
+from cp.auth.proxy_binding import WrittenBy, binding_of, check_new, check_own, check_stored
 from cp.auth.proxy_claims import Claims, check_names, check_origin, check_scope, check_zone, check_zone_proxy
 from cp.auth.renewal import lifetime_s
 from cp.auth.revocations import name_in
@@ -275,7 +275,8 @@ class TokenAdmission:
         check_zone(claims, self._zone)
         binding, left_out = binding_of(claims, self._binding), set[Pair]()
         if stored is not None:
-            check_stored(claims, binding, stored, view, by_operator=verdict.by_operator)
+            written_by = WrittenBy.OPERATOR if verdict.by_operator else WrittenBy.PROXY
+            check_stored(claims, binding, stored, view, written_by)
         if proxy.document is not None and not verdict.by_operator:
             sent = _sent(proxy)
             check_origin(sent)

@@ -211,7 +211,7 @@ def test_tokens_that_nobody_verified_may_claim_any_time(expires: float) -> None:
         wire = await world.connect(jwt.encode({"exp": expires}, PEM, algorithm="RS256"))
         await asyncio.sleep(CLOCK_CHECK_S)
         assert (len(wire.sent), wire.ends) == (1, [])
-        assert all(each < 1e12 for each in world.tokens._ends.values())
+        assert all(each < 1e12 for each in world.tokens._expiries.values())
 
     run(work())
 
