@@ -181,3 +181,13 @@ async def test_revoking_an_instance_warns_of_its_join_token(api: Api, cli: Cli) 
     assert join_id not in await warnings("db-1")
     await cli("revoke", "token", "--id", join_id, api=api)
     assert join_id not in await warnings("web-1")
+
+
+async def test_global_revokes_an_issuer_in_the_lists_that_zones_receive(make_api: ApiFactory) -> None:
+    api = await make_api(**SETTINGS | {"KUMA_ACCESS_TYPE": "static", "KUMA_MODE": "global"})
+    await api.mesh()
+    assert (await api.call("POST", "/tokens/revocations", {"issuedBy": "eve"})).status == 200
+    for keys in (tokens.ZONE, tokens.of_dataplanes("default")):
+        revocations = tokens.read_lists(api.worker.live.view, keys.kuma_revocation_lists)
+        assert revocations.covers({"Issuers": ["global/eve"], "iat": 1})
+        assert not revocations.covers({"Issuers": ["zone/eve"], "iat": 1})
