@@ -216,7 +216,8 @@ class View:
 
     def count_listed(self, index: str, *parts: str) -> int:
         """Return the length of the result of `lookup`, without sorting it."""
-        return len(self._entries.get((INDEXES[index].name, *parts), ()))
+        listed = self._entries.get((INDEXES[index].name, *parts), ())
+        return len(listed if isinstance(listed, tuple) else listed.members)
 
     def is_listed(self, index: str, *parts: str) -> bool:
         """Return whether `lookup` has a result, without sorting it."""

@@ -152,16 +152,14 @@ class Backends:
         self._legacy = legacy
         self._items: dict[str, tuple[Item, ...]] = {}
         self._configs: dict[str, Callable[[], KindConfigs]] = {}
-        self._namespaces: set[str] = set()
-        self._has_multi_zone_service = False
+        self._namespaces: set[str] = set()  # "*" for a service that can have members in any namespace
 
     def tags_to_send(self, profile: Profile) -> Pairs:
         """Return the tags that a client sends with its requests to these backends."""
         if profile.client_tags or not profile.namespace_tags:
             return profile.client_tags
-        injects_faults = self._namespaces & policy_sets.fault_namespaces(self._ctx, profile.mesh)
-        # A multi-zone service can have members in any namespace.
-        return profile.namespace_tags if injects_faults or self._has_multi_zone_service else ()
+        receivers = {"*", *policy_sets.fault_namespaces(self._ctx, profile.mesh)}
+        return profile.namespace_tags if self._namespaces & receivers else ()
 
     def configs_of(self, cluster: str) -> KindConfigs:
         """Return the policy configs for the destination of a cluster; none if it has not been added."""
@@ -175,8 +173,7 @@ class Backends:
     def add_port(self, facts: Destination, port: DestinationPort) -> str:
         """Return the cluster of one port of a destination."""
         name = cluster_name(facts, port, self._profile)
-        self._namespaces.add(facts.namespace)
-        self._has_multi_zone_service |= facts.kind == "MeshMultiZoneService"
+        self._namespaces.add("*" if facts.kind == "MeshMultiZoneService" else facts.namespace)
         if name not in self._items:
             self._items[name] = backend_items(self._ctx, self._profile, facts.kind, facts.name, port.number)
             self._configs[name] = partial(

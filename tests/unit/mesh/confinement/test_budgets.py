@@ -14,6 +14,7 @@ from cp.auth.users import ADMIN, User
 from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
+from cp.write.enforcement.budgets import namespace_refusal
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.plan import Plan
 from cp.write.planner import plan
@@ -176,3 +177,11 @@ def test_the_number_of_service_ports_in_a_namespace_is_limited() -> None:
     for further in (with_ports("c", "guest", 1), with_ports("a", "guest", 2)):
         assert "access.portsPerNamespace" in refusal(limited, full, further)
     limited(full, with_ports("a", "guest", 1), with_ports("c", "shop", 3), with_ports("c", SYSTEM, 4))
+
+
+def test_many_stored_services_and_those_of_the_same_transaction_are_counted() -> None:
+    objects = [custom("MeshService", f"web-{number}", "guest", ports=[{"port": 80}]) for number in range(20)]
+    *stored, pending, new = applied(EMPTY, *objects).list("MeshService")
+    config = config_of(RAFTMESH_DEFAULTS_SECURITY_PROFILE="strict", RAFTMESH_ACCESS_PORTS_PER_NAMESPACE="19")
+    assert not namespace_refusal(View.of(stored), new, config, stored[:1])
+    assert "20 service ports" in namespace_refusal(View.of(stored), new, config, [pending])

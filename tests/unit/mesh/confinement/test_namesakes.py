@@ -85,7 +85,7 @@ def test_a_namesake_does_not_place_a_service_in_its_zone(tag: str, is_remote: bo
     view = View.of([unvalidated(mesh(meshServices={"mode": "Exclusive"})), pay("guest")])
     outbound = {"port": 9000, "tags": {"kuma.io/service": tag}}
     caller = unvalidated(dataplane("web", networking={"outbound": [outbound]}))
-    assert bool(list(service_modes.problems_of(view, caller))) == is_remote
+    assert bool(list(service_modes._tags_of_dataplane(view, caller))) == is_remote
     assert (_zone_of(view, "default", tag, "default", {"north", "west"}) == "west") == is_remote
 
 

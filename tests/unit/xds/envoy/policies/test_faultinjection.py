@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import unvalidated
+from mesh.kinds.base import required
 from mesh.resource import K8S_NAMESPACE, POLICY_ROLE
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, HTTP_OUT, Sidecar, rules
 from tests.support.xds.envoy.worlds import (
@@ -115,6 +116,6 @@ def test_the_faults_of_a_namespace_change_only_the_calls_to_it() -> None:
         unvalidated(by_tags() | {"labels": {K8S_NAMESPACE: "guest", POLICY_ROLE: "workload-owner"}}),
     ]
     stream = DerivedConfigSource(view_of(documents)).connect(node("client"), lambda deltas: None)
-    listeners = stream.snapshot()[LISTENER]
+    listeners = required(stream.snapshot())[LISTENER]
     assert b"x-kuma-tags" in listeners["outbound:241.0.0.1:80"].body
     assert b"x-kuma-tags" not in listeners["outbound:241.0.0.2:80"].body

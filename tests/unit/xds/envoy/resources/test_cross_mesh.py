@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from mesh.kinds.base import required
 from mesh.kinds.security.revoked_instances import Instance, revocation_list_name
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import (
@@ -216,7 +217,7 @@ def test_the_owner_of_another_mesh_cannot_drain_the_gateway(of_mesh: str, author
         data = base64.b64encode(entry.encode()).decode()
         secret = {"type": "Secret", "mesh": of_mesh, "name": revocation_list_name(of_mesh), "data": data}
         stream = DerivedConfigSource(view_of([*world(), secret])).connect(node("edge-1"), lambda deltas: None)
-        return next(listener for listener in stream.snapshot()[LISTENER].values() if listener.split)
+        return next(listener for listener in required(stream.snapshot())[LISTENER].values() if listener.split)
 
     before = listener_with("a-token").split
     after = listener_with(f"instance:east:client::close{author}")
