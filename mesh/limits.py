@@ -41,7 +41,7 @@ REGEX_WORK_MAX = 200_000
 # Units of work (mesh/work) of one derivation, without those that it reads, and of one request: about two seconds.
 # The largest derivation of a mesh with 1,000 services needs a twentieth of it.
 WORK_MAX = 2_000_000
-# What is kept in the record of a resource that is set aside, to take its place. Escaping may double it.
+# The size of the substitute in the record of a quarantined resource. Escaping may double it.
 SUBSTITUTE_BYTES_MAX = 384 << 10
 # The size of a resource that is written (mesh/admission/sizes.py), such that it is checked and derived within WORK_MAX.
 LIST_ITEMS_MAX = 1_000
@@ -49,7 +49,7 @@ MAP_ENTRIES_MAX = 256
 RESOURCE_VALUES_MAX = 50_000
 ROUTE_ENTRIES_MAX = 5_000
 
-# Inbounds, outbounds and listeners of an ordinary proxy: what is left of a Dataplane that is set aside.
+# Inbounds, outbounds and listeners of an ordinary proxy: a quarantined Dataplane is cut to this many.
 ORDINARY_PORTS = 8
 
 # Units of work (mesh/work) for the status of one policy, and for all statuses of one request or mesh.

@@ -77,7 +77,7 @@ class _LockedPool:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        # A trial runs in a fork, where the thread that holds the lock would not exist.
+        # The sandbox of cp/isolation is a fork, where the thread that holds the lock would not exist.
         os.register_at_fork(
             before=self._lock.acquire, after_in_parent=self._lock.release, after_in_child=self._lock.release
         )

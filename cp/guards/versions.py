@@ -274,8 +274,8 @@ class Versions:
         base = self._view.get("MeshService", self.mesh, self.service)
         assert base is not None
         for selector in self._selectors(base.spec.selector, {self.key: value}):
-            trial = replace(base, spec=msgspec.structs.replace(base.spec, selector=selector))
-            if {each.name for each in dataplanes_of(self._view, trial)} == self._instances[value]:
+            candidate = replace(base, spec=msgspec.structs.replace(base.spec, selector=selector))
+            if {each.name for each in dataplanes_of(self._view, candidate)} == self._instances[value]:
                 return selector
         raise _refusal(
             "to",

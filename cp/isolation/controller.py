@@ -1,6 +1,6 @@
 """Turns what blocks or fails in one worker into records of the log, and lets halted meshes run again.
 
-    a mesh is halted        find the resource, set it aside, resume
+    a mesh is halted        find the resource, quarantine it, resume
     a derivation fails      find the resource and report it, for as long as it fails
     a generator fails       report its resource
     a resource has changed  delete the record about its earlier version
@@ -21,8 +21,8 @@ from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from cp.isolation import limits
-from cp.isolation.offenders import Culprit, choose_substitute, find_culprit
-from cp.isolation.sandbox import Inconclusive, Question, run_trial
+from cp.isolation.offenders import Offender, choose_substitute, find_offender
+from cp.isolation.sandbox import Experiment, Inconclusive, run_sandboxed
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
@@ -46,17 +46,17 @@ from xds.engine.turns import SHARED, Breakers
 log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
-MESH_SET_ASIDE = "its Mesh is set aside"
+MESH_QUARANTINED = "its Mesh is quarantined"
 
 
-def halt_meshes_set_aside(view: View, breakers: Breakers) -> None:
+def halt_quarantined_meshes(view: View, breakers: Breakers) -> None:
     """Nothing can be derived without a Mesh, so one that has no substitute keeps its mesh halted."""
     present = failures(view).values()
-    meshes = {f.key.name for f in present if f.key.kind == "Mesh" and f.set_aside and not f.substitute}
+    meshes = {f.key.name for f in present if f.key.kind == "Mesh" and f.quarantined and not f.substitute}
     for mesh in meshes:
-        breakers.halted[mesh] = MESH_SET_ASIDE
+        breakers.halted[mesh] = MESH_QUARANTINED
     for mesh, reason in list(breakers.halted.items()):
-        if reason == MESH_SET_ASIDE and mesh not in meshes:
+        if reason == MESH_QUARANTINED and mesh not in meshes:
             breakers.resume(mesh)
 
 
@@ -69,20 +69,20 @@ class FailureController(Collector):
         self._breakers = context.get(Breakers)
         self._connections = context.get(Connections)
         self._reporter = f"{context.config.raft.node_id}/{context.worker_number}"
-        self._trial = partial(run_trial, context.config)
+        self._sandbox = partial(run_sandboxed, context.config)
         self._causes: dict[tuple[str, str], Failure] = {}  # by mesh and error
         self._failing_since_s: dict[tuple[str, str], float] = {}
         self._unexplained_until_s: dict[str, float] = {}
         # The failures that were known when the search began, for each halted mesh.
         self._halted_with: dict[str, dict[ResourceKey, Failure]] = {}
-        halt_meshes_set_aside(self._live.view, self._breakers)
+        halt_quarantined_meshes(self._live.view, self._breakers)
         context.on_stop(self._breakers.subscribe(context.enqueue))
         registry = context.get(Metrics).registry
         registry.register(self)
         context.on_stop(partial(registry.unregister, self))
 
     def collect(self) -> Iterator[Metric]:
-        text = "Resources that are set aside, or from which something cannot be derived."
+        text = "Resources that are quarantined, or from which something cannot be derived."
         failed = GaugeMetricFamily("resource_failures", text, labels=["mesh", "resource_type", "reason"])
         present = failures(self._live.view).values()
         for labels, count in Counter(
@@ -90,15 +90,13 @@ class FailureController(Collector):
         ).items():
             failed.add_metric(labels, count)
         yield failed
-        text = (
-            "Meshes whose configuration this worker does not derive until the cause of a stall is set aside."
-        )
+        text = "Meshes whose configuration this worker does not derive until the cause of a stall is quarantined."
         yield GaugeMetricFamily("meshes_halted", text, len(self._breakers.halted))
 
     def follow(self, view: View, changes: Changes) -> Iterable[None]:
         """Reconcile after every change while there are records about failures."""
         if view.lookup("failure_record") or ("failure_record",) in changes.index_keys:
-            halt_meshes_set_aside(view, self._breakers)
+            halt_quarantined_meshes(view, self._breakers)
             yield None
 
     async def reconcile(self, key: None, view: View, now: float) -> float | None:
@@ -113,7 +111,7 @@ class FailureController(Collector):
     async def _reconcile(self) -> float | None:
         """Returns the time of the event loop at which to do it again."""
         for mesh, reason in list(self._breakers.halted.items()):
-            if reason != MESH_SET_ASIDE:
+            if reason != MESH_QUARANTINED:
                 await self._release(mesh, reason)
         now_s = asyncio.get_running_loop().time()
         for mesh in [each for each, until_s in self._unexplained_until_s.items() if until_s <= now_s]:
@@ -129,48 +127,50 @@ class FailureController(Collector):
     # --- halted meshes --------------------------------------------------------------------
 
     async def _release(self, mesh: str, reason: str) -> None:
-        """Set aside one resource that blocks a mesh; resume the mesh if there is no more."""
+        """Quarantine one resource that blocks a mesh; resume the mesh if there is no more."""
         if mesh not in self._halted_with:
             self._halted_with[mesh] = failures(self._live.view)
             text = (
                 "%s is halted while the cause is being identified; its proxies keep their configuration: %s"
             )
             log.error(text, _title(mesh), reason)
-        if await self._set_one_aside(mesh):
+        if await self._quarantine_one(mesh):
             self._context.enqueue()  # other meshes first
             return
         if self._halted_with.pop(mesh) == failures(self._live.view):
-            log.warning("%s: no resource was identified as the cause; nothing is set aside", _title(mesh))
+            log.warning("%s: no resource was identified as the cause; nothing is quarantined", _title(mesh))
             if mesh in self._unexplained_until_s:  # again: without this, it might never be derived
                 self._breakers.tolerant.add(mesh)
             self._unexplained_until_s[mesh] = asyncio.get_running_loop().time() + limits.TOLERANT_S
-        if self._breakers.halted.get(mesh) != MESH_SET_ASIDE:
+        if self._breakers.halted.get(mesh) != MESH_QUARANTINED:
             self._breakers.resume(mesh)
 
-    async def _set_one_aside(self, mesh: str) -> bool:
-        """Returns whether a culprit was found, and there may be more."""
+    async def _quarantine_one(self, mesh: str) -> bool:
+        """Return whether an offending resource was found, so that there may be more."""
         view = effective(self._live.view)
         try:
-            culprit = await find_culprit(self._trial, Question(mesh, [*self._nodes(view, mesh), None]), view)
-            return culprit is not None and await self._set_aside(culprit, view)
+            offender = await find_offender(
+                self._sandbox, Experiment(mesh, [*self._nodes(view, mesh), None]), view
+            )
+            return offender is not None and await self._quarantine(offender, view)
         except Inconclusive as error:
             log.error("%s: cannot search for the cause: %s", _title(mesh), error)
             return False
 
-    async def _set_aside(self, culprit: Culprit, view: View) -> bool:
+    async def _quarantine(self, offender: Offender, view: View) -> bool:
         """Returns False if nothing more can be done."""
-        resource = culprit.resource
+        resource = offender.resource
         stored = self._live.view.get(*resource.key)
         known = failures(self._live.view).get(resource.key)
         if stored is None:  # it was deleted meanwhile, unless it is a substitute that has another name
             return effective(self._live.view).get(*resource.key) is None
-        if known is not None and known.set_aside and not _is_substitute(known, resource):
+        if known is not None and known.quarantined and not _is_substitute(known, resource):
             return True  # another worker was faster
-        earlier = [] if known is not None and known.set_aside else list(self._earlier_versions(resource))
-        failure = await choose_substitute(self._trial, culprit, view, earlier)
+        earlier = [] if known is not None and known.quarantined else list(self._earlier_versions(resource))
+        failure = await choose_substitute(self._sandbox, offender, view, earlier)
         if failure.holds(self._live.view) and await self._write(failure.key, failure):
             _log(failure)
-        return self._breakers.halted.get(culprit.question.mesh) != MESH_SET_ASIDE
+        return self._breakers.halted.get(offender.experiment.mesh) != MESH_QUARANTINED
 
     def _earlier_versions(self, resource: Resource) -> Iterator[Resource]:
         """As far as the history has them, newest first."""
@@ -216,16 +216,18 @@ class FailureController(Collector):
 
     async def _cause_of(self, mesh: str, error: str) -> Failure | None:
         """The failure of the resource that causes an error; else of the Mesh, or of a zone proxy. None if the
-        error is an overrun, and its cause has been set aside."""
-        if FAILED_WITH not in error and await self._set_one_aside(mesh):
+        error is an overrun, and its cause has been quarantined."""
+        if FAILED_WITH not in error and await self._quarantine_one(mesh):
             return None
         view = effective(self._live.view)
         try:
-            culprit = await find_culprit(self._trial, Question(mesh, self._nodes(view, mesh), error), view)
+            offender = await find_offender(
+                self._sandbox, Experiment(mesh, self._nodes(view, mesh), error), view
+            )
         except Inconclusive:
-            culprit = None
+            offender = None
         owners = (MESH.get(view, "", mesh), *ZONE_INGRESS.list(view), *ZONE_EGRESS.list(view))
-        resource = culprit.resource if culprit is not None else next(filter(None, owners), None)
+        resource = offender.resource if offender is not None else next(filter(None, owners), None)
         if resource is None:
             return None
         return Failure(resource.key, error, version=resource.version, reporter=self._reporter)
@@ -265,7 +267,7 @@ class FailureController(Collector):
 
 
 def _is_substitute(failure: Failure, resource: Resource) -> bool:
-    """Whether what blocks is the substitute of a resource that is set aside already."""
+    """Whether what blocks is the substitute of a resource that is quarantined already."""
     return bool(failure.substitute) and encode_value(resource).decode() == failure.substitute
 
 
@@ -289,5 +291,5 @@ CONTROLLER = Controller(
     follow=FailureController.follow,
     resync=single_key,
     reconcile=FailureController.reconcile,
-    timeout_s=None,  # each trial has its own limit
+    timeout_s=None,  # each sandboxed run has its own limit
 )

@@ -1,4 +1,4 @@
-"""The limits of the watchdog and of trials, with their reasons."""
+"""The limits of the watchdog and of the sandbox, with their reasons."""
 
 # Up to RESTART_AFTER_S, times are seconds of CPU time.
 
@@ -9,8 +9,8 @@ TICK_S = 0.25
 # allows, and well below the timeouts of the pings of proxies.
 STALL_S = 4.0
 
-# The same in a trial. It is less, so that what was interrupted once does not pass its trial by chance.
-TRIAL_STALL_S = 3.0
+# The same in a sandboxed run. It is less, so that what was interrupted once does not pass there by chance.
+SANDBOX_STALL_S = 3.0
 
 # A process in which no Python code has run for this long is stuck in native code, and is ended by the kernel. A full
 # garbage collection of several gigabytes takes less.
@@ -24,8 +24,8 @@ RESTART_AFTER_S = 60.0
 # is killed by its supervisor. By then its proxies have left it, because their pings time out after 8 s.
 HEARTBEAT_S, FROZEN_S = 1.0, 10.0
 
-# A trial that has not ended after this much wall time proves nothing.
-TRIAL_WALL_S = 600
+# A sandboxed run that has not ended after this much wall time proves nothing.
+SANDBOX_WALL_S = 600
 
 # A failure must last this long before its cause is sought: many end with the next change.
 FAILURE_SETTLE_S = 1.0

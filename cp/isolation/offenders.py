@@ -1,8 +1,8 @@
 """Finds the resource that makes a mesh block or fail, by experiment: it does with that resource, and does not without.
 
-The resources are put in order, and bisected for the first one whose addition fails the trial. What is needed for
-anything to be derived comes first, policies come last, and otherwise the newer one comes later. So an old policy is not
-excused by the new proxy that it happens to select. Nobody is blamed for what no trial reproduces.
+The resources are sorted, and bisected for the first one whose addition fails a sandboxed run. Those that every
+derivation needs come first, policies come last, and otherwise the newer one comes later. So an old policy is not
+excused by the new proxy that it happens to select. A failure that no run reproduces blames no resource.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from functools import partial
 from typing import NamedTuple
 
 from cp.isolation.limits import UNSUSPECTED_INBOUNDS_MAX
-from cp.isolation.sandbox import Failed, Question
+from cp.isolation.sandbox import Experiment, Failed
 from mesh.documents.codec import decode
 from mesh.kinds.mesh import MESH
 from mesh.proxies.types import TYPE_OF_KIND
@@ -25,80 +25,83 @@ from xds.config_source import NodeInfo
 from xds.envoy.proxies.plan_queries import key_of, plan_of
 from xds.model.inputs.client import Client
 
-Trial = Callable[[Question, Callable[[], View]], Awaitable[Failed | None]]
+Sandbox = Callable[[Experiment, Callable[[], View]], Awaitable[Failed | None]]
 
 
-class Culprit(NamedTuple):
-    """question: has the one subject that fails because of the resource."""
+class Offender(NamedTuple):
+    """The resource that causes an error, with an experiment that reproduces it on one subject."""
 
     resource: Resource
     error: str
-    question: Question
+    experiment: Experiment
 
 
-async def find_culprit(trial: Trial, question: Question, view: View) -> Culprit | None:
-    """The resource that makes a trial fail; None if it passes, or if no resource is the cause. Raises Inconclusive."""
-    failed = await trial(question, lambda: view)
+async def find_offender(sandbox: Sandbox, experiment: Experiment, view: View) -> Offender | None:
+    """Return the resource that makes an experiment fail, or None if there is none. Raises Inconclusive."""
+    failed = await sandbox(experiment, lambda: view)
     if failed is None:
         return None
-    node = question.subjects[failed.subject]
-    question = question._replace(subjects=(node,))
+    node = experiment.subjects[failed.subject]
+    experiment = experiment._replace(subjects=(node,))
     proxy = None if node is None else view.get(*_key_of(node))
-    suspects = sorted(filter(_is_suspect, view.unordered()), key=partial(_rank, question.mesh, proxy))
+    suspects = sorted(filter(_is_suspect, view.unordered()), key=partial(_rank, experiment.mesh, proxy))
     passing, failing = 0, len(suspects)
     middle = failing - 1  # mostly it is the newest policy
     while failing - passing > 1:
-        if await trial(question, partial(_without, view, suspects[middle:])):
+        if await sandbox(experiment, partial(_without, view, suspects[middle:])):
             failing = middle
         else:
             passing = middle
         middle = (passing + failing) // 2
     # Once more, so that a failure that comes and goes blames nobody.
-    confirmed = await trial(question, partial(_without, view, suspects[failing:])) if suspects else None
-    if confirmed is None or (not passing and await trial(question, partial(_without, view, suspects))):
+    confirmed = await sandbox(experiment, partial(_without, view, suspects[failing:])) if suspects else None
+    if confirmed is None or (not passing and await sandbox(experiment, partial(_without, view, suspects))):
         return None
-    culprit = suspects[passing]
+    offender = suspects[passing]
     if node is not None and proxy is not None and proxy.kind == "Dataplane":
-        culprit = await _proxy_or_other(trial, question, _without(view, suspects[failing:]), proxy, culprit)
-    return Culprit(culprit, confirmed.error, question)
+        offender = await _proxy_or_other(
+            sandbox, experiment, _without(view, suspects[failing:]), proxy, offender
+        )
+    return Offender(offender, confirmed.error, experiment)
 
 
 async def _proxy_or_other(
-    trial: Trial, question: Question, view: View, proxy: Resource, culprit: Resource
+    sandbox: Sandbox, experiment: Experiment, view: View, proxy: Resource, offender: Resource
 ) -> Resource:
-    """Decide between a proxy and what it fails with. A proxy must not get a policy of its whole mesh set aside."""
-    plain = question._replace(subjects=(NodeInfo(f"{proxy.mesh}.{proxy.name}"),))
-    if culprit is proxy:  # it is the first that makes anything of the Mesh be derived
+    """Decide between a proxy and what it fails with. A proxy must not get a policy of its whole mesh quarantined."""
+    plain = experiment._replace(subjects=(NodeInfo(f"{proxy.mesh}.{proxy.name}"),))
+    if offender is proxy:  # it is the first that makes anything of the Mesh be derived
         bare = _bare(proxy)
-        plain = question._replace(subjects=(NodeInfo(f"{bare.mesh}.{bare.name}"),))
+        plain = experiment._replace(subjects=(NodeInfo(f"{bare.mesh}.{bare.name}"),))
         mesh = MESH.get(view, "", proxy.mesh)
-        fails = await trial(plain, lambda: view.with_changes(0, [(proxy.key, None), (bare.key, bare)])[0])
+        fails = await sandbox(plain, lambda: view.with_changes(0, [(proxy.key, None), (bare.key, bare)])[0])
         return mesh if fails and mesh is not None else proxy
     ordinary = with_first_ports(proxy)
     if ordinary == proxy:
-        return culprit
+        return offender
     ports = len(proxy.spec.networking.inbound) + len(proxy.spec.networking.listeners)
-    if culprit.version > proxy.version and ports <= UNSUSPECTED_INBOUNDS_MAX:
-        return culprit
-    fails = await trial(question, lambda: view.with_changes(0, [(proxy.key, ordinary)])[0])
-    return culprit if fails else proxy
+    if offender.version > proxy.version and ports <= UNSUSPECTED_INBOUNDS_MAX:
+        return offender
+    fails = await sandbox(experiment, lambda: view.with_changes(0, [(proxy.key, ordinary)])[0])
+    return offender if fails else proxy
 
 
 async def choose_substitute(
-    trial: Trial, culprit: Culprit, view: View, earlier: Sequence[Resource]
+    sandbox: Sandbox, offender: Offender, view: View, earlier: Sequence[Resource]
 ) -> Failure:
-    """Return the failure that sets a culprit aside, with the best substitute that passes; else with the last one."""
+    """Return the failure that quarantines a resource, with the best substitute that passes; else with the last one."""
     failures = [
-        failure_of(culprit.resource, culprit.error, each) for each in substitutes(culprit.resource, earlier)
+        failure_of(offender.resource, offender.error, each)
+        for each in substitutes(offender.resource, earlier)
     ]
-    # Later resources may be culprits as well, and must not count against the substitute.
-    node = culprit.question.subjects[0]
-    rank = partial(_rank, culprit.question.mesh, None if node is None else view.get(*_key_of(node)))
-    if len(failures) > 1 and await trial(culprit.question, partial(_without, view, [culprit.resource])):
-        own = rank(culprit.resource)
+    # Later resources may be at fault as well, and must not count against the substitute.
+    node = offender.experiment.subjects[0]
+    rank = partial(_rank, offender.experiment.mesh, None if node is None else view.get(*_key_of(node)))
+    if len(failures) > 1 and await sandbox(offender.experiment, partial(_without, view, [offender.resource])):
+        own = rank(offender.resource)
         view = _without(view, [each for each in filter(_is_suspect, view.unordered()) if rank(each) > own])
     for failure in failures[:-1]:
-        if not await trial(culprit.question, partial(_with_substitute, view, failure)):
+        if not await sandbox(offender.experiment, partial(_with_substitute, view, failure)):
             return failure
     return failures[-1]
 
@@ -134,5 +137,5 @@ def _with_substitute(view: View, failure: Failure) -> View:
 
 def _bare(proxy: Resource) -> Resource:
     """A Dataplane of the same mesh that has nothing of this one."""
-    networking = {"address": "192.0.2.1", "inbound": [{"port": 80, "tags": {SERVICE_TAG: "trial"}}]}
-    return decode({"type": "Dataplane", "mesh": proxy.mesh, "name": "trial", "networking": networking})
+    networking = {"address": "192.0.2.1", "inbound": [{"port": 80, "tags": {SERVICE_TAG: "sandbox"}}]}
+    return decode({"type": "Dataplane", "mesh": proxy.mesh, "name": "sandbox", "networking": networking})

@@ -1,4 +1,4 @@
-"""Trials: derive something from a view in a child process, where it can block or crash without harm.
+"""Sandboxed runs: derive a configuration from a view in a child process, where it can block or crash without harm.
 
 The child is a fork, so the view need not be copied. It only computes: it has no socket and no log, and the
 kernel ends it if it is stuck.
@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from cp.isolation.limits import TRIAL_STALL_S, TRIAL_WALL_S
+from cp.isolation.limits import SANDBOX_STALL_S, SANDBOX_WALL_S
 from cp.isolation.watchdog import Sampler, Stalled, run_ticks
 from cp.runtime.settings.schema import Config
 from cp.services.core import Generators
@@ -35,13 +35,15 @@ _CRASHES = (signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT, signal.SIGFPE, signal
 
 
 class Inconclusive(Exception):
-    """A trial ended for a reason that says nothing about the resources."""
+    """A sandboxed run ended for a reason that says nothing about the resources."""
 
 
-class Question(NamedTuple):
-    """What a trial asks: whether deriving a mesh blocks or, if `error` is set, fails with that error.
+class Experiment(NamedTuple):
+    """The input of a sandboxed run, which tests whether deriving a mesh blocks.
 
-    subjects: derived one after the other; None stands for the generators.
+    Attributes:
+        subjects: The proxies to derive, in order. None stands for the generators.
+        error: If set, the run tests for this error instead.
     """
 
     mesh: str
@@ -50,21 +52,21 @@ class Question(NamedTuple):
 
 
 class Failed(NamedTuple):
-    """The result of a trial that did not pass. subject: its position in the question."""
+    """A failed sandboxed run, with the position of the failing subject in `Experiment.subjects`."""
 
     subject: int
     error: str
 
 
-async def run_trial(config: Config, question: Question, view: Callable[[], View]) -> Failed | None:
-    """Returns None if the trial passes. view: called in the child. Raises Inconclusive."""
+async def run_sandboxed(config: Config, experiment: Experiment, view: Callable[[], View]) -> Failed | None:
+    """Run an experiment, and return None if it passes. `view` is called in the child. Raises Inconclusive."""
     with mmap.mmap(-1, _REPORT_BYTES) as report:
         try:
             child = os.fork()
         except OSError as error:
             raise Inconclusive(f"cannot start a process: {error}") from error
         if child == 0:
-            _run_child(config, question, view, report)
+            _run_child(config, experiment, view, report)
         status = await _wait(child)
         text = report[:].rstrip(b"\0")
     if status == 0 and not text:
@@ -75,7 +77,7 @@ async def run_trial(config: Config, question: Question, view: Callable[[], View]
             return failed
         what = "was stuck in native code" if -status == signal.SIGVTALRM else "crashed the process"
         return failed._replace(error=f"{failed.error} {what}")
-    raise Inconclusive(f"a trial ended with status {status}")
+    raise Inconclusive(f"a sandboxed run ended with status {status}")
 
 
 async def _wait(child: int) -> int:
@@ -90,10 +92,10 @@ async def _wait(child: int) -> int:
     return os.waitstatus_to_exitcode(ended[1])
 
 
-def _run_child(config: Config, question: Question, view: Callable[[], View], report: mmap.mmap) -> None:
+def _run_child(config: Config, experiment: Experiment, view: Callable[[], View], report: mmap.mmap) -> None:
     """Never returns. The report holds what is being derived, for the parent to read after a crash."""
     status, subject = os.EX_SOFTWARE, 0
-    sampler = Sampler(TRIAL_STALL_S)
+    sampler = Sampler(SANDBOX_STALL_S)
 
     def note(text: str) -> None:
         report[:] = (msgspec.json.encode(Failed(subject, text)) if text else b"").ljust(_REPORT_BYTES, b"\0")
@@ -105,8 +107,8 @@ def _run_child(config: Config, question: Question, view: Callable[[], View], rep
     try:
         _detach()
         tried, error = view(), ""
-        with run_ticks(tick, TRIAL_STALL_S):
-            for subject, error in _derive(config, question, tried):  # noqa: B007 - `note` reads it
+        with run_ticks(tick, SANDBOX_STALL_S):
+            for subject, error in _derive(config, experiment, tried):  # noqa: B007 - `note` reads it
                 note(error or "a derivation")
                 if error:
                     break
@@ -125,20 +127,20 @@ def _detach() -> None:
     faulthandler.unregister(signal.SIGVTALRM)
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGALRM):
         signal.signal(number, signal.SIG_DFL)
-    signal.alarm(TRIAL_WALL_S)
+    signal.alarm(SANDBOX_WALL_S)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     for descriptor in (0, 1, 2):
         os.dup2(os.open(os.devnull, os.O_RDWR), descriptor)
     os.closerange(3, max(map(int, os.listdir("/dev/fd"))) + 1)
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as score:
-        score.write("1000")  # if memory runs out, Linux ends the trial and not the worker
+        score.write("1000")  # if memory runs out, Linux ends the sandbox and not the worker
 
 
-def _derive(config: Config, question: Question, view: View) -> Iterator[tuple[int, str]]:
-    """(position of a subject, "") before it is derived, and (position, error) if it fails as the question asks."""
+def _derive(config: Config, experiment: Experiment, view: View) -> Iterator[tuple[int, str]]:
+    """(position of a subject, "") before it is derived, and (position, error) if it fails in the tested way."""
     breakers, slices = Breakers(), list[Callable[[], None]]()
-    if question.error:
-        breakers.tolerant.add(question.mesh)
+    if experiment.error:
+        breakers.tolerant.add(experiment.mesh)
     source = DerivedConfigSource(
         view,
         later=slices.append,
@@ -146,20 +148,20 @@ def _derive(config: Config, question: Question, view: View) -> Iterator[tuple[in
         restrict_outbound=config.defaults.restrict_outbound,
         log_dirs=config.defaults.access_log_dirs,
         breakers=breakers,
-        mesh=question.mesh,
+        mesh=experiment.mesh,
     )
-    for position, node in enumerate(question.subjects):
+    for position, node in enumerate(experiment.subjects):
         yield position, ""
         if node is None:
-            _generate(config, view, breakers, question.mesh)
+            _generate(config, view, breakers, experiment.mesh)
         else:
             source.connect(node, lambda deltas: None)
             while slices:
                 slices.pop()()
-        if question.error in source.failures.values():
-            yield position, question.error
-        elif question.mesh in breakers.halted:
-            yield position, breakers.halted[question.mesh]
+        if experiment.error in source.failures.values():
+            yield position, experiment.error
+        elif experiment.mesh in breakers.halted:
+            yield position, breakers.halted[experiment.mesh]
 
 
 def _generate(config: Config, view: View, breakers: Breakers, mesh: str) -> None:

@@ -8,7 +8,7 @@ taken for stuck. The supervisor finds one that is frozen (cp/isolation/liveness.
     native code that does not return to Python                 ended by the kernel after NATIVE_STALL_S
 
 Stacks name files, lines and functions, never values. The activity file names the mesh that is being derived, so that
-the successor of a worker that was ended or has crashed does not derive it before a trial.
+the successor of a worker that was ended or has crashed does not derive it before a sandboxed run.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_keys import verifier
 from cp.auth.token_watch import TokenWatch
 from cp.initialization.initial_resources import provided_by
-from cp.isolation.controller import halt_meshes_set_aside
+from cp.isolation.controller import halt_quarantined_meshes
 from cp.isolation.watchdog import Watchdog
 from cp.limits import STOP_TIMEOUT_S
 from cp.observability.config_audit import Auditor
@@ -315,7 +315,7 @@ class Worker:
 
     def _isolate_failures(self) -> None:
         """Halt the meshes that cannot be derived before the first proxy connects; a controller does it afterwards."""
-        halt_meshes_set_aside(self.live.view, self._breakers)
+        halt_quarantined_meshes(self.live.view, self._breakers)
         if (watchdog := self._watchdog) is not None:
             text = "Stalls of this worker that the watchdog detected."
             self.metrics.gauge("watchdog_stalls", text, lambda: watchdog.stalls)

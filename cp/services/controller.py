@@ -66,7 +66,7 @@ class Generation:
         generators, clock = self._generators, asyncio.get_running_loop().time
         try:
             is_derived = await self._derive()
-            planned = list(generators.take(int(time.time()), clock(), self._effective.set_aside))
+            planned = list(generators.take(int(time.time()), clock(), self._effective.quarantined))
         except Exception:  # the generators may have lost track of their work
             self._generators = Generators(self._context.config, self._effective.view, self._breakers)
             raise

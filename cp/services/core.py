@@ -186,11 +186,11 @@ class Generators:
     # --- writing ----------------------------------------------------------------------------------
 
     def take(
-        self, now_s: int, clock_s: float, set_aside: Collection[ResourceKey] = ()
+        self, now_s: int, clock_s: float, quarantined: Collection[ResourceKey] = ()
     ) -> Iterator[tuple[ResourceKey, Write, Precondition]]:
         """Plan and yield the due writes.
 
-        now_s: Unix seconds. clock_s: seconds of a monotonic clock. set_aside: resources of which the view has a
+        now_s: Unix seconds. clock_s: seconds of a monotonic clock. quarantined: resources of which the view has a
         substitute, or nothing; they are not written.
         """
         due: list[ResourceKey] = []
@@ -202,7 +202,7 @@ class Generators:
         for key in sorted(due):
             self.failures.pop(key, None)
             self._planned.pop(key, None)
-            write = None if key in set_aside else self._write(key, now_s, clock_s)
+            write = None if key in quarantined else self._write(key, now_s, clock_s)
             self._of(key.mesh).due.done(key)
             if write is not None:
                 self._planned[key] = write, require_unchanged(self._view, key)

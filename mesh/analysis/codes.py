@@ -25,7 +25,7 @@ _REPLACE = (
 )
 
 CODES: dict[str, Code] = {
-    "set-aside": Code("error", "simplify or split it and apply it again, or delete it"),
+    "quarantined": Code("error", "simplify or split it and apply it again, or delete it"),
     "derivation-failed": Code("error", "correct or delete it; if it is valid, report the error as a bug"),
     "controllers-stalled": Code(
         "error",

@@ -67,9 +67,9 @@ def untrusted_zones(reader: Reader, zone: str) -> Iterator[Diagnostic]:
 
 
 def failed_resources(reader: Reader) -> Iterator[Diagnostic]:
-    """Yield the resources that are set aside, or from which something cannot be derived."""
+    """Yield the resources that are quarantined, or from which something cannot be derived."""
     for key, failure in failures(reader).items():
-        code = "set-aside" if failure.set_aside else "derivation-failed"
+        code = "quarantined" if failure.quarantined else "derivation-failed"
         yield diagnostic(code, (*key, ""), failure.message, failure.error)
 
 

@@ -1,4 +1,4 @@
-"""What derivations read in place of a resource that is set aside (ADR 68).
+"""The substitutes that derivations read in place of quarantined resources (ADR 68).
 
 The resource stays in the view, where the API reads, changes and deletes it. The *effective view* has a substitute:
 an earlier version if one is known, so that proxies keep what they have, else nothing. The substitute of a
@@ -45,7 +45,7 @@ def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Sub
         yield from _of_permission(resource, earlier[0] if earlier else None)
         return
     if meshopa.KIND.owns(resource):
-        denial = meshopa.RegoPolicy(meshopa.TextSource("package raftmesh_set_aside\nallow := false"))
+        denial = meshopa.RegoPolicy(meshopa.TextSource("package raftmesh_quarantined\nallow := false"))
         config = meshopa.PolicyConfig((denial,), auth_config=meshopa.AuthConfig("Deny"))
         closed = replace(resource, spec=meshopa.MeshOPA(resource.spec.target_ref, config))
         yield Substitute(closed, "the proxies that it selects deny every request")
@@ -166,7 +166,7 @@ def _without_new_allows(
 
 
 def failure_of(resource: Resource, error: str, substitute: Substitute) -> Failure:
-    """Return the failure that sets a resource aside."""
+    """Return the failure that quarantines a resource."""
     other = substitute.resource
     return Failure(
         resource.key,
@@ -174,16 +174,16 @@ def failure_of(resource: Resource, error: str, substitute: Substitute) -> Failur
         substitute.effect,
         resource.version,
         digest_of(resource) if KINDS[resource.kind].is_destination else "",
-        set_aside=True,
+        quarantined=True,
         substitute="" if other is None else encode_value(other).decode(),
         substitute_name="" if other is None else other.name,
     )
 
 
-def replacements(view: View, set_aside: Sequence[Failure]) -> dict[ResourceKey, Resource | None]:
+def replacements(view: View, quarantined: Sequence[Failure]) -> dict[ResourceKey, Resource | None]:
     """Return the changes that turn a view into the effective one."""
     changes: dict[ResourceKey, Resource | None] = {}
-    for failure in set_aside:
+    for failure in quarantined:
         resource = view.get(*failure.key)
         if resource is not None and (
             failure.substitute or resource.kind != "Mesh"
@@ -202,7 +202,7 @@ def _substitute(failure: Failure, created_ms: int, modified_ms: int) -> Resource
 
 
 def _present_replacements(view: View) -> dict[ResourceKey, Resource | None]:
-    return replacements(view, [failure for failure in failures(view).values() if failure.set_aside])
+    return replacements(view, [failure for failure in failures(view).values() if failure.quarantined])
 
 
 def effective(view: View) -> View:
@@ -212,19 +212,25 @@ def effective(view: View) -> View:
 
 
 class EffectiveView:
-    """Follows a view, at the cost of its changes. set_aside: the keys at which `view` differs from the real one."""
+    """Keeps the effective view current, at a cost proportional to the changes.
+
+    Attributes:
+        quarantined: The entries in which `view` differs from the real one.
+    """
 
     def __init__(self, view: View) -> None:
-        self.set_aside = _present_replacements(view)
+        self.quarantined = _present_replacements(view)
         self.view = effective(view)
 
     def follow(self, view: View, changes: Changes) -> tuple[View, Changes]:
         """Return the effective view after some changes of the real one, and how it has changed."""
-        before, self.set_aside = self.set_aside, _present_replacements(view)
-        if before or self.set_aside:
-            keys = {*changes.keys, *before, *self.set_aside}
-            wanted = [(key, self.set_aside[key] if key in self.set_aside else view.get(*key)) for key in keys]
+        before, self.quarantined = self.quarantined, _present_replacements(view)
+        if before or self.quarantined:
+            keys = {*changes.keys, *before, *self.quarantined}
+            wanted = [
+                (key, self.quarantined[key] if key in self.quarantined else view.get(*key)) for key in keys
+            ]
             changed, changes = self.view.with_changes(view.index, wanted)
-            view = changed if self.set_aside else view
+            view = changed if self.quarantined else view
         self.view = view
         return view, changes

@@ -83,8 +83,8 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
 
     error: what the derivation did. effect: what proxies get instead, as the end of a sentence.
     version, digest: of the resource; the digest, only if the control plane writes its status.
-    set_aside: derivations do not read it, but `substitute` (a stored value, "" for none) under `substitute_name`.
-    reporter: unless it is set aside, the worker that deletes the record when the failure has ended.
+    quarantined: derivations do not read it, but `substitute` (a stored value, "" for none) under `substitute_name`.
+    reporter: unless it is quarantined, the worker that deletes the record when the failure has ended.
     """
 
     key: ResourceKey
@@ -92,7 +92,7 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
     effect: str = "what was derived before stays in effect"
     version: int = 0
     digest: str = ""
-    set_aside: bool = False
+    quarantined: bool = msgspec.field(default=False, name="setAside")  # the name in stored records
     substitute: str = ""
     substitute_name: str = ""
     reporter: str = ""
@@ -100,13 +100,13 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
     @property
     def message(self) -> str:
         """A predicate of the resource's name."""
-        what = "is set aside, because it blocks workers" if self.set_aside else "cannot be derived"
+        what = "is quarantined, because it blocks workers" if self.quarantined else "cannot be derived"
         return f"{what}; {self.effect}"
 
     @property
     def condition(self) -> dict[str, str]:
         """The condition for the status of the resource."""
-        reason = "SetAside" if self.set_aside else "DerivationFailed"
+        reason = "Quarantined" if self.quarantined else "DerivationFailed"
         message = f"The resource {self.message}: {self.error}"
         return {"type": "Derived", "status": "False", "reason": reason, "message": message}
 

@@ -23,14 +23,14 @@ from chaos.outages.promises import TenantsAreApart
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import RigFailed, apply, path_of, until
-from cp.isolation.limits import STALL_S, TRIAL_STALL_S
+from cp.isolation.limits import SANDBOX_STALL_S, STALL_S
 
 Json = dict[str, Any]
 MARKER = "planted-bug"
 TENANT = "tenant"
 # The most that a change may be delayed, in CPU time of a worker: a busy machine gives it a fraction of a core.
-# It covers the stall itself, but not the two trials that it takes to find the resource.
-DELAY_CPU_S = STALL_S + 2 * TRIAL_STALL_S - 0.5
+# It covers the stall itself, but not the two sandboxed runs that it takes to find the resource.
+DELAY_CPU_S = STALL_S + 2 * SANDBOX_STALL_S - 0.5
 FOUND_S = 600.0
 
 
@@ -125,33 +125,34 @@ def _cpu_s(pid: int) -> float:
     return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
-async def _set_aside(replica: Replica) -> set[str] | None:
-    """The names of the resources that a replica reports as set aside; None if it does not respond."""
+async def _quarantined(replica: Replica) -> set[str] | None:
+    """The names of the resources that a replica reports as quarantined; None if it does not respond."""
     answer = await replica.ask("GET", "/problems")
     if answer is None or answer.status != 200:
         return None
-    return {each["name"] for each in answer.body["items"] if each["code"] == "set-aside"}
+    return {each["name"] for each in answer.body["items"] if each["code"] == "quarantined"}
 
 
 async def _all_report(rig: Rig, cluster: Cluster, *names: str) -> None:
     async def agree() -> bool:
-        return all([await _set_aside(each) == set(names) for each in cluster.replicas])
+        return all([await _quarantined(each) == set(names) for each in cluster.replicas])
 
-    await _within(rig, FOUND_S, f"all replicas report that exactly {list(names)} is set aside", agree)
+    await _within(rig, FOUND_S, f"all replicas report that exactly {list(names)} is quarantined", agree)
 
 
 async def _is_named(rig: Rig, cluster: Cluster, document: Json) -> None:
-    """The resource is set aside, and its status, `doctor`, the metrics and the log say so."""
+    """The resource is quarantined, and its status, `doctor`, the metrics and the log say so."""
     await _all_report(rig, cluster, document["name"])
-    named = f"{document['type']} {document['name']} is set aside"
+    named = f"{document['type']} {document['name']} is quarantined"
     status = (await cluster.call("GET", path_of(document))).get("status", {})
     rig.check(
-        [each["reason"] for each in status.get("conditions", ())] == ["SetAside"], f"its status is {status}"
+        [each["reason"] for each in status.get("conditions", ())] == ["Quarantined"],
+        f"its status is {status}",
     )
     rig.check(named in await cluster.raftmesh("doctor", check=False), "doctor does not name it")
-    rig.check('reason="SetAside"' in str(await cluster.call("GET", "/metrics")), "no metric counts it")
+    rig.check('reason="Quarantined"' in str(await cluster.call("GET", "/metrics")), "no metric counts it")
     logs = "".join(each.log() for each in cluster.replicas)
-    rig.check(f"{TENANT}/{document['name']} is set aside" in logs and "buggy" in logs, "no log names it")
+    rig.check(f"{TENANT}/{document['name']} is quarantined" in logs and "buggy" in logs, "no log names it")
 
 
 NO_WATCHDOG = {"cp.isolation.watchdog:Watchdog._tick": lambda _: lambda *_: None}
@@ -160,7 +161,7 @@ NO_WATCHDOG = {"cp.isolation.watchdog:Watchdog._tick": lambda _: lambda *_: None
 @scenario(TenantsAreApart, broken={"no-watchdog": NO_WATCHDOG}, quick=True)
 async def blocking_resource(rig: Rig) -> str:
     """A policy makes a derivation of a single process loop for ever. Another mesh takes changes meanwhile; the policy
-    is named, set aside and deleted."""
+    is named, quarantined and deleted."""
     cluster = await _buggy_cluster(rig, 1)
     web, tenant = await asyncio.gather(
         rig.proxy(cluster, "web-1", calls=["web"]), rig.proxy(cluster, "shop-1", calls=["shop"], mesh=TENANT)
@@ -176,12 +177,12 @@ async def blocking_resource(rig: Rig) -> str:
     await _takes_change(rig, cluster, tenant, "/second")
     await cluster.call("DELETE", path_of(poison))
     await _all_report(rig, cluster)
-    return f"the other mesh took a change after {changed_s:.0f} s; set aside after {named_s:.0f} s"
+    return f"the other mesh took a change after {changed_s:.0f} s; quarantined after {named_s:.0f} s"
 
 
 @scenario(TenantsAreApart)
 async def workers_stuck_and_crashing(rig: Rig) -> str:
-    """On three replicas, a policy leaves workers stuck in native code; it stays set aside across a restart of all, and
+    """On three replicas, a policy leaves workers stuck in native code; it stays quarantined when all restart, and
     is mended. Then a permission with a Deny crashes them, and denies all the same."""
     cluster = await _buggy_cluster(rig, 3)
     web, shop, stock = await asyncio.gather(
@@ -217,4 +218,4 @@ async def workers_stuck_and_crashing(rig: Rig) -> str:
     await _within(rig, FOUND_S, "the denied client is denied", is_denied)
     await cluster.call("DELETE", path_of(denial))
     await calls.served_by(stock, within_s=FOUND_S)
-    return f"set aside after {named_s:.0f} s"
+    return f"quarantined after {named_s:.0f} s"

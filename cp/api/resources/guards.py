@@ -99,26 +99,26 @@ async def commit_guarded(request: web.Request, context: Context) -> JsonReply[Wr
     operations, origin = await read_operations(request, context), origin_of(request, context)
     allowed, zone = allowed_for(request, context), context.config.multizone.zone.name
     _expect_guards(context, TITLE)
-    trial = await context.resources.check_with_view(
+    preview = await context.resources.check_with_view(
         lambda view: plan(
             view, operations, context.config, allowed=allowed, expectations_as_preconditions=origin.retry
         )
     )
-    keys, impact = changed_keys(trial), None
+    keys, impact = changed_keys(preview), None
     if keys and context.config.mode != "global":
-        changes = [(key, trial.view.get(*key)) for key in keys]
+        changes = [(key, preview.view.get(*key)) for key in keys]
         impact = await context.state(Impacts, context.live, context.config).of(
-            trial.base, changes, with_paths=True
+            preview.base, changes, with_paths=True
         )
-    scope = await asyncio.to_thread(scope_of, trial.base, trial.view, keys, impact, zone)
-    drain_s = await asyncio.to_thread(longest_drain_s, trial.base, keys, impact)
+    scope = await asyncio.to_thread(scope_of, preview.base, preview.view, keys, impact, zone)
+    drain_s = await asyncio.to_thread(longest_drain_s, preview.base, keys, impact)
     undoes_security = flag(request, "undoSecurity", otherwise=False)
     watched = GuardPlan(scope=scope, drain_s=drain_s, undoes_security=undoes_security)
     guard_id, amend = await _new_guard(request, context, origin, watched, None)
     body = await write_transaction(request, context, operations, origin, amend)
     if guard := guard_of(context.live.view, guard_id):
         body["guard"] = msgspec.to_builtins(_document(request, context, guard_id, guard))
-        if not undoes_security and (opening := opening_access(trial.view, trial.base, keys)):
+        if not undoes_security and (opening := opening_access(preview.view, preview.base, keys)):
             warning = (
                 f"the guard only reports harm: reverting {opening[0]} may open access; see --undo-security"
             )

@@ -16,7 +16,7 @@ from mesh.analysis.registry import Needs, analyzer
 _CERTIFICATE_CODES = ("certificate-expired", "certificate-expiring")
 
 
-@analyzer("set-aside", "derivation-failed", needs=Needs.CLUSTER)
+@analyzer("quarantined", "derivation-failed", needs=Needs.CLUSTER)
 def check_quarantine(state: ClusterState) -> Iterator[Diagnostic]:
     """Report the resources that are quarantined, or from which no configuration can be derived."""
     return proxy_state.failed_resources(state.view)

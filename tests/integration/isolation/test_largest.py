@@ -67,7 +67,7 @@ def test_the_largest_resource_is_served_within_the_budget(kind: str) -> None:
         loop = Loop()
         breakers = serve(loop, written(loop, world(), largest(shape)), PROXIES)
         assert max(loop.calls.values()) <= CALLS_MAX, (shape.name, loop.calls)
-        assert not breakers.halted, f"{shape.name}: what is accepted alone must not have to be set aside"
+        assert not breakers.halted, f"{shape.name}: what is accepted alone must not have to be quarantined"
 
 
 # The structs of references are shared, and those of `from` are those of `to` or `rules`. Roles derive nothing.

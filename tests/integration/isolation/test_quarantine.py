@@ -1,4 +1,4 @@
-"""The resource that blocks or fails is found by trials in real child processes, reported, and set aside."""
+"""The resource that blocks or fails is found by sandboxed runs in real child processes, reported, and quarantined."""
 
 from __future__ import annotations
 
@@ -139,11 +139,11 @@ async def test_it_is_reported_in_its_status_the_troubles_and_a_metric(world: Wor
     assert stored is not None
     assert effective(world.live.view).get(*failure.key) is None
     document = orjson.loads(with_failure(to_json(stored), failure))
-    assert document["status"]["conditions"][0]["reason"] == "SetAside"
+    assert document["status"]["conditions"][0]["reason"] == "Quarantined"
     assert not unknown_fields(document), "what was read can be applied again"
-    assert [(each.code, each.name) for each in failed_resources(world.live.view)] == [("set-aside", "t")]
+    assert [(each.code, each.name) for each in failed_resources(world.live.view)] == [("quarantined", "t")]
     assert (
-        b'resource_failures{mesh="default",reason="SetAside",resource_type="MeshTimeout"} 1'
+        b'resource_failures{mesh="default",reason="Quarantined",resource_type="MeshTimeout"} 1'
         in await world.metrics.expose_in_thread()
     )
 
@@ -173,7 +173,7 @@ async def test_a_proxy_whose_copies_of_a_policy_need_too_much_memory(
     inbounds = [{"port": 1000 + n, "tags": {"kuma.io/service": "wide"}} for n in range(100)]
     wide = await world.connect(dataplane("wide", networking={"inbound": inbounds}))
     failure = (await world.failed())["wide"]
-    assert (failure.set_aside, failure.error) == (
+    assert (failure.quarantined, failure.error) == (
         True,
         "the configuration of a proxy has more than 500,000 bytes",
     )
@@ -210,13 +210,13 @@ async def test_nobody_is_blamed_for_what_does_not_happen_again(world: World) -> 
     assert await world.failed(0) == {}
 
 
-async def test_an_error_is_reported_while_it_lasts_and_sets_nothing_aside(world: World) -> None:
+async def test_an_error_is_reported_while_it_lasts_and_quarantines_nothing(world: World) -> None:
     stream = await world.connect()
     await world.put(timeout("t", 7))
     await world.failed(0)
     await world.put(timeout("u", 8, "error"), permission("innocent", web="Allow"))
     failure = (await world.failed())["u"]
-    assert (failure.set_aside, failure.error.rpartition(" with ")[2]) == (False, "ValueError: planted")
+    assert (failure.quarantined, failure.error.rpartition(" with ")[2]) == (False, "ValueError: planted")
     assert connect_timeout(stream) == "7s"
     stream.close()
     await world.put(timeout("u", 8))

@@ -10,8 +10,8 @@ import pytest
 
 from chaos import builders
 from chaos.stored_resources import resource, view_of
-from cp.isolation.offenders import find_culprit
-from cp.isolation.sandbox import Failed, Question
+from cp.isolation.offenders import find_offender
+from cp.isolation.sandbox import Experiment, Failed
 from cp.runtime.settings.schema import Config
 from cp.services.core import Generators
 from mesh.documents.codec import decode_value
@@ -89,7 +89,7 @@ def test_a_route_does_not_read_the_timeouts_of_all_other_services() -> None:
 
 
 @pytest.mark.parametrize(("inbounds", "blamed"), [(500, "Dataplane"), (20, "MeshTimeout")])
-async def test_a_huge_proxy_does_not_get_newer_policies_set_aside(inbounds: int, blamed: str) -> None:
+async def test_a_huge_proxy_does_not_get_newer_policies_quarantined(inbounds: int, blamed: str) -> None:
     proxy = dataplane("large", "web", {})
     proxy["networking"]["inbound"] = [
         {**proxy["networking"]["inbound"][0], "port": n + 1} for n in range(inbounds)
@@ -101,7 +101,7 @@ async def test_a_huge_proxy_does_not_get_newer_policies_set_aside(inbounds: int,
     documents = enumerate([mesh("large"), proxy, *policies], 1)
     view = View.of([replace(resource(each), version=version) for version, each in documents], 20)
 
-    async def trial(question: Question, tried: Callable[[], View]) -> Failed | None:
+    async def sandbox(experiment: Experiment, tried: Callable[[], View]) -> Failed | None:
         """Like the selection of policies, whose work is the product of inbounds and policies."""
         ports = sum(len(each.spec.networking.inbound) for each in tried().list("Dataplane", "large"))
         return (
@@ -110,6 +110,6 @@ async def test_a_huge_proxy_does_not_get_newer_policies_set_aside(inbounds: int,
             else None
         )
 
-    culprit = await find_culprit(trial, Question("large", [NodeInfo("large.web")]), view)
-    assert culprit is not None
-    assert culprit.resource.kind == blamed
+    offender = await find_offender(sandbox, Experiment("large", [NodeInfo("large.web")]), view)
+    assert offender is not None
+    assert offender.resource.kind == blamed

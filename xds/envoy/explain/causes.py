@@ -100,7 +100,7 @@ class Probe:
     """One place in the configuration of a proxy, and its value with and without certain resources.
 
     view, plan: the state, and the proxy's plan. path: a place in the resource `name`, or all of it. It derives in a
-    separate engine, so that the trials do not affect others.
+    separate engine, so that these experiments do not affect others.
     """
 
     def __init__(self, view: View, plan: Query, type_url: str, name: str, path: Path = ()) -> None:
@@ -122,7 +122,7 @@ class Probe:
 
     @property
     def causes_max(self) -> int:
-        """How many causes to look for: fewer in a large resource, since each trial derives and renders all of it."""
+        """How many causes to look for: fewer in a large resource, which each experiment derives in full."""
         size = len(self._encoded.frame) if self._encoded is not None else 1
         return max(CAUSES_MIN, min(CAUSES_MAX, EXPLAINED_BYTES_MAX // size))
 

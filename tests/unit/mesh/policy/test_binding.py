@@ -237,7 +237,7 @@ def test_a_label_that_would_not_hold_is_refused(document: Document, reason: str)
     assert reason in refused.value.invalid[-1].reason
 
 
-def test_a_binding_allow_list_that_is_set_aside_admits_nobody_else() -> None:
+def test_a_binding_allow_list_that_is_quarantined_admits_nobody_else() -> None:
     for substitute, _ in substitutes(decode(binding(permission(SHOP))), []):
         assert not admits(Sidecar(substitute, permission(GUEST)), old("guest"))
 

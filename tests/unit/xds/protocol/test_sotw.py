@@ -111,7 +111,7 @@ def test_a_rejected_update_leaves_the_accepted_resource_in_the_next_state() -> N
     )
 
 
-def test_the_innocent_are_sent_without_the_culprit() -> None:
+def test_the_others_are_sent_without_the_offending_resource() -> None:
     assert (
         served(sotw(), LDS, "A@1")
         >> Put(LDS, "B@bad C@1")

@@ -1,4 +1,4 @@
-"""What a MeshOPA may say, and what takes its place if it is set aside."""
+"""What a MeshOPA may say, and what takes its place if it is quarantined."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_one_listener_of_a_gateway_cannot_be_selected() -> None:
     assert error.field == "spec.targetRef.tags"
 
 
-def test_a_policy_that_is_set_aside_denies() -> None:
+def test_a_policy_that_is_quarantined_denies() -> None:
     allowing = policy(rego(inlineString=REGO), targetRef={"kind": "Dataplane", "name": "a"})
     substitute = next(substitutes(allowing, [allowing])).resource
     assert substitute is not None

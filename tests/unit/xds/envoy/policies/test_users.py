@@ -126,7 +126,7 @@ def test_closing_a_port_is_reported() -> None:
     assert not list(check_protocols(resource(one_port), context_of(view)))
 
 
-def test_a_policy_that_is_set_aside_allows_nothing() -> None:
+def test_a_policy_that_is_quarantined_allows_nothing() -> None:
     substitute = next(substitutes(resource(tokens(providers=[provider()])), ())).resource
     assert substitute is not None and substitute.spec.rules[0].default.allow == ()
 
