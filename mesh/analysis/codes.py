@@ -393,7 +393,8 @@ CODES: dict[str, Code] = {
     ),
     # Advice.
     "loads-all": Code(
-        "warning", "set `networking.outbound.loading: OnDemand` in the Mesh; see `raftmesh docs on-demand`"
+        "warning",
+        "set `networking.outbound.loading: OnDemand` in the Mesh; see `raftmesh docs traffic/on-demand`",
     ),
     "no-outlier-detection": Code("info", "run raftmesh mesh update-defaults"),
     "ignored-field": Code("info", "correct or remove the field"),

@@ -14,6 +14,7 @@ from scripts.reference import (
     kinds,
     kuma_flags,
     labels,
+    problem_codes,
     rights,
     settings,
 )
@@ -26,6 +27,7 @@ _INDEX = """\
 - [Settings](settings.md) of the control plane
 - [Values](chart-values.md) of the Helm chart
 - [Commands](commands.md) and their flags
+- [Problem codes](problem-codes.md), with their remedies and where they are reported
 - [Labels and annotations](annotations.md) on Kubernetes
 - [Who may use which path](rights.md) of the HTTP API
 - [Who may set each field](confinement.md), and whom it may affect
@@ -42,6 +44,7 @@ def pages() -> dict[Path, str]:
         "README.md": [_INDEX, kinds.index()],
         "settings.md": settings.page(),
         "chart-values.md": chart.page(),
+        "problem-codes.md": problem_codes.page(),
         "commands.md": commands.page(),
         "annotations.md": labels.page(),
         "confinement.md": confinement.page(),

@@ -1,6 +1,6 @@
 """`GET /problems`: the one list of problems, which the web UI, `doctor`, `top` and the metrics show (ADR 96).
 
-Users get advice, and the problems that follow from traffic, only for the meshes whose Dataplanes they may read.
+Users see the problems that follow from traffic only in the meshes whose Dataplanes they may read.
 """
 
 from __future__ import annotations
@@ -27,7 +27,6 @@ from cp.diagnosis.diagnostician import Diagnostician, Problems, topology_for
 from cp.http_errors import bad_parameter
 from cp.limits import DIAGNOSTICS_MAX
 from mesh.analysis.diagnostic import Diagnosis, Diagnostic, Status, by_urgency
-from mesh.analysis.registry import Category, Needs, select, verbatim
 from mesh.documents.codec import rfc3339
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
@@ -66,8 +65,7 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
         problems = _visible(request, context, await diagnostician.now())
     if flag(request, "advice", otherwise=False):
         advice = await diagnostician.advice(view, time_ms / 1000)
-        problems = by_urgency([*problems, *_visible_advice(request, context, advice)])
-    problems = _without_unreadable_documents(request, context, problems)
+        problems = by_urgency([*problems, *advice])
     problems = [problem for problem in problems if mesh_in_scope(request, problem.mesh)]
     problems = [each for each in problems if not mesh or _concerns_mesh(each, mesh)]
     if instance:
@@ -105,35 +103,6 @@ def _visible(request: web.Request, context: Context, problems: Problems) -> list
             )
         visible.append(problem)
     return by_urgency(visible) if hidden else visible
-
-
-def _visible_advice(request: web.Request, context: Context, advice: Sequence[Diagnostic]) -> list[Diagnostic]:
-    return [
-        item
-        for item in advice
-        if may_see_proxies(request, context, item.mesh) and _may_read_subject(request, context, item)
-    ]
-
-
-def _without_unreadable_documents(
-    request: web.Request, context: Context, problems: Sequence[Diagnostic]
-) -> list[Diagnostic]:
-    """Leave out the problems that quote a document which this request's user may not read."""
-    analyzers = select(*Needs, category=Category.PROBLEM)
-    quoting = {code for analyzer in analyzers if analyzer.wording is verbatim for code in analyzer.codes}
-    return [
-        problem
-        for problem in problems
-        if not (problem.code in quoting and problem.detail) or _may_read_subject(request, context, problem)
-    ]
-
-
-def _may_read_subject(request: web.Request, context: Context, problem: Diagnostic) -> bool:
-    kind = KINDS.get(problem.type)
-    if kind is None:  # the subject is a service or a replica, which has no document
-        return True
-    key = ResourceKey(kind.name, problem.mesh if kind.scope == "mesh" else "", problem.name)
-    return may_see(request, context, kind, key)
 
 
 def diagnostician_of(context: Context) -> Diagnostician:

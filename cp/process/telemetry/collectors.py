@@ -33,7 +33,7 @@ class ReplicaDisk(Collector):
 
 
 class Expirations(Collector):
-    """The list of cp/api/summaries/expirations.py. Of the tokens that need an operator, only the first of each mesh."""
+    """The list of cp/diagnosis/expirations.py. Of the tokens that need an operator, only the first of each mesh."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
