@@ -1,13 +1,12 @@
-"""Authorization: Kuma's static access, or the roles of Kong Mesh's RBAC (`access.type`).
+"""Authorize API requests, by lists of users in the settings or by roles, as `access.type` selects.
 
-`static`: most of the API is open to every client that may use it, as in Kuma; endpoints that create tokens or
-return keys are restricted to the users and groups in the settings. In the strict security profile, so are writes.
+With `static`, most of the API is open to every accepted client, as in Kuma. Endpoints that create tokens or return
+keys are restricted to the users and groups in the settings. In the strict security profile, so are writes.
 
-`rbac`: every write, token and inspection of a proxy needs a role (cp/auth/roles.py). Roles are resources: the
-rules of each user are cached, and the cache is dropped when a role or binding changes, on each replica at the
-same index.
+With `rbac`, every write, token and proxy inspection needs a role (cp/auth/roles.py). Roles are resources. Each user's
+rules are cached until a role or a binding changes.
 
-With either type, a user who has a ready role (cp/auth/ready_roles.py) has exactly its rules.
+With either type, a user who has a built-in role, such as read-only, has exactly the rights of that role.
 """
 
 from __future__ import annotations
@@ -75,35 +74,39 @@ _STATIC: dict[str, tuple[str, Callable[[StaticAccess], Subjects]]] = {
     "VIEW_STATS": ("view stats", lambda static: static.view_stats),
     "VIEW_CLUSTERS": ("view clusters", lambda static: static.view_clusters),
 }
-# Accesses that allow the request as such, where there are several.
-_ROLES = {"GENERATE_ZONE_TOKEN": ("GENERATE_ZONE_TOKEN", "GENERATE_ZONE_CP_TOKEN")}
+# The routes for which any one of several permissions suffices.
+_ALTERNATIVES = {"GENERATE_ZONE_TOKEN": ("GENERATE_ZONE_TOKEN", "GENERATE_ZONE_CP_TOKEN")}
 _METADATA = "access the configuration of the control plane"
 
 
 def permits(subjects: Subjects, user: User) -> bool:
-    """Return whether the user has the right, by name or by a group."""
+    """Return whether an allow list from the settings contains the user, or one of the user's groups."""
     return user.name in subjects.users or any(group in subjects.groups for group in user.groups)
 
 
 def require(subjects: Subjects, user: User, what: str) -> None:
-    """Raises Problem (403): `what` completes "user … cannot"."""
+    """Raise an HTTP 403 error unless an allow list contains the user, or one of the user's groups.
+
+    Args:
+        what: The refused action, which completes the message "user … cannot".
+    """
     if not permits(subjects, user):
         raise access_denied(user, what)
 
 
 def require_mesh(user: User, mesh: str) -> None:
-    """Raise Problem (403) if the user is limited to other meshes. "" stands for all that belongs to no mesh."""
+    """Raise an HTTP 403 error if the user is limited to other meshes. The mesh "" means cluster-wide resources."""
     if not sees_mesh(user, mesh):
         raise access_denied(user, "access anything outside its own meshes; name one of them, as with --mesh")
 
 
 def access_denied(user: User, what: str) -> Problem:
-    """Return the refusal, in Kuma's words."""
+    """Return the HTTP 403 error "user … cannot <what>", worded as Kuma words it."""
     return Problem(403, "Access Denied", f'user "{user}" cannot {what}')
 
 
 def _check_within_mesh(user: User, edit: Edit) -> None:
-    """Refuse a write of a resource that affects, or has affected, other meshes. Raises Problem (403)."""
+    """Raise an HTTP 403 error if the old or the new version of a written resource affects other meshes."""
     for resource in filter(None, edit):
         for use in uses_of(resource.kind, plain(resource.spec), Context()):
             if use.effect is ALL_MESHES:
@@ -111,7 +114,12 @@ def _check_within_mesh(user: User, edit: Edit) -> None:
 
 
 def _check_no_pod_identity(user: User, edit: Edit, *, reaches_pods: bool) -> None:
-    """Refuse a write that lets a machine's Dataplane pass for a pod. Raises Problem (403)."""
+    """Raise an HTTP 403 error if a written Dataplane has labels or tags with which it could pose as a Kubernetes pod.
+
+    Args:
+        reaches_pods: Whether this control plane runs on Kubernetes or is the global one. If not, only a namespace is
+            refused.
+    """
     if edit.after is None or edit.after.kind != "Dataplane":
         return
     for claim in claims_of_pods(edit.after):
@@ -123,7 +131,7 @@ def _check_no_pod_identity(user: User, edit: Edit, *, reaches_pods: bool) -> Non
 
 
 class Access:
-    """Authorizes the requests of one worker. Each method raises Problem (403) if the user lacks the right."""
+    """Authorizes API requests. Each `authorize_` method raises an HTTP 403 error if the user lacks the right."""
 
     def __init__(self, config: Config, live: LiveView) -> None:
         self._config = config
@@ -136,7 +144,10 @@ class Access:
             live.subscribe(self._follow)
 
     def authorize_path(self, user: User, right: Right) -> None:
-        """Authorize the use of a path, whatever the resource. Called before the request is read."""
+        """Check that the user has the right that an API route declares, for at least some resource.
+
+        This runs before the request body is read. The handler then authorizes the specific resource.
+        """
         if right is Right.OPERATE:
             self.authorize_operation(user)
         elif right is Right.METADATA:
@@ -151,29 +162,44 @@ class Access:
             what, subjects = _STATIC[right.name]
             if not self._by_roles(user):
                 require(subjects(self._static), user, what)
-            elif not roles.may_access(self._rules_of(user), *_ROLES.get(right.name, (right.name,))):
+            elif not roles.may_access(self._rules_of(user), *_ALTERNATIVES.get(right.name, (right.name,))):
                 raise access_denied(user, what)
 
     def authorize_resource(self, user: User, kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
-        """Authorize a write of a resource, or, without `edit`, reading it."""
+        """Check that the user may read or write one resource.
+
+        Args:
+            edit: The resource before and after a write, or None for a read.
+        """
         require_mesh(user, mesh_of(key))
-        if not self._by_roles(user):
-            if kind.admin_only or (edit is not None and kind.name in ROLE_KINDS):
+        if edit is None:
+            self._authorize_read(user, kind, key)
+        elif self._by_roles(user):
+            self._authorize_write_by_roles(user, kind, edit)
+        else:
+            # Roles have no effect now, but would grant rights as soon as RBAC is turned on.
+            if kind.admin_only or kind.name in ROLE_KINDS:
                 require(self._static.admin_resources, user, f'access the resource of type "{kind.name}"')
-            if edit is not None:
-                self._refuse_without_role(user)
+            self._refuse_without_role(user)
+
+    def _authorize_read(self, user: User, kind: Kind, key: ResourceKey) -> None:
+        if not kind.admin_only:
             return
-        rules = self._rules_of(user)
-        if edit is not None:
-            if not roles.may_write(rules, edit):
-                if kind.is_policy and ready_roles.owns_a_service(user):
-                    raise access_denied(user, f"access the resource: {ready_roles.SERVICE_SCOPE}")
-                raise access_denied(user, "access the resource")
-            if ready_roles.is_limited(user):
-                _check_within_mesh(user, edit)
-                _check_no_pod_identity(user, edit, reaches_pods=self._reaches_pods)
-        elif kind.admin_only and not roles.may_read_secret(rules, kind, key):
-            raise access_denied(user, f'access the resource of type "{kind.name}"')
+        what = f'access the resource of type "{kind.name}"'
+        if not self._by_roles(user):
+            require(self._static.admin_resources, user, what)
+        elif not roles.may_read_secret(self._rules_of(user), kind, key):
+            raise access_denied(user, what)
+
+    def _authorize_write_by_roles(self, user: User, kind: Kind, edit: Edit) -> None:
+        if not roles.may_write(self._rules_of(user), edit):
+            if kind.is_policy and ready_roles.owns_a_service(user):
+                raise access_denied(user, f"access the resource: {ready_roles.SERVICE_SCOPE}")
+            raise access_denied(user, "access the resource")
+        if ready_roles.is_limited(user):
+            # Rules limit where an owner may write. These checks limit the effect on other owners.
+            _check_within_mesh(user, edit)
+            _check_no_pod_identity(user, edit, reaches_pods=self._reaches_pods)
 
     def authorize_token(
         self,
@@ -183,56 +209,68 @@ class Access:
         tags: Mapping[str, Sequence[str]] | None = None,
         name: str = "",
     ) -> None:
-        """Authorize generating such a token. mesh, tags, name: of a proxy's token."""
+        """Check that the user may generate a token.
+
+        Args:
+            access: The permission for the type of token.
+            mesh: The mesh of a proxy token.
+            tags: The tag values that a proxy token allows.
+            name: The proxy name in a proxy token, or "" if it is valid for any name.
+        """
         require_mesh(user, mesh)
         what, subjects = _STATIC[access]
         if not self._by_roles(user):
             require(subjects(self._static), user, what)
-        elif not roles.may_generate(self._rules_of(user), access, mesh, tags):
+            return
+        rules = self._rules_of(user)
+        if not roles.may_generate(rules, access, mesh, tags):
             raise access_denied(user, what)
-        elif (
-            name
-            and ready_roles.is_limited(user)
-            and not roles.may_generate(self._rules_of(user), access, mesh)
-        ):
-            # Services and policies can select a proxy by its name.
-            service = (tags or {})[SERVICE_TAG][0]
-            if not f"{name}-".startswith(f"{service}-"):
-                raise access_denied(user, f'{what} for the name "{name}", which must begin with "{service}-"')
-            if is_foreign_name(self._live.view, mesh, name, set((tags or {})[SERVICE_TAG])):
-                raise access_denied(
-                    user,
-                    f'{what} for the name "{name}", which belongs to another service or is selected by a resource',
-                )
+        owns_only_services = ready_roles.is_limited(user) and not roles.may_generate(rules, access, mesh)
+        if name and owns_only_services:
+            self._authorize_proxy_name(user, what, mesh, name, (tags or {})[SERVICE_TAG])
+
+    def _authorize_proxy_name(
+        self, user: User, what: str, mesh: str, name: str, services: Sequence[str]
+    ) -> None:
+        """Check that a service owner names a proxy after its own service, since policies can select proxies by name."""
+        prefix = f"{services[0]}-"
+        if not f"{name}-".startswith(prefix):
+            raise access_denied(user, f'{what} for the name "{name}", which must begin with "{prefix}"')
+        # The prefix is not enough: `web-admin-1` begins with `web-`, but may belong to the service `web-admin`.
+        if is_foreign_name(self._live.view, mesh, name, set(services)):
+            raise access_denied(
+                user,
+                f'{what} for the name "{name}", which belongs to another service or is selected by a resource',
+            )
 
     def authorize_user_token(self, user: User, wanted: User) -> None:
-        """Authorize generating a token for `wanted`: it must not grant more than the user has.
-
-        The user must be in all of its groups, as their rights may grow later; its name must not have rights that the
-        user lacks.
-        """
+        """Check that `user` may generate a token for the user `wanted`, and gains no rights by doing so."""
         self.authorize_token(user, "GENERATE_USER_TOKEN")
         if self.is_administrator(user):
             return
-        if foreign := [group for group in wanted.groups if group not in user.groups]:
-            raise access_denied(
-                user, f'generate a token for the group "{foreign[0]}", of which it is not a member'
-            )
+        # Even a group without rights is refused, because it may be given some later.
+        for group in wanted.groups:
+            if group not in user.groups:
+                raise access_denied(
+                    user, f'generate a token for the group "{group}", of which it is not a member'
+                )
         if wanted.name.startswith(SYSTEM):
             raise access_denied(
                 user, f'generate a token for "{wanted.name}": the prefix {SYSTEM} is reserved'
             )
-        if self._by_roles(user):
-            own = self._rules_of(user)
-            more = any(rule not in own for rule in self._rules_of(wanted))
-        else:
-            subjects = [getattr(self._static, name) for name in self._static.__struct_fields__]
-            more = any(permits(each, wanted) and not permits(each, user) for each in subjects)
-        if more:
+        # Rights can also be granted to a user name.
+        if self._has_more_rights(wanted, than=user):
             raise access_denied(user, f'generate a token for "{wanted.name}", which has more rights')
 
+    def _has_more_rights(self, user: User, *, than: User) -> bool:
+        if self._by_roles(than):
+            known_rules = self._rules_of(than)
+            return any(rule not in known_rules for rule in self._rules_of(user))
+        allow_lists = [getattr(self._static, name) for name in self._static.__struct_fields__]
+        return any(permits(subjects, user) and not permits(subjects, than) for subjects in allow_lists)
+
     def authorize_inspection(self, user: User, access: Look, proxy: ResourceKey) -> None:
-        """Authorize inspecting a proxy, given by the key of its Dataplane or zone proxy."""
+        """Check that the user may read a proxy's Envoy config dump, statistics or clusters, as `access` selects."""
         require_mesh(user, proxy.mesh)
         what, subjects = _STATIC[access]
         if not self._by_roles(user):
@@ -241,12 +279,13 @@ class Access:
             raise access_denied(user, what)
 
     def authorize_tap(self, user: User, mesh: str = "", service: str = "") -> None:
-        """Authorize seeing the requests of a service; without one, of some service."""
+        """Check that the user may watch a service's live requests. Without `service`, any one service suffices."""
         what = f'tap the service "{service}"' if service else "tap services"
         if not self._by_roles(user):
             require(self._static.tap, user, what)
             return
-        rules, key = self._rules_of(user), ResourceKey("MeshService", mesh, service)
+        rules = self._rules_of(user)
+        key = ResourceKey("MeshService", mesh, service)
         may_tap = (
             roles.may_view(rules, "TAP", KINDS[key.kind], key) if service else roles.may_access(rules, "TAP")
         )
@@ -263,7 +302,7 @@ class Access:
             raise access_denied(user, _METADATA)
 
     def authorize_operation(self, user: User) -> None:
-        """Authorize changing the cluster, and downloading a backup of it."""
+        """Check that the user may administer the control-plane cluster, such as change members or take a backup."""
         if not self.is_administrator(user):
             raise access_denied(user, "operate the cluster")
 
@@ -276,10 +315,11 @@ class Access:
             )
 
     def _by_roles(self, user: User) -> bool:
+        """Return whether roles decide this user's rights, rather than the allow lists in the settings."""
         return self._is_rbac or ready_roles.is_limited(user)
 
     def is_administrator(self, user: User) -> bool:
-        """Return whether the user may operate the cluster."""
+        """Return whether the user has full rights, by the setting `adminResources` or by an unrestricted role."""
         if self._by_roles(user):
             return roles.may_everything(self._rules_of(user))
         return permits(self._static.admin_resources, user)

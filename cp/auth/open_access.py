@@ -1,4 +1,7 @@
-"""What is open to whom: one line in the log of each start, which `raftmesh doctor` repeats."""
+"""Summarize the access that the settings and roles give to whole classes of clients, such as anonymous ones.
+
+The control plane logs this summary at each start, and `raftmesh doctor` shows it.
+"""
 
 from __future__ import annotations
 
@@ -38,8 +41,21 @@ class Grant(NamedTuple):
 
 
 def grants(config: Config, reader: Reader) -> Iterator[Grant]:
-    """Yield what the settings and roles allow to groups of clients."""
-    authn, dp_authn = config.api_server.authn, config.dp_server.authn
+    """Yield each permission that the settings or roles give to a whole class of clients, such as every proxy."""
+    yield from _to_api_clients(config)
+    yield from _to_proxies(config)
+    yield from _to_policy_authors(config)
+    yield from _to_monitoring_clients(config)
+    if config.mode == "global":
+        yield from _by_shared_cas(reader)
+    if config.access.type == "rbac":
+        yield from _by_role(reader)
+    else:
+        yield from _by_settings(config, reader)
+
+
+def _to_api_clients(config: Config) -> Iterator[Grant]:
+    authn = config.api_server.authn
     if authn.open_to_network:
         what = "read and write everything except secrets, roles and tokens (apiServer.authn.openToNetwork is true)"
         yield Grant("every client", what, is_risky=True)
@@ -51,6 +67,10 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
     if authn.localhost_is_admin:
         what = "do everything on the HTTP port (apiServer.authn.localhostIsAdmin is true)"
         yield Grant("every user, proxy and tunnel on the replica's machine", what)
+
+
+def _to_proxies(config: Config) -> Iterator[Grant]:
+    dp_authn = config.dp_server.authn
     for name, authentication in (("dpProxy", dp_authn.dp_proxy), ("zoneProxy", dp_authn.zone_proxy)):
         if authentication.type == "none":
             what = f"connect as any proxy (dpServer.authn.{name}.type is none)"
@@ -69,6 +89,9 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
             f"run an egress, and get the keys of external services ({remedy})",
             is_risky=True,
         )
+
+
+def _to_policy_authors(config: Config) -> Iterator[Grant]:
     if "*" in config.runtime.kubernetes.trusted_namespaces:
         remedy = "replace * in runtime.kubernetes.trustedNamespaces with the namespaces that you trust"
         what = f"patch its proxies, and route or log its callers' requests anywhere ({remedy})"
@@ -77,6 +100,9 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
         yield Grant(
             "authors of policies", "write to any file on the hosts of proxies (defaults.accessLogDirs)"
         )
+
+
+def _to_monitoring_clients(config: Config) -> Iterator[Grant]:
     if not is_loopback(config.diagnostics.interface):
         what = f"read metrics (diagnostics.interface is {config.diagnostics.interface})"
         yield Grant("every client", what)
@@ -86,9 +112,6 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
             f"read where the metrics of proxies are, on port {prometheus.port} (monitoringAssignmentServer)"
         )
         yield Grant("every client", what)
-    if config.mode == "global":
-        yield from _by_shared_cas(reader)
-    yield from _by_role(reader) if config.access.type == "rbac" else _by_settings(config, reader)
 
 
 def _by_shared_cas(reader: Reader) -> Iterator[Grant]:
@@ -126,10 +149,10 @@ def is_loopback(host: str) -> bool:
 
 
 def summary(granted: Iterable[Grant]) -> str:
-    """Return all grants as one sentence."""
+    """Format the permissions of whole classes of clients as one log line: "open access: X may Y; …"."""
     return "open access: " + "; ".join(f"{grant.who} may {grant.what}" for grant in granted)
 
 
 def log_level(granted: Iterable[Grant]) -> int:
-    """WARNING if a grant is risky."""
+    """Return the level at which to log the summary of open access: WARNING if any of it is risky, otherwise INFO."""
     return logging.WARNING if any(grant.is_risky for grant in granted) else logging.INFO

@@ -1,7 +1,7 @@
-"""The ready roles: read-only, owner of a mesh, and owner of a service (docs/security/roles.md, ADR 61).
+"""The built-in roles: read-only, mesh owner and service owner (docs/security/roles.md, ADR 61).
 
-A ready role is a group with a reserved name, so a token, a login or a client certificate carries it, and it needs no
-resource. A user who has one is limited to its rules, whatever `access.type` is.
+A built-in role is a group with a reserved name. A token, a login or a client certificate can therefore carry it, and it
+needs no AccessRole resource. A user who has one is limited to its rules, regardless of `access.type`.
 """
 
 from __future__ import annotations
@@ -46,12 +46,12 @@ _FOR_OWN_PROXIES = kinds_allowed_for(Owner.SERVICE)
 
 
 def group_of(role: str, mesh: str, service: str) -> str:
-    """Return the group that carries a role. The mesh and the service count only for the roles that have them."""
+    """Return the reserved group name for a built-in role, including the mesh and service if the role has them."""
     return PREFIX + ":".join((role, mesh, service)[: ROLES.index(role) + 1])
 
 
 def is_limited(user: User) -> bool:
-    """Whether the user has only the rights of ready roles. Members of the administrators' group never are limited."""
+    """Return whether a user has a built-in role, and so no other rights. Administrators are never limited."""
     return ADMIN_GROUP not in user.groups and any(group.startswith(PREFIX) for group in user.groups)
 
 
@@ -61,19 +61,22 @@ def owns_a_service(user: User) -> bool:
 
 
 def rules_of(user: User, *, reaches_pods: bool) -> Rules:
-    """Return the rules of the user's ready roles. A group that has the prefix but names no role grants nothing.
+    """Return the RBAC rules of a user's built-in roles. A malformed role group grants nothing.
 
     Args:
-        reaches_pods: Whether the policies of this control plane can select pods.
+        reaches_pods: Whether the policies of this control plane can select Kubernetes pods.
     """
-    matches = filter(None, map(_GROUP.fullmatch, user.groups))
-    return tuple(
-        rule for match in matches for rule in _rules(match[1] or match[2] or "", match[3] or "", reaches_pods)
-    )
+    rules: list[Rule] = []
+    for group in user.groups:
+        match = _GROUP.fullmatch(group)
+        if match is not None:
+            owned_mesh, service_mesh, service = match.groups(default="")
+            rules += _rules(owned_mesh or service_mesh, service, reaches_pods)
+    return tuple(rules)
 
 
 def group_errors(groups: Sequence[str]) -> Iterator[str]:
-    """Yield why these groups of one token or login would not mean what they say."""
+    """Yield an error for each malformed role or mesh limit in a user's groups, and for contradictory combinations."""
     roles = [group for group in groups if group.startswith(PREFIX)]
     for group in roles:
         if not _GROUP.fullmatch(group):
@@ -95,11 +98,14 @@ def _rules(mesh: str, service: str, reaches_pods: bool) -> Rules:
     if not service:
         in_mesh = Rule(access=(*_WRITE, "GENERATE_DATAPLANE_TOKEN", "TAP"), mesh=mesh)
         return (*common, in_mesh, Rule(access=_WRITE, types=("Mesh",), names=(mesh,)))
-    return (*common, *_of_service(mesh, service, reaches_pods))
+    return (*common, *_service_owner_rules(mesh, service, reaches_pods))
 
 
 def _destinations(mesh: str, service: str) -> Iterator[RefMatch]:
-    """Yield the references to a service that cannot select a namesake in another namespace (ADR 137)."""
+    """Yield the targetRefs by which an owner may refer to its service.
+
+    None of them can select a service with the same name in another namespace (ADR 137).
+    """
     yield RefMatch(kind="MeshService", name=service, namespace="")
     # Even a zone without pods gets the Kubernetes Services of other zones.
     yield RefMatch(kind="MeshService", labels={DISPLAY_NAME: service, **_ON_MACHINES})
@@ -108,8 +114,9 @@ def _destinations(mesh: str, service: str) -> Iterator[RefMatch]:
         yield RefMatch(kind="MeshService", labels={DISPLAY_NAME: key.name, K8S_NAMESPACE: key.namespace})
 
 
-def _of_service(mesh: str, service: str, reaches_pods: bool) -> Rules:
+def _service_owner_rules(mesh: str, service: str, reaches_pods: bool) -> Rules:
     # A pod of any namespace may have a workload of the same name.
+    """Return a service owner's RBAC rules: policies for its proxies and for calls to it, proxy tokens, and tapping."""
     workload = {WORKLOAD: service} | (_ON_MACHINES if reaches_pods else {})
     proxies = (
         RefMatch(kind="MeshService", name=service),
@@ -118,10 +125,14 @@ def _of_service(mesh: str, service: str, reaches_pods: bool) -> Rules:
         RefMatch(kind="Dataplane", labels=workload),
         RefMatch(kind="Dataplane", labels={SERVICE_TAG: service}),
     )
-    own = tuple(Qualifier(target_ref=each) for each in proxies)
+    own = tuple(Qualifier(target_ref=ref) for ref in proxies)
     calls = tuple(Qualifier(to=RefSection(target_ref=ref)) for ref in _destinations(mesh, service))
-    tags = (TokenTag(name=SERVICE_TAG, value=service), TokenTag(name="version", value="*"))
-    tokens = tuple(Qualifier(dp_token=DpTokenMatch(tags=each)) for each in (tags[:1], tags))
+    service_tag = TokenTag(name=SERVICE_TAG, value=service)
+    any_version = TokenTag(name="version", value="*")
+    tokens = (
+        Qualifier(dp_token=DpTokenMatch(tags=(service_tag,))),
+        Qualifier(dp_token=DpTokenMatch(tags=(service_tag, any_version))),
+    )
     return (
         Rule(access=_WRITE, types=_FOR_OWN_PROXIES, mesh=mesh, when=own),
         Rule(access=_WRITE, types=_FOR_CALLERS, mesh=mesh, when=calls),

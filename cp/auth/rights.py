@@ -9,7 +9,7 @@ from enum import Enum
 
 
 class Right(Enum):
-    """What a request requires; the value describes it in the documentation."""
+    """The permission that an API route requires. Each value is the text that the documentation shows for it."""
 
     NOTHING = "nothing: every client may use these"
     JOIN_TOKEN = "a join token, in the body"
@@ -35,7 +35,13 @@ class Right(Enum):
 
 
 class Scope(Enum):
-    """What a route does for a user who is limited to some meshes (ADR 161)."""
+    """How an API route treats a user who is limited to some meshes (ADR 161).
+
+    Attributes:
+        CLUSTER: The route concerns the whole cluster, and refuses such a user.
+        MESH: The route serves only the data of the user's meshes.
+        SHARED: The route exposes no mesh's data, and serves such a user like any other.
+    """
 
     CLUSTER = "refuses them"
     MESH = "serves only their meshes"

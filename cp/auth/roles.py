@@ -1,17 +1,19 @@
-"""What AccessRoles grant to a user: pure functions of the roles, the resource and its contents.
+"""Evaluate role-based access control: decide whether the rules of a user's AccessRoles allow an action.
 
-A rule grants an access to resources by kind, name and mesh; with `when`, only if the contents meet one of
-its qualifiers. Everything that is not granted is refused: no rule revokes a right.
+A rule grants actions on resources by kind, name and mesh. Its optional `when` lists *qualifiers*, which are conditions
+on the resource's spec. Anything that no rule grants is refused, and no rule takes a right away.
 
-Contents are evaluated in parts. A qualifier with `to` covers only entries of `to`, and one with `from` only entries of
-`from`; `rules` and `default` need a qualifier with neither. The backends of a route count as entries of `to`. A
-qualifier that names a field which the kind does not have is never met. The semantics follow Kong Mesh's documentation
-of its RBAC, and the narrower reading where that is ambiguous or unsafe (docs/adr/0015, 0061).
+A policy's spec is evaluated in parts. A qualifier with `to` covers only entries of `to`, and one with `from` only
+entries of `from`. The sections `rules` and `default` need a qualifier with neither. A route's backends count as entries
+of `to`. A qualifier that names a field which the kind lacks is never met.
+
+The semantics follow Kong Mesh's documentation, and the narrower reading where that is ambiguous or unsafe (ADR 15, 61).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -59,7 +61,12 @@ def _is_subject(kind: str, name: str, user: User) -> bool:
 
 
 class Edit(NamedTuple):
-    """The change of one resource: `before` is None for a creation, `after` for a deletion."""
+    """A write of one resource.
+
+    Attributes:
+        before: The stored resource, or None if the write creates it.
+        after: The new resource, or None if the write deletes it.
+    """
 
     before: Resource | None
     after: Resource | None
@@ -69,34 +76,40 @@ class Edit(NamedTuple):
 
 
 def may_write(rules: Rules, edit: Edit) -> bool:
-    """Return whether a resource may be created, deleted or changed in this way.
-
-    A change requires the right to both the old and the new contents; otherwise it could take over a resource.
-    """
-    access = "CREATE" if edit.before is None else "DELETE" if edit.after is None else "UPDATE"
-    contents = [content for content in edit if content is not None]
-    return all(_grants_content(rules, access, content) for content in contents)
+    """Return whether RBAC rules allow a creation, update or deletion. An update needs rights to both versions."""
+    if edit.before is None:
+        access = "CREATE"
+    elif edit.after is None:
+        access = "DELETE"
+    else:
+        access = "UPDATE"
+    # Without the check of the old version, a user could overwrite somebody else's resource.
+    return all(_grants_content(rules, access, version) for version in edit if version is not None)
 
 
 def may_read_secret(rules: Rules, kind: Kind, key: ResourceKey) -> bool:
-    """Return whether a resource of a restricted kind may be read: this requires the right to write it.
+    """Return whether RBAC rules allow reading a secret, which takes an unconditional right to write it.
 
-    key: without a name for the whole list.
+    Args:
+        key: The secret. An empty name asks for the right to list all of them.
     """
     return any(WRITES & set(rule.access) and not rule.when and _covers(rule, kind, key) for rule in rules)
 
 
 def may_view(rules: Rules, access: str, kind: Kind, key: ResourceKey) -> bool:
-    """Return whether the configuration or statistics of a proxy may be read."""
+    """Return whether an unconditional RBAC rule grants an inspection, such as VIEW_STATS, of a proxy or service."""
     return any(access in rule.access and not rule.when and _covers(rule, kind, key) for rule in rules)
 
 
 def may_generate(
     rules: Rules, access: str, mesh: str = "", tags: Mapping[str, Sequence[str]] | None = None
 ) -> bool:
-    """Return whether a token may be generated. Kinds and names of a rule refer to resources, not to tokens.
+    """Return whether RBAC rules allow generating a token. A rule's resource kinds and names do not apply to tokens.
 
-    mesh, tags: of a proxy's token.
+    Args:
+        access: The permission for the type of token.
+        mesh: The mesh of a proxy token.
+        tags: The tag values that a proxy token allows.
     """
     for rule in rules:
         if access not in rule.access or rule.mesh not in ("", ANY_MESH, mesh):
@@ -107,7 +120,7 @@ def may_generate(
 
 
 def may_access(rules: Rules, *accesses: str) -> bool:
-    """Return whether one of the accesses is granted for any resource."""
+    """Return whether any RBAC rule grants one of these actions, regardless of the resources to which it is limited."""
     return any(access in rule.access for rule in rules for access in accesses)
 
 
@@ -136,6 +149,7 @@ def _covers(rule: Rule, kind: Kind, key: ResourceKey) -> bool:
         return False
     if not rule.mesh:
         return True
+    # A rule for meshes, even for all of them, must not cover cluster-wide resources such as roles.
     return kind.scope == "mesh" and rule.mesh in (ANY_MESH, key.mesh)
 
 
@@ -143,57 +157,86 @@ def _covers(rule: Rule, kind: Kind, key: ResourceKey) -> bool:
 
 
 def _meets(when: Sequence[Qualifier], kind: Kind, spec: Any, namespace: str) -> bool:
-    """Whether the qualifiers cover every part of the contents of a resource with this namespace label."""
-    fitting = [
+    """Return whether the `when` conditions of an RBAC rule together allow every part of a resource's spec.
+
+    Args:
+        namespace: The resource's namespace label, in which references without a namespace are resolved.
+    """
+    applicable = [
         qualifier
         for qualifier in when
         if _fits_kind(qualifier, kind)
         and _fits_ref(qualifier.target_ref, getattr(spec, "target_ref", None))
         and _fits_selectors(qualifier, spec)
     ]
-    if any(each.to is None and each.from_ is None for each in fitting):
-        return True
-    if not fitting or getattr(spec, "rules", None) or getattr(spec, "default", None) is not None:
+    if not applicable:
         return False
-    destinations = (_with_namespace(ref, namespace) for ref in _destinations(spec))
-    to = _covered(destinations, [each.to for each in fitting])
-    sources = _covered(
-        (each.target_ref for each in getattr(spec, "from_", None) or ()), [each.from_ for each in fitting]
-    )
-    # A qualifier with both sections allows only that pair.
-    alone = frozenset(at for at, each in enumerate(fitting) if each.to is None or each.from_ is None)
-    return all((*to, *sources)) and all(
-        outward & inward or (outward & alone and inward & alone) for outward in to for inward in sources
-    )
+    if any(qualifier.to is None and qualifier.from_ is None for qualifier in applicable):
+        return True
+    # These sections can affect any traffic, so a qualifier for certain peers does not cover them.
+    if getattr(spec, "rules", None) or getattr(spec, "default", None) is not None:
+        return False
+    return _allows_peers(applicable, spec, namespace)
+
+
+def _allows_peers(qualifiers: Sequence[Qualifier], spec: Any, namespace: str) -> bool:
+    """Return whether RBAC conditions allow each destination and each source in a policy, and each pair of the two."""
+    destinations = [_with_namespace(ref, namespace) for ref in _destinations(spec)]
+    sources = [entry.target_ref for entry in getattr(spec, "from_", None) or ()]
+    destination_matches = _matching_qualifiers(destinations, [qualifier.to for qualifier in qualifiers])
+    source_matches = _matching_qualifiers(sources, [qualifier.from_ for qualifier in qualifiers])
+    if not all(destination_matches) or not all(source_matches):
+        return False
+    # A qualifier with both `to` and `from` allows only that pair. Those with one section combine freely.
+    one_sided = {
+        index for index, qualifier in enumerate(qualifiers) if qualifier.to is None or qualifier.from_ is None
+    }
+    for for_destination, for_source in product(destination_matches, source_matches):
+        is_allowed_as_pair = for_destination & for_source
+        is_allowed_separately = for_destination & one_sided and for_source & one_sided
+        if not (is_allowed_as_pair or is_allowed_separately):
+            return False
+    return True
 
 
 def _destinations(spec: Any) -> Iterator[Any]:
-    """The targets of `to`, and the backends to which its routes send or mirror requests, with the callers' identity."""
+    """Yield every destination that a policy refers to: the targets of `to`, and its route and mirror backends."""
     for entry in getattr(spec, "to", None) or ():
         yield entry.target_ref
+        # Backends count because requests reach them with the identity of the caller, not of the route's author.
         for rule in getattr(entry, "rules", None) or ():
-            mirrors = (each.request_mirror for each in getattr(rule.default, "filters", None) or ())
-            for ref in (*(rule.default.backend_refs or ()), *(each.backend_ref for each in mirrors if each)):
+            for ref in _backends(rule.default):
+                # A right to a service includes its subsets.
                 yield replace(ref, kind="MeshService") if ref.kind == "MeshServiceSubset" else ref
 
 
+def _backends(route: Any) -> Iterator[Any]:
+    yield from route.backend_refs or ()
+    for route_filter in getattr(route, "filters", None) or ():
+        if route_filter.request_mirror:
+            yield route_filter.request_mirror.backend_ref
+
+
 def _with_namespace(ref: Any, namespace: str) -> Any:
-    """Return a reference as it is resolved: a name defaults to the policy's namespace label, which its author sets."""
+    """Fill in the policy's namespace if a reference has a name but no namespace, as happens when it is resolved."""
     return replace(ref, namespace=namespace) if ref.name and not ref.namespace else ref
 
 
-def _covered(refs: Iterable[Any], sections: Sequence[RefSection | None]) -> set[frozenset[int]]:
-    """For each distinct reference, the positions of the sections that allow it."""
-    return {
-        frozenset(
-            at for at, each in enumerate(sections) if each is not None and _fits_ref(each.target_ref, ref)
-        )
-        for ref in refs
-    }
+def _matching_qualifiers(refs: Iterable[Any], sections: Sequence[RefSection | None]) -> set[frozenset[int]]:
+    """Return, for each targetRef, the indexes of the RBAC conditions that allow it. Equal results appear once.
+
+    Args:
+        sections: The `to` section of each condition, or the `from` section of each; None where it has none.
+    """
+    allowed = {index: section.target_ref for index, section in enumerate(sections) if section is not None}
+    matches = set()
+    for ref in refs:
+        matches.add(frozenset(index for index, wanted in allowed.items() if _fits_ref(wanted, ref)))
+    return matches
 
 
 def _fits_kind(qualifier: Qualifier, kind: Kind) -> bool:
-    """Whether the kind has every field that the qualifier names."""
+    """Return whether an RBAC condition can apply to a resource kind: the kind has every field that it constrains."""
     if qualifier.dp_token is not None or qualifier.sources or qualifier.destinations:
         return False
     if (qualifier.target_ref or qualifier.to or qualifier.from_) and not kind.is_policy:
@@ -202,7 +245,12 @@ def _fits_kind(qualifier: Qualifier, kind: Kind) -> bool:
 
 
 def _fits_ref(wanted: RefMatch | None, ref: Any) -> bool:
-    """Whether a targetRef is allowed. An absent one means the whole mesh."""
+    """Return whether a policy's targetRef stays within the target that an RBAC condition allows.
+
+    Args:
+        wanted: The allowed target, or None if any is allowed.
+        ref: The targetRef, or None if the policy targets the whole mesh.
+    """
     if wanted is None:
         return True
     if ref is None:
@@ -219,13 +267,16 @@ def _fits_ref(wanted: RefMatch | None, ref: Any) -> bool:
 
 
 def _is_overridden(wanted: RefMatch, ref: Any) -> bool:
-    """Whether a field that the qualifier leaves open replaces one that it requires, instead of narrowing it."""
+    """Return whether a targetRef has the name or labels that RBAC requires, but another field redirects it."""
     if wanted.name is None and not wanted.labels:
         return False
-    tags = ref.tags or {}
+    # Except for Dataplanes, only one of name and labels takes effect, and it may be the unchecked one.
     if ref.kind != "Dataplane" and ref.name and ref.labels and not (wanted.name and wanted.labels):
         return True
-    return tags.get(SERVICE_TAG, ref.name) != ref.name or (MESH in tags and MESH not in (wanted.tags or {}))
+    tags = ref.tags or {}
+    names_other_service = tags.get(SERVICE_TAG, ref.name) != ref.name
+    names_other_mesh = MESH in tags and MESH not in (wanted.tags or {})
+    return names_other_service or names_other_mesh
 
 
 def _fits_selectors(qualifier: Qualifier, spec: Any) -> bool:
@@ -238,40 +289,54 @@ def _fits_selectors(qualifier: Qualifier, spec: Any) -> bool:
 
 
 def _has_all(wanted: Mapping[str, str] | None, given: Mapping[str, str] | None) -> bool:
-    """Whether all wanted tags are given. More tags select fewer proxies, so they are allowed."""
+    """Return whether a selector matches all required tag patterns. Extra tags only narrow it, so they are allowed."""
     given = given or {}
     return all(name in given and _matches(value, given[name]) for name, value in (wanted or {}).items())
 
 
 def _fits_token(qualifier: Qualifier, tags: Mapping[str, Sequence[str]]) -> bool:
-    """Whether the token is limited to the values that the qualifier allows for each of its tags, and has no other
-    tags: a proxy gets those of its token."""
-    if qualifier.dp_token is None or not qualifier.dp_token.tags:
+    """Return whether a requested proxy token has exactly the tags that an RBAC condition lists, with allowed values."""
+    patterns = _allowed_token_tags(qualifier, tags)
+    # A missing tag would leave its value to the proxy. An additional one could match other owners' selectors.
+    if not patterns or tags.keys() != patterns.keys():
         return False
-    allowed: dict[str, list[str]] = {}
+    for name, values in tags.items():
+        if not values:
+            return False
+        for value in values:
+            if not any(_matches(pattern, value) for pattern in patterns[name]):
+                return False
+    return True
+
+
+def _allowed_token_tags(qualifier: Qualifier, tags: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
+    """Return the value patterns that an RBAC condition allows for each tag of a proxy token, including implied tags."""
+    if qualifier.dp_token is None or not qualifier.dp_token.tags:
+        return {}
+    patterns: dict[str, list[str]] = {}
     for tag in qualifier.dp_token.tags:
-        allowed.setdefault(tag.name, []).append(tag.value)
-    if WORKLOAD in tags and SERVICE_TAG in allowed:  # with a MeshIdentity, the workload is the proxy's name
-        allowed.setdefault(WORKLOAD, allowed[SERVICE_TAG])
-    if WORKLOAD in allowed:
-        allowed.setdefault(SERVICE_TAG, allowed[WORKLOAD])
+        patterns.setdefault(tag.name, []).append(tag.value)
+    # Either the service or the workload can become the proxy's identity, so a limit on one applies to the other.
+    if WORKLOAD in tags and SERVICE_TAG in patterns:
+        patterns.setdefault(WORKLOAD, patterns[SERVICE_TAG])
+    if WORKLOAD in patterns:
+        patterns.setdefault(SERVICE_TAG, patterns[WORKLOAD])
+    # The protocol is no part of an identity.
     if PROTOCOL_TAG in tags:
-        allowed.setdefault(PROTOCOL_TAG, ["*"])
-    return tags.keys() == allowed.keys() and all(
-        bool(tags[name]) and all(any(_matches(each, value) for each in values) for value in tags[name])
-        for name, values in allowed.items()
-    )
+        patterns.setdefault(PROTOCOL_TAG, ["*"])
+    return patterns
 
 
 def _matches(pattern: str, text: str) -> bool:
-    """Whether `text` is the pattern, in which `*` stands for any text. Linear, whatever the pattern."""
+    """Return whether `text` matches a pattern in which `*` is a wildcard. No pattern causes backtracking."""
     first, *rest = pattern.split("*")
     if not rest:
         return pattern == text
     last = rest.pop()
     if len(text) < len(first) + len(last) or not (text.startswith(first) and text.endswith(last)):
         return False
-    at, end = len(first), len(text) - len(last)
+    at = len(first)
+    end = len(text) - len(last)
     for part in rest:
         position = text.find(part, at, end)
         if position < 0:

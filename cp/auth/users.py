@@ -1,4 +1,4 @@
-"""The user of a request: a name and its groups."""
+"""The identity of an API client, and the meshes that it may see."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ UNAUTHENTICATED = "mesh-system:unauthenticated"
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """The user of a request. `str()` is its form in responses and logs."""
+    """An API client's user name and groups. `str()` gives the form that responses and logs show."""
 
     name: str
     groups: tuple[str, ...] = ()
@@ -35,19 +35,21 @@ ONLY_MESH = "mesh-system:only-mesh:"
 
 @lru_cache(maxsize=256)
 def own_meshes(user: User) -> frozenset[str] | None:
-    """Return the meshes to which a user is limited; None if there is no limit, as for administrators."""
+    """Return the only meshes that a user may see, or None if the user may see all of them."""
     meshes = frozenset(group.removeprefix(ONLY_MESH) for group in user.groups if group.startswith(ONLY_MESH))
-    # The empty name would stand for the resources outside all meshes.
-    return meshes - {""} if meshes and ADMIN_GROUP not in user.groups else None
+    if not meshes or ADMIN_GROUP in user.groups:
+        return None
+    # The empty name would give access to the cluster-wide resources.
+    return meshes - {""}
 
 
 def sees_mesh(user: User, mesh: str) -> bool:
-    """Return whether a mesh is within a user's limit. "" stands for the resources that belong to no mesh."""
+    """Return whether a user may see a mesh. The mesh "" means cluster-wide resources."""
     meshes = own_meshes(user)
     return meshes is None or mesh in meshes
 
 
 def mesh_of(key: tuple[str, str, str]) -> str:
-    """Return the mesh that a resource is, describes, or belongs to; "" for others."""
+    """Return the mesh to which a resource belongs: its own name for a Mesh or MeshInsight, and "" if it has none."""
     kind, mesh, name = key
     return name if kind in ("Mesh", "MeshInsight") else mesh

@@ -1,4 +1,4 @@
-"""Creates and finds the records of issued tokens."""
+"""Create and find the records by which issued tokens are listed and revoked. They never contain the token itself."""
 
 from __future__ import annotations
 
@@ -35,7 +35,12 @@ _LATEST_S = 253_402_300_799
 
 
 def record_of(claims: Mapping[str, Any], issuers: tuple[str, ...] = (), issued_with: str = "") -> IssuedToken:
-    """Return the record of a token with these verified claims."""
+    """Build the record that is stored about an issued token from its verified claims.
+
+    Args:
+        issuers: The user who issued the token, followed by the users who issued that user's token, and so on.
+        issued_with: The ID of the token with which the issuer authenticated.
+    """
     token_type = next((name for claim, name in _TYPE_BY_CLAIM.items() if claim in claims), "zone")
     return IssuedToken(
         id=str(claims["jti"]),
@@ -51,7 +56,7 @@ def record_of(claims: Mapping[str, Any], issuers: tuple[str, ...] = (), issued_w
 
 
 def with_signing_key(reader: Reader, record: IssuedToken, token: str) -> IssuedToken:
-    """Return a record with the key that signed its token."""
+    """Add the ID and fingerprint of a token's signing key to its record, if that key is in the store."""
     kid = key_id(token)
     for pem in keys_of(record).verifying(reader, kid):
         if claims_if_signed(token, [pem]):
@@ -77,20 +82,20 @@ def _seconds(claim: float) -> int:
 
 
 def issuers_of(reader: Reader, token_id: str) -> tuple[str, ...]:
-    """Return the users from whom a token descends; none if it has no record."""
+    """Return the chain of users who issued a token, directly or through other tokens, or () if it has no record."""
     token = ISSUED_TOKEN.get(reader, token_id)
     return token.issuers if token else ()
 
 
 def keys_of(token: IssuedToken) -> Keys:
-    """Return the keys whose revocation list covers a token. Replica tokens share the cluster's list of user tokens."""
+    """Locate the signing keys and revocation list for a recorded token. Replica tokens use those of user tokens."""
     if token.mesh:
         return of_dataplanes(token.mesh)
     return ZONE if token.type == "zone" else USER
 
 
 def unrevoked(reader: Reader, tokens: Iterable[IssuedToken]) -> Iterator[IssuedToken]:
-    """Yield the tokens that no revocation covers."""
+    """Yield those of the recorded tokens that are not on a revocation list. Expiry is not checked."""
     revocations_of = cache(partial(read_revocations, reader))
     for token in tokens:
         # A replica is not the user of the same name.
@@ -111,7 +116,10 @@ def descends_from(token: IssuedToken, user: str) -> bool:
 
 
 def usable_tokens_of(reader: Reader, issuer: str, now_s: float) -> list[IssuedToken]:
-    """Return the tokens that descend from a user, and that may still be valid."""
+    """Return the unrevoked tokens that a user issued, directly or indirectly, and that may still be valid.
+
+    Renewable tokens are included beyond their recorded expiry, because not every renewal is recorded.
+    """
     issued = (token for token in ISSUED_TOKEN.values(reader) if descends_from(token, issuer))
     return [
         token for token in unrevoked(reader, issued) if token.is_renewable or now_s < token.expires_s + KEPT_S

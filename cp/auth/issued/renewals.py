@@ -1,4 +1,4 @@
-"""Records the last renewal of each token, and notices when two copies of a token are renewed."""
+"""Record each token's latest renewal, and detect a copied token by its being renewed twice."""
 
 from __future__ import annotations
 
@@ -33,7 +33,13 @@ _UUID = re.compile(r"[0-9a-f-]{36}")
 
 
 async def record_renewal(store: Store, live: LiveView, presented: str, renewed: str, client: str) -> None:
-    """Update the record of a verified token. Never fails: tokens must be renewed without a quorum, too."""
+    """Store and audit a token's renewal. Store errors are ignored, because renewal must work without a quorum.
+
+    Args:
+        presented: The verified token that the client sent.
+        renewed: The token that the client gets. Nothing is recorded if it is the same.
+        client: Identifies the client, in order to tell its retries from a second holder of the token.
+    """
     claims = unverified_claims(renewed)
     token_id = str(claims["jti"])
     if renewed == presented or not _UUID.fullmatch(token_id):
@@ -41,6 +47,7 @@ async def record_renewal(store: Store, live: LiveView, presented: str, renewed: 
     from_s = record_of(unverified_claims(presented)).expires_s
     with contextlib.suppress(StoreError, TimeoutError):
         async with asyncio.timeout(RECORD_S):
+            # After a successful write, the next round finds nothing to change. After a conflict, it writes again.
             while True:
                 known = ISSUED_TOKEN.get(live.view, token_id)
                 token = after_renewal(known, from_s, claims, client[:CLIENT_CHARS_MAX])
@@ -62,11 +69,16 @@ async def record_renewal(store: Store, live: LiveView, presented: str, renewed: 
 def after_renewal(
     known: IssuedToken | None, from_s: int, claims: Mapping[str, Any], client: str
 ) -> IssuedToken:
-    """Return the record after a renewal. It changes at most twice in half a lifetime, however often clients ask.
+    """Return a token's record, updated for a renewal, or marked if the same token had already been renewed.
+
+    A client's retry changes nothing. The record changes at most twice in half a token lifetime, so clients cannot flood
+    the store with writes.
 
     Args:
+        known: The stored record, if there is one.
         from_s: The expiry of the token that the client presented.
-        claims: The claims of the token that it gets.
+        claims: The claims of the token that the client gets.
+        client: Identifies the client.
     """
     renewed = record_of(claims)
     known = known or renewed
@@ -84,13 +96,14 @@ def after_renewal(
         )
     # A runner asks several replicas, and asks again if a response is lost.
     is_retry = (from_s, client) == (known.renewed_from_s, known.renewed_by)
-    if is_retry or known.renewed_twice_s >= known.renewed_s:
+    is_already_marked = known.renewed_twice_s >= known.renewed_s
+    if is_retry or is_already_marked:
         return known
     return replace(known, renewed_twice_s=max(claims[RENEWED], known.renewed_s))
 
 
 def copied_tokens(reader: Reader, now_s: float) -> list[IssuedToken]:
-    """Return the unrevoked tokens that are meant for one holder, and were recently renewed by two."""
+    """Return the unrevoked tokens that may be stolen: each is for one proxy or zone, but was recently renewed twice."""
     copied = []
     for token in ISSUED_TOKEN.values(reader):
         has_one_holder = token.is_for_zone_link or (token.type == "dataplane" and token.name)

@@ -1,4 +1,4 @@
-"""Decides when the record of a token may be deleted: a token without one cannot be revoked by its issuer."""
+"""Decide when an issued token's record may be deleted. It is kept while the token may still need revoking."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ RENEWABLE_RETAINED_S = 30 * 86_400
 
 
 def obsolete_records(reader: Reader, now_s: float, *, is_global: bool) -> list[Resource]:
-    """Return the records of tokens that have long expired."""
+    """Return the token records that can be deleted, because their tokens expired long ago.
+
+    Args:
+        is_global: Whether this is the global control plane, which keeps renewable proxy tokens until they are revoked.
+    """
     expired = {token.id: token for token in ISSUED_TOKEN.values(reader) if now_s > _retained_until_s(token)}
     if is_global:
         # Zones renew the tokens of proxies without telling Global.

@@ -1,7 +1,7 @@
-"""From what a provider says about a person to a user of the API. Pure functions.
+"""Verify an OpenID Connect ID token, and map its claims to an API user.
 
-The provider's names never reach the access rules as they are: whoever can name a group or an account there could
-otherwise call it `mesh-system:admin`. User names get a prefix, and groups come from the settings only.
+The provider's names never reach the access rules unchanged: anybody who can create a group or an account there could
+call it `mesh-system:admin`. User names get a prefix, and groups come only from the mappings in the settings.
 """
 
 from __future__ import annotations
@@ -23,15 +23,19 @@ ALGORITHMS = (*(family + bits for family in ("RS", "PS", "ES") for bits in ("256
 
 
 class LoginRefused(Exception):
-    """The person gets no token; the message gives the reason."""
+    """An OpenID Connect login is refused, so no API token is issued. The message gives the reason."""
 
 
 def verified_claims(
     settings: Oidc, id_token: str, key_set: Mapping[str, Any], now_s: float
 ) -> dict[str, Any]:
-    """Return the claims of an ID token that the provider made for this client (OpenID Connect Core, 3.1.3.7).
+    """Verify an ID token's signature, issuer, audience and times, and return its claims (OIDC Core, 3.1.3.7).
 
-    key_set: the provider's JWK Set. Raises LoginRefused.
+    Args:
+        key_set: The provider's JWK Set.
+
+    Raises:
+        LoginRefused: The token is invalid, or was issued to another client.
     """
     try:
         claims = _signed_claims(settings, id_token, key_set)
@@ -39,7 +43,8 @@ def verified_claims(
         raise LoginRefused(f"the provider's ID token is not valid: {error}") from error
     if claims.get("azp", settings.client_id) != settings.client_id:
         raise LoginRefused("the provider's ID token was issued to another client")
-    begins_s, ends_s = claims.get("nbf", 0), claims["exp"]
+    begins_s = claims.get("nbf", 0)
+    ends_s = claims["exp"]
     are_numbers = isinstance(begins_s, int | float) and isinstance(ends_s, int | float)
     if not are_numbers or not begins_s - SKEW_S <= now_s <= ends_s + SKEW_S:
         raise LoginRefused("the provider's ID token has expired, or is not valid yet; compare the clocks")
@@ -60,32 +65,41 @@ def _signed_claims(settings: Oidc, id_token: str, key_set: Mapping[str, Any]) ->
 
 
 def _keys_for(header: Mapping[str, Any], key_set: Mapping[str, Any]) -> Iterator[jwt.PyJWK]:
-    """The keys that may have signed a token. A set also has keys of other types and purposes."""
+    """Yield the signing keys in a JWK Set that fit the key ID and the algorithm in a token's header."""
     keys = key_set.get("keys")
-    for key in keys if isinstance(keys, list) else ():
-        if (
-            isinstance(key, dict)
-            and key.get("use", "sig") == "sig"
-            and header.get("kid") in (None, key.get("kid"))
-        ):
+    if not isinstance(keys, list):
+        return
+    for key in keys:
+        is_signing_key = isinstance(key, dict) and key.get("use", "sig") == "sig"
+        if is_signing_key and header.get("kid") in (None, key.get("kid")):
+            # A key of another type must not keep the remaining ones from being tried.
             with contextlib.suppress(jwt.PyJWTError, ValueError, TypeError):
                 yield jwt.PyJWK(key, header["alg"])
 
 
 def is_complete(settings: Oidc, claims: Mapping[str, Any]) -> bool:
-    """Return whether all claims are there that `mapped_user` reads. Some providers have them only in the user info."""
-    needed = {settings.username_claim} | {settings.groups_claim for each in settings.mappings if each.group}
-    return claims.keys() >= needed | ({"email_verified"} if settings.username_claim == "email" else set())
+    """Return whether an ID token has all claims needed to map it to a user, so that no UserInfo request is needed."""
+    needed = {settings.username_claim}
+    if any(mapping.group for mapping in settings.mappings):
+        needed.add(settings.groups_claim)
+    if settings.username_claim == "email":
+        needed.add("email_verified")
+    return claims.keys() >= needed
 
 
 def mapped_user(settings: Oidc, claims: Mapping[str, Any]) -> User:
-    """Return the user with the groups of all mappings that match. Raises LoginRefused, also if none does."""
+    """Return the API user for verified OIDC claims, with the groups of all matching mappings in the settings.
+
+    Raises:
+        LoginRefused: The name is missing or invalid, the email address is unverified, or no mapping matches.
+    """
     name = claims.get(settings.username_claim)
     if not isinstance(name, str) or not 0 < len(name) <= NAME_CHARS_MAX or not name.isprintable():
         raise LoginRefused(
             f"the provider's claim {settings.username_claim!r} is missing or is not a valid name; check "
             "apiServer.authn.oidc.usernameClaim and apiServer.authn.oidc.scopes"
         )
+    # Some providers let people enter any address, including an administrator's.
     if settings.username_claim == "email" and claims.get("email_verified") not in (True, "true"):
         raise LoginRefused(
             f"the provider has not verified the address {name!r}; verify it there, "
@@ -94,11 +108,13 @@ def mapped_user(settings: Oidc, claims: Mapping[str, Any]) -> User:
     given = claims.get(settings.groups_claim)
     groups = given if isinstance(given, list) else [given]
     matching = [
-        each for each in settings.mappings if (each.group in groups if each.group else each.user == name)
+        mapping
+        for mapping in settings.mappings
+        if (mapping.group in groups if mapping.group else mapping.user == name)
     ]
     if not matching:
         raise LoginRefused(
             f"neither the user {name!r} nor one of the groups in the claim {settings.groups_claim!r} "
             "is listed in apiServer.authn.oidc.mappings; ask an administrator"
         )
-    return User(PREFIX + name, tuple(sorted({group for each in matching for group in each.member_of})))
+    return User(PREFIX + name, tuple(sorted({group for mapping in matching for group in mapping.member_of})))

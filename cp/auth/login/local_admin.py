@@ -1,7 +1,8 @@
-"""What a replica derives from its local token: the token file, the codes of sign-in links, and browser sessions.
+"""Give administrator access to users of a replica's machine, and sign browsers in to the web UI (ADR 60).
 
-Codes and sessions are encrypted with a key that is derived from the token. So all workers of the replica accept them,
-without the log and without a signing key, and they end when the replica restarts (ADR 60).
+At each start, a replica writes a random *local token* to a private file. Sign-in links and browser sessions are
+encrypted with keys that are derived from this token. So all worker processes of the replica accept them, even without
+a quorum, and they become invalid when the replica restarts.
 """
 
 from __future__ import annotations
@@ -31,7 +32,13 @@ class InvalidLink(Exception):
 
 
 class _Link(msgspec.Struct, array_like=True):
-    """token: of the link's user; "" for the local administrator. id: "" if the link can be used repeatedly."""
+    """The encrypted content of a link that signs a browser in to the web UI.
+
+    Attributes:
+        token: The user token that the browser gets, or "" for an administrator session.
+        expires_s: When the link expires, in Unix seconds.
+        id: A random ID that limits the link to one use, or "" if it is reusable.
+    """
 
     token: str
     expires_s: int
@@ -39,20 +46,30 @@ class _Link(msgspec.Struct, array_like=True):
 
 
 class LocalAdmin:
-    """The local token of one replica. All times are seconds since the epoch."""
+    """Holds a replica's machine-local administrator token, and issues the web UI's sign-in links and sessions.
+
+    All times are Unix seconds.
+    """
 
     def __init__(self, data_dir: str = "", token: str = "") -> None:
-        """data_dir: "" if the worker has none; then no file is written. token: the same for all workers."""
+        """Derive the encryption keys for sign-in links and browser sessions from the administrator token.
+
+        Args:
+            data_dir: The directory for the token file, or "" to write none.
+            token: The token that all workers of the replica share. By default, a new one is generated.
+        """
         self.token = token or new_token()
         self.path: Path | None = None
         self._data_dir = data_dir
-        self._links, self._sessions = (
-            Fernet(base64.urlsafe_b64encode(hmac.digest(self.token.encode(), purpose, "sha256")))
-            for purpose in (b"links", b"sessions")
-        )
+        # The keys differ, so that a link cannot be presented as a session.
+        self._links = _derive_key(self.token, b"links")
+        self._sessions = _derive_key(self.token, b"sessions")
 
     def publish(self) -> None:
-        """Write the token file. Call this only while the replica holds the lock of its data directory."""
+        """Write the administrator token to the data directory, or to a temporary one if that fails.
+
+        Call this only while holding the data directory's lock, or it could overwrite a running replica's token.
+        """
         if not self._data_dir:
             return
         try:
@@ -67,7 +84,11 @@ class LocalAdmin:
         log.info("the local token is in %s", self.path)
 
     def refusal(self, token: str, now_s: float, *, is_same_machine: bool) -> str:
-        """Return why a token for which `is_local` holds is not valid; "" if it is the administrator's."""
+        """Return why a local administrator token or a browser session is refused, or "" if it is valid.
+
+        Args:
+            is_same_machine: Whether the request comes from this replica's machine. Only a session may come from others.
+        """
         if token.startswith(SESSION_PREFIX):
             expires = _decrypted(self._sessions, token.removeprefix(SESSION_PREFIX))
             is_valid = expires is not None and now_s < int(expires)
@@ -79,12 +100,24 @@ class LocalAdmin:
         return ""
 
     def new_code(self, token: str, expires_s: int, *, is_reusable: bool) -> str:
-        """Return the code of a link that signs a browser in with a user token, or with "" as the administrator."""
+        """Return the encrypted code for a link that signs a browser in to the web UI.
+
+        Args:
+            token: The user token that the browser will get, or "" for an administrator session.
+            expires_s: When the link expires.
+            is_reusable: Whether the link works more than once.
+        """
         link = _Link(token, expires_s, "" if is_reusable else os.urandom(16).hex())
-        return self._links.encrypt(msgspec.json.encode(link)).decode().rstrip("=")  # terminals cut that off
+        # Terminals do not treat trailing padding as part of a link.
+        return self._links.encrypt(msgspec.json.encode(link)).decode().rstrip("=")
 
     def redeem(self, code: str, now_s: float) -> str:
-        """Return the token for the browser that presents a code. Raises InvalidLink, and OSError (of the disk)."""
+        """Exchange a sign-in link's code for a bearer token: the user's token, or a new administrator session.
+
+        Raises:
+            InvalidLink: The code is not from this replica, has expired, or was already used.
+            OSError: The use of a single-use link could not be recorded on disk.
+        """
         content = _decrypted(self._links, code)
         if content is None:
             raise InvalidLink("the link was not issued by this replica, or the replica was restarted")
@@ -92,11 +125,14 @@ class LocalAdmin:
         if now_s >= link.expires_s:
             raise InvalidLink("the link has expired")
         if link.id:
-            self._use(link, now_s)
+            self._mark_used(link, now_s)
         return link.token or SESSION_PREFIX + self._sessions.encrypt(b"%d" % (now_s + SESSION_S)).decode()
 
-    def _use(self, link: _Link, now_s: float) -> None:
-        """Note the use in an empty file, which only one worker can create."""
+    def _mark_used(self, link: _Link, now_s: float) -> None:
+        """Mark a single-use sign-in link as used, or raise InvalidLink if it already is.
+
+        The mark is a file that is created exclusively, so only one worker process can succeed.
+        """
         if self.path is None:
             raise OSError("this replica has no directory for its local token")
         directory = self.path.with_name(_USED)
@@ -107,20 +143,25 @@ class LocalAdmin:
             raise InvalidLink("the link was already used") from None
         for entry in directory.iterdir():
             expires = entry.name.partition("-")[0]
-            if expires.isdecimal() and int(expires) + SESSION_S < now_s:  # late, since clocks can go back
+            # Marks are kept long after their links expire, because the clock may be set back.
+            if expires.isdecimal() and int(expires) + SESSION_S < now_s:
                 entry.unlink(missing_ok=True)
 
 
 def write_token(directory: Path, token: str) -> Path:
-    """Replace the token file. Returns its absolute path. Raises OSError."""
+    """Write the local administrator token to a private file, and return its absolute path. Raises OSError."""
     path = directory.absolute() / FILE_NAME
     write_private(path, token.encode(), durable=False)  # the next start writes another
     return path
 
 
 def is_local(token: str) -> bool:
-    """Return whether a bearer token has the form of a local token or of a session."""
+    """Return whether a bearer token has the prefix of a local administrator token or of a browser session."""
     return token.startswith((PREFIX, SESSION_PREFIX))
+
+
+def _derive_key(token: str, purpose: bytes) -> Fernet:
+    return Fernet(base64.urlsafe_b64encode(hmac.digest(token.encode(), purpose, "sha256")))
 
 
 def _decrypted(key: Fernet, text: str) -> bytes | None:

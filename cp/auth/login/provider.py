@@ -40,7 +40,11 @@ class ProviderFailed(Exception):
 
 
 class Pending(Exception):
-    """The person has not confirmed the login yet. slow_down: the provider asks for longer pauses."""
+    """The user has not yet approved a device-flow login at the provider, so the client should poll again.
+
+    Attributes:
+        slow_down: Whether the provider asks for a longer polling interval.
+    """
 
     def __init__(self, slow_down: bool) -> None:
         self.slow_down = slow_down
@@ -60,7 +64,7 @@ class _Tokens(msgspec.Struct, frozen=True):
 
 
 class DeviceAuthorization(msgspec.Struct, frozen=True):
-    """A login in progress (RFC 8628, 3.2). expires_in, interval: seconds."""
+    """The provider's response to the start of a device-flow login (RFC 8628, 3.2). Durations are in seconds."""
 
     device_code: str
     user_code: str
@@ -71,14 +75,14 @@ class DeviceAuthorization(msgspec.Struct, frozen=True):
 
 
 class Provider:
-    """The provider in the settings. It is first contacted by a login, so a replica starts without it."""
+    """A client for the configured OIDC provider. It connects only for logins, so a replica can start without it."""
 
     def __init__(self, settings: Oidc) -> None:
         self._settings = settings
         self._discovered: tuple[_Endpoints, float] | None = None
 
     async def begin(self) -> DeviceAuthorization:
-        """Start a login. Raises ProviderFailed."""
+        """Start a device-flow login, and return the code and URL to show to the user. Raises ProviderFailed."""
         url = (await self._endpoints()).device_authorization_endpoint
         scopes = dict.fromkeys(("openid", *self._settings.scopes))
         body = await self._post(url, {"scope": " ".join(scopes)})
@@ -87,8 +91,15 @@ class Provider:
         return _convert(url, body, DeviceAuthorization)
 
     async def finish(self, device_code: str) -> User:
-        """Return the user who has confirmed a login. Raises Pending, LoginRefused, ProviderFailed."""
-        endpoints, settings = await self._endpoints(), self._settings
+        """Poll the provider once for the result of a device-flow login, and return the authenticated API user.
+
+        Raises:
+            Pending: The user has not approved the login yet.
+            LoginRefused: The login was declined or has expired, or the user is not allowed.
+            ProviderFailed: The provider is unreachable, or its response is unusable.
+        """
+        endpoints = await self._endpoints()
+        settings = self._settings
         body = await self._post(
             endpoints.token_endpoint, {"grant_type": DEVICE_GRANT, "device_code": device_code}
         )
@@ -102,11 +113,7 @@ class Provider:
         claims = verified_claims(settings, tokens.id_token, await self._get(endpoints.jwks_uri), time.time())
         if endpoints.userinfo_endpoint and not is_complete(settings, claims):
             info = await self._get(endpoints.userinfo_endpoint, f"Bearer {tokens.access_token}")
-            if info.get("sub") != claims["sub"]:
-                raise LoginRefused("the provider's user info and its ID token refer to different users")
-            if info.get("email") != claims.get("email", info.get("email")):
-                info.pop("email_verified", None)  # it is about another address
-            claims = info | claims
+            claims = _with_user_info(claims, info)
         return mapped_user(settings, claims)
 
     async def _endpoints(self) -> _Endpoints:
@@ -129,7 +136,13 @@ class Provider:
         return await self._request(url, {"client_id": client, **form}, f"Basic {basic}" if secret else "")
 
     async def _request(self, url: str, form: Mapping[str, str] | None, authorization: str) -> dict[str, Any]:
-        """The JSON object of the response; that of a failure has `error`. Raises ProviderFailed."""
+        """Send a GET, or a POST of `form`, to the OIDC provider, and return the JSON object of its response.
+
+        If the status is not 200, the object has the key `error`.
+
+        Raises:
+            ProviderFailed: The URL is insecure, or no usable response arrived.
+        """
         if not is_confidential(url):
             raise ProviderFailed(f"{url[:200]}: the provider's endpoints must use https")
         headers = {"Accept": "application/json"} | ({"Authorization": authorization} if authorization else {})
@@ -152,8 +165,23 @@ class Provider:
             ) from error
 
 
+def _with_user_info(claims: dict[str, Any], info: dict[str, Any]) -> dict[str, Any]:
+    """Fill in the claims that an ID token lacks from a UserInfo response. Raises LoginRefused if the users differ."""
+    if info.get("sub") != claims["sub"]:
+        raise LoginRefused("the provider's user info and its ID token refer to different users")
+    if "email" in claims and claims["email"] != info.get("email"):
+        # The verification of one address must not count for another.
+        info.pop("email_verified", None)
+    return info | claims
+
+
 def _convert(url: str, body: Mapping[str, Any], form: type[T]) -> T:
-    """Raises ProviderFailed, which quotes only the code of an error: its description may repeat the request."""
+    """Convert an OIDC provider's JSON response to the type `form`.
+
+    Raises:
+        ProviderFailed: The response is malformed or an error. The message quotes only the error code, because the
+            description may repeat secrets from the request.
+    """
     if "error" in body:
         raise ProviderFailed(f"{url}: the provider rejected the request: {str(body['error'])[:80]!r}")
     try:

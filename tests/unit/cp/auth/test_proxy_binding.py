@@ -10,6 +10,7 @@ import pytest
 from chaos.builders import Json, dataplane, mesh, mesh_service, policy
 from chaos.stored_resources import view_of
 from cp.auth.proxy_binding import (
+    WrittenBy,
     binding_of,
     bound_claims,
     check_new,
@@ -129,8 +130,8 @@ def test_which_dataplane_a_proxy_may_register(claims: Json, registered: Resource
 def test_which_stored_dataplane_a_proxy_may_take(
     claims: Json, stored: Resource, if_by_operator: bool, if_by_proxy: bool
 ) -> None:
-    assert admits(check_stored, claims, stored, by_operator=True) is if_by_operator
-    assert admits(check_stored, claims, stored, by_operator=False) is if_by_proxy
+    assert admits(check_stored, claims, stored, written_by=WrittenBy.OPERATOR) is if_by_operator
+    assert admits(check_stored, claims, stored, written_by=WrittenBy.PROXY) is if_by_proxy
 
 
 @pytest.mark.parametrize(
