@@ -1,7 +1,7 @@
 """Real replicas with default security settings, in a network namespace of their own.
 
 The namespace has two addresses of the replicas' machine. A connection to HOST comes from PEER, and one to SIDE_DOOR
-from STRANGER, so that a peer is on another machine as far as a replica can tell.
+from SIDE_DOOR_PEER, so that a peer is on another machine as far as a replica can tell.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from raftmesh.demo.processes import Process, python
 from raftstore.net.certificates import create_ca, issue
 
 HOST, PEER = "10.77.0.1", "10.77.0.66"
-SIDE_DOOR, STRANGER = "10.77.0.2", "10.77.0.99"
+SIDE_DOOR, SIDE_DOOR_PEER = "10.77.0.2", "10.77.0.99"
 # Before a command: it ends when its parent is killed.
 WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
 PORTS = ("http", "https", "proxies", "zones", "diagnostics", "monitoring")
@@ -36,7 +36,7 @@ PORTS = ("http", "https", "proxies", "zones", "diagnostics", "monitoring")
 def isolated(command: Sequence[str]) -> list[str]:
     """The command that runs `command` in a new network namespace. It needs no root where user namespaces exist."""
     steps = ["ip link set lo up"]
-    for address, source in ((HOST, PEER), (SIDE_DOOR, STRANGER)):
+    for address, source in ((HOST, PEER), (SIDE_DOOR, SIDE_DOOR_PEER)):
         steps += [f"ip address add {each}/32 dev lo" for each in (address, source)]
         steps += [f"ip route replace local {address} dev lo src {source} table local"]
     script = " && ".join(["PATH=$PATH:/usr/sbin:/sbin", *steps, f"exec {shlex.join(command)}"])

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Literal
 
-from cp.auth import ready_roles, roles
+from cp.auth import builtin_roles, roles
 from cp.auth.proxy_binding import is_foreign_name
 from cp.auth.rights import Right
 from cp.auth.roles import ROLE_KINDS, Edit, Rules
@@ -193,10 +193,10 @@ class Access:
 
     def _authorize_write_by_roles(self, user: User, kind: Kind, edit: Edit) -> None:
         if not roles.may_write(self._rules_of(user), edit):
-            if kind.is_policy and ready_roles.owns_a_service(user):
-                raise access_denied(user, f"access the resource: {ready_roles.SERVICE_SCOPE}")
+            if kind.is_policy and builtin_roles.owns_a_service(user):
+                raise access_denied(user, f"access the resource: {builtin_roles.SERVICE_SCOPE}")
             raise access_denied(user, "access the resource")
-        if ready_roles.is_limited(user):
+        if builtin_roles.is_limited(user):
             # Rules limit where an owner may write. These checks limit the effect on other owners.
             _check_within_mesh(user, edit)
             _check_no_pod_identity(user, edit, reaches_pods=self._reaches_pods)
@@ -225,7 +225,7 @@ class Access:
         rules = self._rules_of(user)
         if not roles.may_generate(rules, access, mesh, tags):
             raise access_denied(user, what)
-        owns_only_services = ready_roles.is_limited(user) and not roles.may_generate(rules, access, mesh)
+        owns_only_services = builtin_roles.is_limited(user) and not roles.may_generate(rules, access, mesh)
         if name and owns_only_services:
             self._authorize_proxy_name(user, what, mesh, name, (tags or {})[SERVICE_TAG])
 
@@ -316,7 +316,7 @@ class Access:
 
     def _by_roles(self, user: User) -> bool:
         """Return whether roles decide this user's rights, rather than the allow lists in the settings."""
-        return self._is_rbac or ready_roles.is_limited(user)
+        return self._is_rbac or builtin_roles.is_limited(user)
 
     def is_administrator(self, user: User) -> bool:
         """Return whether the user has full rights, by the setting `adminResources` or by an unrestricted role."""
@@ -329,8 +329,8 @@ class Access:
         if user_rules is None:
             if len(self._rules) >= ACCESS_USERS_MAX:
                 self._rules.clear()
-            if ready_roles.is_limited(user):
-                user_rules = ready_roles.rules_of(user, reaches_pods=self._reaches_pods)
+            if builtin_roles.is_limited(user):
+                user_rules = builtin_roles.rules_of(user, reaches_pods=self._reaches_pods)
             else:
                 user_rules = roles.rules_of(self._live.view, user)
             self._rules[user] = user_rules

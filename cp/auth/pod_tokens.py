@@ -1,6 +1,6 @@
-"""The service-account tokens with which the proxies of pods prove who they are (ADR 113).
+"""Authenticate the proxies in Kubernetes pods by their service-account tokens (ADR 113).
 
-The kubelet binds name token to its pod, so a token admits only the proxy that has the name and the UID of that pod.
+The kubelet binds each token to its pod, so a token admits only the proxy that has the name and the UID of that pod.
 Whether a token is genuine is decided by the first of these that applies:
 
 1. This worker has accepted it before, or the log shows that another one has.

@@ -54,8 +54,8 @@ class Revocations:
     Attributes:
         ids: The IDs of revoked tokens.
         expires: The expiry of some of these tokens.
-        names: For subject revoked name, the latest issue time that is covered.
-        issuers: The same for subject revoked issuer.
+        names: For each revoked name, the latest issue time that is covered.
+        issuers: The same for each revoked issuer.
     """
 
     ids: frozenset[str] = frozenset()
@@ -101,7 +101,7 @@ class Revocations:
         return replace(self, issuers={**self.issuers, issuer: max(until_s, self.issuers.get(issuer, 0))})
 
     def pruned(self, now_s: float) -> Revocations:
-        """Return a copy of the revocation list without the tokens that are known to have expired an hour ago."""
+        """Return a copy of the revocation list without the tokens that are known to have expired over an hour ago."""
         kept = {token_id: at_s for token_id, at_s in self.expires.items() if now_s < at_s + KEPT_S}
         return replace(self, ids=self.ids - (self.expires.keys() - kept.keys()), expires=kept)
 

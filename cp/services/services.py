@@ -1,9 +1,8 @@
 """MeshServices of the services that Dataplanes name: in the tags of their inbounds, or, without such tags, in their
 label `kuma.io/workload`.
 
-All Dataplanes of a service should agree on its ports; if they differ, the first by name that is not
-unreachable decides, and an unreachable one before it keeps its other ports. A MeshService that a user created is not
-changed.
+All Dataplanes of a service should agree on its ports; if they differ, the first reachable one by name decides, and
+an unreachable one before it keeps its other ports. A MeshService that a user created is not changed.
 One that selects a workload goes on doing so until it is
 deleted, or all Dataplanes of that workload name it in their tags: tags of other proxies do not displace its owner.
 """

@@ -1,7 +1,7 @@
 """Writes resources: plan on the view, submit to the log, and plan again after a conflict.
 
 Every write goes through here: the API, transactions, the defaults at start, the
-registration of proxies. The plan's preconditions hold what it relied on, so two writers never
+registration of proxies. The plan's preconditions cover the state that it read, so two writers never
 overwrite each other unnoticed, whichever replicas they used.
 
 A replica may lag, and a client may just have written through another one. So a refusal because of the state

@@ -51,7 +51,7 @@ class Tenant:
         proxy: The name of its own proxy.
         service: The destination whose calls it may configure.
         xds_names: A regular expression for its services in the names of Envoy's resources.
-        role: The ready role of its token. A namespace has Kubernetes RBAC instead.
+        role: The built-in role of its token. A namespace has Kubernetes RBAC instead.
     """
 
     name: str

@@ -15,8 +15,8 @@ from cp.api.requests.auth import token_of, user_of
 from cp.api.requests.kinds import may_see
 from cp.api.resources.crud import origin_of
 from cp.api.routing import read_body, route
+from cp.auth.builtin_roles import MESH_OWNER, PREFIX
 from cp.auth.issued.records import keys_of, usable_tokens_of
-from cp.auth.ready_roles import MESH_OWNER, PREFIX
 from cp.auth.revocations import ID, Revocations, qualified_issuer
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import (

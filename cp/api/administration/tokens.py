@@ -17,10 +17,10 @@ from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import synced_view
 from cp.api.routing import Json, route
 from cp.api.schemas import DURATION, FLAG, TEXT, array, describe_media, obj, one_of
+from cp.auth.builtin_roles import group_errors
 from cp.auth.issued.records import record_of, with_signing_key
 from cp.auth.proxy_binding import bound_claims, grants, services_of
 from cp.auth.proxy_claims import GATEWAY, IN_ZONE
-from cp.auth.ready_roles import group_errors
 from cp.auth.revocations import ISSUERS
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import (

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from cp.auth.access import access_denied
+from cp.auth.builtin_roles import is_limited
 from cp.auth.issued.records import usable_tokens_of
 from cp.auth.login.identity import PREFIX as LOGIN_PREFIX
-from cp.auth.ready_roles import is_limited
 from cp.auth.users import User
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import is_strict

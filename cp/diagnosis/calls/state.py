@@ -1,4 +1,4 @@
-"""The problems that the log shows, as causes; which causes are effects of others; and silent proxies. Pure."""
+"""The problems that the log shows, as causes; which causes are effects of others; and missing reports. Pure."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, ResourceKey, is_proxyle
 # A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
 FIRST_REPORT_S = 30.0
 START_S = 60.0  # for an Envoy to accept its listeners
-# For so long after its stream has ended, with a deregistration and without, a proxy is a problem only if calls fail.
+# For so long after its stream has ended, gracefully or not, a proxy is a problem only if calls fail.
 STOPPED_S, MOVE_S = 30.0, 3.0
 REJECTION_S = 120.0  # from a change until the log shows that Envoy rejects it
 _DOWN = ("proxy-offline", "inbound-not-ready")

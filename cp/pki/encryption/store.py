@@ -3,7 +3,7 @@
 A record that cannot be decrypted is never left out: to a controller or to KDS it would look deleted. Instead the store
 *locks*: the feed ends before that record, and nothing is written any more (cp/process/locked.py).
 
-A transaction with a sensitive record is conditional on the keyring that this worker knows, or by its absence. So the
+A transaction with a sensitive record is conditional on the keyring that this worker knows, or on its absence. So the
 log decides: a worker that lags can store neither plain text nor a value whose key has been dropped.
 """
 

@@ -7,10 +7,8 @@ replica stops between the end of a proxy and its removal: the other replicas, an
 |---|---|
 | a stream is open at a replica that the leader has lost | it is closed as unreachable, after the time to reconnect |
 | the last stream has ended without deregistering | it is marked as unreachable after half of the deregistration delay |
-| the stream has ended after a graceful deregistration, or its token is revoked | it is deleted after the deregistration
-delay |
-| the proxy is unreachable | the leader deletes it after the retention time, unless it is held
-(mesh/proxies/unreachable.py) |
+| the stream has ended, and the proxy deregistered or was revoked | it is deleted after the deregistration delay |
+| the proxy is unreachable | it is deleted after the retention time, unless it is held (mesh/proxies/unreachable.py) |
 | the instance is revoked | a deregistration is recorded for it, which takes it out of all endpoints |
 | there is an insight without a Dataplane | the insight is deleted |
 

@@ -200,8 +200,7 @@ class OnDemand(Section, frozen=True):
 
 class XdsServer(Section, frozen=True):
     """dataplane_deregistration_delay: how long a Dataplane that its proxy registered is kept after a graceful
-    deregistration. A
-    proxy that disconnects without deregistering is unreachable after half of this time.
+    deregistration. A proxy that disconnects without deregistering is unreachable after half of this time.
     dataplane_status_flush_interval: how often the counters in insights may be written. consistency_check_interval:
     how often the configuration of one proxy is derived again and compared; 0 for never."""
 

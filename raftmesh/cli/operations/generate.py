@@ -18,7 +18,7 @@ from typing import Any
 import click
 
 from cp.api.administration.tokens import PROXY_TYPES, SCOPES
-from cp.auth import ready_roles
+from cp.auth import builtin_roles
 from cp.auth.proxy_binding import bound_claims, names_something
 from cp.auth.proxy_claims import IN_ZONE
 from cp.auth.tokens import (
@@ -260,7 +260,7 @@ def zone_token(
 @generate.command()
 @click.option("--name", required=True, help="the name of the user")
 @click.option("--group", "group_lists", multiple=True, help="a group of the user; can be repeated")
-@click.option("--role", type=click.Choice(ready_roles.ROLES), help="limit the user to this role")
+@click.option("--role", type=click.Choice(builtin_roles.ROLES), help="limit the user to this role")
 @mesh_option("", "the mesh of an owner (default: default)")
 @click.option("--service", default="", help="the service of a service-owner")
 @click.option("--hide-other-meshes", is_flag=True, help="let the user read only the mesh of --mesh")
@@ -280,21 +280,21 @@ def user_token(
 ) -> None:
     """Create a token for a user of the API."""
     groups = _parts(group_lists)
-    if bool(service) != (role == ready_roles.SERVICE_OWNER):
+    if bool(service) != (role == builtin_roles.SERVICE_OWNER):
         raise CommandError("--service and --role service-owner must be given together")
     if hide_other_meshes:
         groups.append(ONLY_MESH + (mesh or "default"))
-    elif mesh and role in (None, ready_roles.READ_ONLY):
+    elif mesh and role in (None, builtin_roles.READ_ONLY):
         raise CommandError("--mesh: requires --hide-other-meshes, or --role mesh-owner or service-owner")
     if role:
-        groups.append(ready_roles.group_of(role, mesh or "default", service))
-    for reason in ready_roles.group_errors(groups):
+        groups.append(builtin_roles.group_of(role, mesh or "default", service))
+    for reason in builtin_roles.group_errors(groups):
         raise CommandError(f"--group, --role: {reason}")
     _print_token(
         _sign(connection, signing, "user", {"name": name, "groups": groups}, user_claims(name, groups)),
         output,
     )
-    if ADMIN_GROUP not in groups and not ready_roles.is_limited(User(name, tuple(groups))):
+    if ADMIN_GROUP not in groups and not builtin_roles.is_limited(User(name, tuple(groups))):
         print(f"\n{WITHOUT_ROLE}" if is_terminal(sys.stdout) else WITHOUT_ROLE, file=sys.stderr)
 
 

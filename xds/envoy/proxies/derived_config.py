@@ -270,9 +270,8 @@ class DerivedConfigSource:
 
     def _follow_demand(self, proxy: ConnectedProxy) -> None:
         if proxy.plan is not None and not self._scheduler.has_priority(proxy.query):
-            self._set_demand(
-                proxy, self._demands.follow(proxy, proxy.plan.desired_mode, partial(self._wake, proxy))
-            )
+            demand = self._demands.follow(proxy, proxy.plan.desired_mode, partial(self._wake, proxy))
+            self._set_demand(proxy, demand)
 
     def _set_demand(self, proxy: ConnectedProxy, demand: Demand) -> bool:
         """Queue the plan for a demand, unless the proxy has that one. Returns whether it did."""
@@ -291,9 +290,8 @@ class DerivedConfigSource:
         """Queue another first plan for a new Envoy, if this one was derived for the wrong way of loading."""
         if plan is None or proxy.subscription is None or not proxy.subscription.is_new:
             return False
-        return self._set_demand(
-            proxy, self._demands.follow(proxy, plan.desired_mode, partial(self._wake, proxy))
-        )
+        demand = self._demands.follow(proxy, plan.desired_mode, partial(self._wake, proxy))
+        return self._set_demand(proxy, demand)
 
     # --- inspection ------------------------------------------------------------------------------
 

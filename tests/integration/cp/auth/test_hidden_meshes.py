@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 
 from cp.api.routing import PARAMETER, Route, all_routes
-from cp.auth.ready_roles import MESH_OWNER, group_of
+from cp.auth.builtin_roles import MESH_OWNER, group_of
 from cp.auth.rights import Right, Scope
 from cp.auth.users import ONLY_MESH
 from mesh.registry import KINDS

@@ -10,7 +10,7 @@ import pytest
 
 import raftmesh
 from chaos.stored_resources import transaction_of
-from cp.auth.ready_roles import PREFIX
+from cp.auth.builtin_roles import PREFIX
 from cp.auth.users import ONLY_MESH
 from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, rollout_of
 from mesh.records import ROLLOUT_RUNS

@@ -1,4 +1,4 @@
-"""Who may do what, with static access, AccessRoles and ready roles. tests/integration/cp/auth tests it over HTTP."""
+"""Who may do what, with static access, AccessRoles and built-in roles. tests/integration/cp/auth tests it over HTTP."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from chaos.builders import Json, dataplane, mesh, mesh_timeout, secret
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.auth.access import Access
-from cp.auth.ready_roles import group_errors, group_of
+from cp.auth.builtin_roles import group_errors, group_of
 from cp.auth.rights import Right
 from cp.auth.roles import Edit
 from cp.auth.users import ADMIN, ADMIN_GROUP, AUTHENTICATED, ONLY_MESH, User
@@ -27,7 +27,7 @@ from mesh.transactions import submit_and_wait
 from tests.support.cp.auth.access import binding, role
 
 READ_ONLY = group_of("read-only", "", "")
-# They have no ready role. With AccessRoles, Ann may generate user tokens, and Bob nothing.
+# They have no built-in role. With AccessRoles, Ann may generate user tokens, and Bob nothing.
 ANN = User("ann", (AUTHENTICATED,))
 BOB = User("bob", (AUTHENTICATED,))
 READER = User("reader", (READ_ONLY,))

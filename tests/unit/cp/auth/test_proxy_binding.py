@@ -55,7 +55,7 @@ def claims_for(name: str = "", service: str = "", proxy_type: str = SIDECAR, wor
     return dataplane_claims(name, "default", tags, proxy_type, workload) | {"Binding": "claims"}
 
 
-def admits(check: Callable[..., object], claims: Json, *arguments: Any, **options: bool) -> bool:
+def admits(check: Callable[..., object], claims: Json, *arguments: Any, **options: object) -> bool:
     try:
         check(claims, claims["Binding"], *arguments, VIEW, **options)
     except InvalidToken:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cp.auth import ready_roles
+from cp.auth import builtin_roles
 from cp.auth.roles import Edit, may_write
 from cp.auth.users import User
 from mesh.documents.codec import decode
@@ -17,8 +17,8 @@ Json = dict[str, Any]
 
 
 def is_allowed(service: str, document: Json, *, reaches_pods: bool = True) -> bool:
-    user = User("jane", (ready_roles.group_of(ready_roles.SERVICE_OWNER, "default", service),))
-    return may_write(ready_roles.rules_of(user, reaches_pods=reaches_pods), Edit(None, decode(document)))
+    user = User("jane", (builtin_roles.group_of(builtin_roles.SERVICE_OWNER, "default", service),))
+    return may_write(builtin_roles.rules_of(user, reaches_pods=reaches_pods), Edit(None, decode(document)))
 
 
 def route(target: Json, backend: Json) -> Json:

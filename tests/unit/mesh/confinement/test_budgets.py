@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from chaos.memory.store import MemoryStore
-from cp.auth import ready_roles
+from cp.auth import builtin_roles
 from cp.auth.access import Access
 from cp.auth.users import ADMIN, User
 from cp.http_errors import Problem
@@ -46,8 +46,8 @@ def applied(view: View, *objects: Json, **environ: str) -> View:
 
 
 def owner_of(name: str = "") -> User:
-    role = ready_roles.SERVICE_OWNER if name else ready_roles.MESH_OWNER
-    return User("jane", (ready_roles.group_of(role, "default", name),))
+    role = builtin_roles.SERVICE_OWNER if name else builtin_roles.MESH_OWNER
+    return User("jane", (builtin_roles.group_of(role, "default", name),))
 
 
 def written(view: View, user: User, *documents: Json) -> Plan:

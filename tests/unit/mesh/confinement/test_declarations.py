@@ -1,10 +1,10 @@
-"""Every field that users can write has a declared effect, and the ready roles agree with the declarations."""
+"""Every field that users can write has a declared effect, and the built-in roles agree with the declarations."""
 
 from __future__ import annotations
 
 import pytest
 
-from cp.auth import ready_roles
+from cp.auth import builtin_roles
 from cp.auth.roles import Edit, may_write
 from cp.auth.users import User
 from mesh.confinement.declarations import FIELD_EFFECTS, KIND_EFFECTS, kinds_allowed_for
@@ -41,8 +41,8 @@ def test_no_owner_may_set_an_undeclared_field() -> None:
 
 
 def test_a_mesh_owner_writes_the_declared_kinds() -> None:
-    user = User("jane", (ready_roles.group_of(ready_roles.MESH_OWNER, "shop", ""),))
-    rules = ready_roles.rules_of(user, reaches_pods=True)
+    user = User("jane", (builtin_roles.group_of(builtin_roles.MESH_OWNER, "shop", ""),))
+    rules = builtin_roles.rules_of(user, reaches_pods=True)
     for kind, effect in KIND_EFFECTS.items():
         resource = Resource(kind, "shop" if KINDS[kind].scope == "mesh" else "", "shop")
         assert may_write(rules, Edit(None, resource)) == effect.allows(Owner.MESH), kind

@@ -7,7 +7,7 @@ import base64
 import pytest
 
 from cp.api.administration.revocations import LIST_BYTES_MAX
-from cp.auth.ready_roles import MESH_OWNER, group_of
+from cp.auth.builtin_roles import MESH_OWNER, group_of
 from cp.auth.tokens import unverified_claims
 from cp.auth.users import ONLY_MESH
 from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, revocation_list_name

@@ -12,7 +12,7 @@ import grpc
 import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
-from cp.auth.ready_roles import PREFIX
+from cp.auth.builtin_roles import PREFIX
 from cp.observability.tap.messages import Poll
 from cp.observability.tap.streams import LOGS_METHOD, RUNTIME_METHOD
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user

@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from cp.auth.builtin_roles import group_of
 from cp.auth.issued.limits import check_delegation, check_limits, has_limits
-from cp.auth.ready_roles import group_of
 from cp.auth.users import User
 from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
@@ -32,7 +32,7 @@ def check(token: IssuedToken, *earlier: IssuedToken, user: User = ANN) -> None:
     check_limits(CONFIG, view, user, token, NOW)
 
 
-def test_a_ready_role_has_limits_in_every_security_profile() -> None:
+def test_a_builtin_role_has_limits_in_every_security_profile() -> None:
     assert has_limits(CONFIG, View.empty(), User("ann", (group_of("mesh-owner", "default", ""),)))
     assert not has_limits(CONFIG, View.empty(), ANN)
 

@@ -1,4 +1,4 @@
-"""The ready roles over real HTTP, under both types of access, and the writes that need the right to secrets."""
+"""The built-in roles over real HTTP, under both types of access, and the writes that need the right to secrets."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from chaos import builders
-from cp.auth.ready_roles import PREFIX
+from cp.auth.builtin_roles import PREFIX
 from tests.support.cli.running import Cli, cli
 from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
 from tests.support.cp.worker import Api, ApiFactory
