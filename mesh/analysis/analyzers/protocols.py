@@ -66,6 +66,9 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
             "tags-of-other-zones",
             "has no effect on clients in zones without a MeshFaultInjection: they send no tags",
         )
+    # Finding the selected ports is the costly part.
+    if not _depends_on_protocol(policy):
+        return
     inbounds, listeners = _selected(reader, stored, policy)
     for field in ("from", "rules", "to"):
         for index, entry in enumerate(islice(elements(policy, field), ENTRIES_MAX)):
@@ -93,6 +96,16 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
                 continue
             if protocols and not any(protocols & fit for fit in settings.values()):
                 yield "other-protocol", f"{where}: {what} the protocol {', '.join(sorted(protocols))}"
+
+
+def _depends_on_protocol(policy: Item) -> bool:
+    """Return whether a policy has a setting that applies only to some protocols."""
+    kind = POLICY_KINDS[policy.meta.kind]
+    paths = (*kind.protocols, "default.idleTimeout")
+    entries = (
+        entry for field in ("from", "rules", "to") for entry in islice(elements(policy, field), ENTRIES_MAX)
+    )
+    return kind.needs_http or any(_has(entry, path) for entry in entries for path in paths)
 
 
 def _gateway_calling(reader: Reader, policy: Item, target: TargetRef) -> str:

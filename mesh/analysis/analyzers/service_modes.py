@@ -121,7 +121,9 @@ def _tags_of_dataplane(reader: Reader, dataplane: Resource[Dataplane]) -> Proble
             "cannot reach its reachableServices: its mesh only has MeshServices",
         )
     for number, outbound in enumerate(networking.outbound):
-        is_of_mesh = (outbound.tags or {}).get(MESH_TAG, dataplane.mesh) == dataplane.mesh
+        if not outbound.tags:
+            continue
+        is_of_mesh = outbound.tags.get(MESH_TAG, dataplane.mesh) == dataplane.mesh
         if is_of_mesh and _is_only_remote(
             reader, ServiceKey.from_tag(dataplane.mesh, outbound.service), dataplane.zone
         ):
