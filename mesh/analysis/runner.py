@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pkgutil
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from importlib import import_module
 from types import ModuleType
@@ -32,7 +33,7 @@ load_analyzers(analyzers)
 
 
 class Budget:
-    """The work that one request may spend on policy matching (see mesh/work)."""
+    """The work that one request may spend on policy matching, or on compiling regular expressions (see mesh/work)."""
 
     def __init__(self, work_max: int = STATUSES_WORK_MAX) -> None:
         self._work_left = work_max
@@ -155,12 +156,15 @@ class ViewAnalysis:
     def _analyze_documents(self, context: AnalysisContext) -> Iterator[Diagnostic]:
         """Analyze a document again only if it, or its Mesh, has changed."""
         cache = {}
+        budgets: dict[str, Budget] = defaultdict(Budget)
         for kind in _input_kinds(Needs.DOCUMENT, self._category):
             for resource in context.view.list(kind):
                 inputs = (resource, context.view.get("Mesh", "", resource.mesh))
                 cached = self._by_document.get(resource.key)
                 if cached is None or cached.inputs != inputs:
-                    cached = _Cached(inputs, self._analyze(resource, context, Needs.DOCUMENT))
+                    # An overrun is cached too, so that a costly mesh cannot delay every run.
+                    diagnostics = budgets[resource.mesh].run(self._analyze, resource, context, Needs.DOCUMENT)
+                    cached = _Cached(inputs, diagnostics or [])
                 cache[resource.key] = cached
                 yield from cached.diagnostics
         self._by_document = cache

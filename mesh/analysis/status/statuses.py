@@ -75,13 +75,18 @@ class Statuses:
     def __init__(self, context: AnalysisContext, work_max: int = STATUSES_WORK_MAX) -> None:
         self._context = context
         self._budget = Budget(work_max)
+        # Costly regular expressions must not make the state of other policies unknown.
+        self._document_budget = Budget(work_max)
 
     def status(self, resource: Resource) -> Status:
         """Return the status of a stored resource whose kind is in KINDS."""
         diagnostics = self._budget.run(analyze_resource, resource, self._context, Needs.PROXIES)
         if diagnostics is None:
             return Status(*resource.key, "Unknown", 0, 0, [])
-        diagnostics += analyze_resource(resource, self._context, Needs.DOCUMENT, Needs.RELATED, Needs.VIEW)
+        diagnostics += (
+            self._document_budget.run(analyze_resource, resource, self._context, Needs.DOCUMENT) or ()
+        )
+        diagnostics += analyze_resource(resource, self._context, Needs.RELATED, Needs.VIEW)
         findings = sorted(map(_finding, diagnostics), key=lambda finding: finding.severity != "warning")
         # The analyzers have already computed this, within the budget.
         reach = matching.reach_of(resource, self._context)
