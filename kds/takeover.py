@@ -86,7 +86,7 @@ def why_refused(reader: Reader, zone: str) -> str:
         )
         return (
             f"Global was restored from a backup, and zone {zone} {why}. Nothing is sent to it. Repeat the changes that "
-            f"were made after the backup, then run `raftmesh zone confirm {zone}`"
+            f"were made after the backup, then run `raftmesh confirm zone/{zone}`"
         )
     if takeover is None or takeover.state == "confirmed":
         return ""
@@ -94,7 +94,7 @@ def why_refused(reader: Reader, zone: str) -> str:
         f"zone {zone} {takeover.found}, and this Global has not taken it over. Nothing is sent, because the zone would "
         "delete or replace its meshes, CAs and policies. Copy them here first: `raftmesh migrate kuma --global` for "
         "Kuma, `raftmesh zone join` for raftmesh, or restore a backup. To connect the zone to this Global as it is, "
-        f"run `raftmesh zone confirm {zone}`"
+        f"run `raftmesh confirm zone/{zone}`"
     )
 
 

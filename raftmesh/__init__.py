@@ -14,6 +14,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from raftmesh.api.confirmations import HeldChange
     from raftmesh.api.endpoint import Document
     from raftmesh.api.guards import Guard
     from raftmesh.api.history import Commit, Event, Snapshot
@@ -64,6 +65,7 @@ __all__ = [
     "Error",
     "Event",
     "Guard",
+    "HeldChange",
     "NewCA",
     "NotFound",
     "Plan",

@@ -178,7 +178,7 @@ class World(logging.Handler):
         await worker.process.spawn(worker.resources.write([PutOp(document)], Origin("operator")))
 
     async def _operate(self) -> None:
-        """Do what `raftmesh cluster confirm` does, whenever something is held and the time for it has come."""
+        """Do what `raftmesh confirm proxies` does, whenever something is held and the time for it has come."""
         while True:
             await asyncio.sleep(3.0)
             serving = [each for each in self.cluster.workers if each.serving_since < now() - 1]

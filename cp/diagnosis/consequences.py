@@ -52,7 +52,7 @@ Json = dict[str, Any]
 Sees = Callable[[str], bool]
 """Whether the author of a write may see the proxies of a mesh."""
 _PLAN = "`raftmesh plan` checks all"
-_HELD = "proxies that are held after a restore do not get this change yet; see `raftmesh cluster held`"
+_HELD = "proxies that are held after a restore do not get this change yet; see `raftmesh confirm --list`"
 _BUSY = f"this replica is busy with other writes; {_PLAN}"
 
 

@@ -208,7 +208,7 @@ class Holds:
         elif before is None or before.reason != held.reason:
             log.log(
                 logging.WARNING if held.reason == HoldReason.DIFFERS else logging.INFO,
-                "proxy %s: changes are held after a restore or an empty start: %s; see `raftmesh cluster held`",
+                "proxy %s: changes are held after a restore or an empty start: %s; see `raftmesh confirm --list`",
                 stream.node_id,
                 held.changes[0],
             )

@@ -18,7 +18,7 @@ class Acknowledgement(Enum):
     APPLIED = "applied"
     NOT_RUNNING = "not running"
     OFFLINE = "not connected, but perhaps still serving"
-    HELD = "held after a restore, and sent no step; see `raftmesh cluster held` in its zone"
+    HELD = "held after a restore, and sent no step; see `raftmesh confirm --list` in its zone"
     REJECTED = "rejects its configuration; see `raftmesh inspect dataplane NAME --type status`"
     PENDING = "has not acknowledged the step, or has no certificate yet"
 

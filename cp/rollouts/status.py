@@ -68,7 +68,7 @@ def describe_plan(
         names = [proxy.display_name if sees_mesh(proxy.mesh) else _HIDDEN_PROXY for proxy in held]
         blockers.append(
             f"{some_of(names)}: held after a restore, and would be sent no step; "
-            "run `raftmesh cluster confirm` in their zone first"
+            "run `raftmesh confirm proxies` in their zone first"
         )
     changed_ids = [
         f"{', '.join(change.old)} -> {', '.join(change.new)}" for change in id_changes(state, rollout)

@@ -122,7 +122,7 @@ class ZoneAdmission:
             raise CallRefused(
                 "UNAUTHENTICATED",
                 f"zone {reporter} reports that this token was revoked after the backup from which Global was restored; "
-                f"revoke it again, or if that is wrong, run `raftmesh zone take-over {zone}`",
+                f"revoke it again, or if that is wrong, run `raftmesh confirm zone/{zone}/takeover`",
             )
         if claims.get("Zone") != zone:
             signed_for = str(claims.get("Zone", ""))[:NAME_CHARS_MAX]

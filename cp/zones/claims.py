@@ -183,7 +183,7 @@ def why_not_owner(view: View, zone: str, rival: Holder) -> str:
     return (
         f"the name {zone!r} belongs to the cluster that last connected from {holder_of(view, zone).address}; "
         f"the cluster at {rival.address} {what}. If it is a copy, stop it or give it its own name "
-        f"(multizone.zone.name). If it replaces the zone, run `raftmesh zone confirm {zone}` on Global"
+        f"(multizone.zone.name). If it replaces the zone, run `raftmesh confirm zone/{zone}` on Global"
     )
 
 

@@ -235,7 +235,7 @@ CODES: dict[str, Code] = {
     "certificate-expiring": Code("warning", _RENEW),
     "kubernetes-deletions-held": Code(
         "warning",
-        "apply them again, or list them with raftmesh cluster held and delete them with raftmesh cluster confirm",
+        "apply them again, or review and delete them with raftmesh confirm kubernetes",
     ),
     "kubernetes-object-refused": Code(
         "warning",
@@ -329,7 +329,7 @@ CODES: dict[str, Code] = {
     "removal-held": Code(
         "warning",
         "restore its connection to the control plane; if it is gone, delete it, or all unreachable ones with "
-        "raftmesh delete TYPE --silent",
+        "raftmesh confirm unreachable/MESH",
     ),
     "port-conflict": Code(
         "warning",

@@ -78,6 +78,7 @@ SECTIONS = {
         "cert": "operations.cert:cert",
         "backup": "operations.backup:backup",
         "restore": "operations.backup:restore",
+        "confirm": "operations.confirm:confirm",
         "log": "operations.log:log_group",
         "zone": "operations.zone:zone_group",
         "migrate": "migration.migrate:migrate",

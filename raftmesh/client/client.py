@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from raftmesh.api.confirmations import CONFIRM, LIST_HELD_CHANGES, Confirmation, Confirmed, HeldChange
 from raftmesh.api.endpoint import Document, Model
 from raftmesh.api.guards import (
     ABORT_GUARD,
@@ -240,6 +241,23 @@ class Client(RolloutMethods):
         return self.request(
             GET_TRAFFIC, params=_query(mesh=mesh, service=service, window=f"{round(window_s)}s")
         )
+
+    def held_changes(self, selector: str = "") -> tuple[HeldChange, ...]:
+        """Return the changes that wait for an operator.
+
+        Args:
+            selector: An id, or its leading segments, such as `zone/east`. By default, all changes are returned.
+        """
+        return self.request(LIST_HELD_CHANGES, params=_query(id=selector)).items
+
+    def confirm(self, *changes: HeldChange, reason: str = "") -> Confirmed:
+        """Release held changes. If zones get another CA this way, use `raftmesh confirm`, which rolls it out in steps.
+
+        Raises:
+            Conflict: A change differs from when it was listed, or has no digest.
+        """
+        confirmation = Confirmation({change.id: change.digest for change in changes})
+        return self.request(CONFIRM, confirmation, headers=reason_headers(reason))
 
     def history(
         self, kind: str = "", name: str = "", *, mesh: str = "", since: Moment = "", actor: str = ""

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from chaos.commands import run
 from chaos.guarantees import Violation
+from chaos.harness.machines import THIS_BUILD
 from chaos.outages.promises import CredentialsAreKept, NeverBackwards, UnreachableIsNotDead
 from chaos.outages.scenarios.restores import held, is_released, watch_until
 from chaos.outages.scenarios.unreachable import make_unreachable
@@ -117,7 +118,11 @@ async def restore_before_a_denial(scene: Scene) -> None:
     await watch_until(scene.rig, "the server is held", is_held)
     await scene.rig.watch(3)
     scene.rig.check(await is_held(), "the server was released without an operator")
-    await cluster.raftmesh("cluster", "confirm", "--yes")
+    if cluster.replicas[0].program == THIS_BUILD:
+        await cluster.raftmesh("confirm", "proxies", "--yes")
+    else:  # d1564a98
+        items = (await cluster.call("GET", "/cluster/held"))["items"]
+        await cluster.call("POST", "/cluster/held/confirm", {"tokens": [item["token"] for item in items]})
     await scene.start_traffic()
 
 

@@ -282,13 +282,12 @@ async def test_what_a_restored_etcd_lacks_is_held(scene: Scene, tmp_path: Path) 
     await scene.apply(scene.policy("again"))
 
     async def held() -> list[dict[str, object]]:
-        return [each for each in (await cp.get("/cluster/held")).json["items"] if each["count"] == 1]
+        return [item for item in (await cp.get("/confirmations")).json["items"] if len(item["diff"]) == 1]
 
     (item,) = await eventually(held)
-    assert item["changes"] == [f"- MeshTimeout {scene.mesh}/lost.{scene.shop}"]
-    assert (await cp.call("POST", "/cluster/held/confirm", {"tokens": [item["token"]]})).json == {
-        "confirmed": 1
-    }
+    assert item["diff"] == [f"- MeshTimeout {scene.mesh}/lost.{scene.shop}"]
+    response = await cp.call("POST", "/confirmations", {"digests": {item["id"]: item["digest"]}})
+    assert response.json["confirmed"] == ["kubernetes/MeshTimeout"]
     await cp.until_lacks(*scene.key("lost"))
     await cp.until_problems()
     assert cp.stored(*scene.key("old")) and cp.stored(*scene.key("again"))

@@ -57,7 +57,7 @@ async def _zone_comes_back(rig: Rig, *, has_backup: bool) -> None:
     await west.start()
     await watch_until(rig, "Global reports the zone", waits)
     await rig.watch(15)
-    await global_.raftmesh("zone", "confirm", "west", "--yes")
+    await global_.raftmesh("confirm", "zone/west", "--yes")
     await watch_until(rig, "both sides agree", has_caught_up)
     await watch_until(rig, "no proxy is held", lambda: is_released(west))
     rig.check(await _is_denied(stock, "front"), "the wider permission has returned")
@@ -137,10 +137,10 @@ async def restore_with_an_identity(rig: Rig) -> None:
         said = await cluster.raftmesh(*migrate, "--timeout=5s")
     except CommandFailed as error:
         said = str(error)
-    rig.check("cluster confirm" in said, f"a migration began that cannot end: {said}")
+    rig.check("confirm proxies" in said, f"a migration began that cannot end: {said}")
     await rig.watch(RECONNECT_S)
     await rig.verdict()  # proxies change to a CA that is confirmed without steps
-    await cluster.raftmesh("cluster", "confirm", "--yes")
+    await cluster.raftmesh("confirm", "proxies", "--yes")
     await watch_until(rig, "nothing is held", lambda: is_released(cluster))
     await rig.traffic(web, "backend", backend)
     await cluster.raftmesh(*migrate)

@@ -11,6 +11,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from chaos.harness.clusters import POLL_S, Cluster
+from chaos.harness.machines import THIS_BUILD
 from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS, permission
 from chaos.harness.proxies import Proxy
 from chaos.harness.traffic import request
@@ -28,7 +29,13 @@ NOTHING_IS_WITHHELD = {
 
 async def held(cluster: Cluster) -> dict[str, str]:
     """The reason for which each held proxy is held."""
-    return {each["name"]: each["reason"] for each in (await cluster.call("GET", "/cluster/held"))["items"]}
+    if cluster.replicas[0].program != THIS_BUILD:
+        # The fault matrix also runs against d1564a98, which has another route.
+        return {
+            item["name"]: item["reason"] for item in (await cluster.call("GET", "/cluster/held"))["items"]
+        }
+    changes = (await cluster.call("GET", "/confirmations?id=proxies"))["items"]
+    return {proxy.partition("/")[2]: change["reason"] for change in changes for proxy in change["proxies"]}
 
 
 async def is_served(caller: Proxy, service: str) -> bool:
@@ -97,12 +104,14 @@ async def restore_before_a_rotation(rig: Rig) -> None:
     await rig.watch(100)
     rig.check(not await is_served(backend, "web"), "the wider permission has returned")
     rig.check(not await newcomer.is_ready(), "a new proxy got the retired CA")
-    rig.check("the trusted CA" in await cluster.raftmesh("cluster", "held"), "the plan does not name the CA")
+    rig.check(
+        "the trusted CA" in await cluster.raftmesh("confirm", "--list"), "the plan does not name the CA"
+    )
     rig.check(
         "held changes" in await cluster.raftmesh("doctor", "replicas", check=False), "doctor says nothing"
     )
     await rig.verdict()  # proxies change to a CA that is confirmed without steps
-    await cluster.raftmesh("cluster", "confirm", "--yes")
+    await cluster.raftmesh("confirm", "proxies", "--yes")
     await watch_until(rig, "the backup is in force", lambda: is_served(backend, "web"))
     await rig.traffic(web, "backend", backend, newcomer)
 
@@ -171,7 +180,7 @@ async def empty_start(rig: Rig) -> None:
     await rig.watch(45)
     rig.check(await are_held(), "time alone has released a proxy")
     await rig.verdict()
-    await cluster.raftmesh("cluster", "confirm", "--yes")
+    await cluster.raftmesh("confirm", "proxies", "--yes")
     await watch_until(rig, "nothing is held", lambda: is_released(cluster))
     await rig.traffic(web, "backend", backend)
 

@@ -100,7 +100,7 @@ async def global_is_restored(rig: Rig) -> None:
     for zone in (west, east):
         await _link(global_, zone.name, "heldByPeer")
     await watch(3)
-    await global_.raftmesh("zone", "confirm", "--yes")
+    await global_.raftmesh("confirm", "zone", "--yes")
     for zone in (east, west):
         rig.check((await zone.call("GET", CA))["data"] == retired, f"{zone.name} lacks the confirmed CA")
     await rig.watch(5)
@@ -137,7 +137,7 @@ async def zone_is_copied(rig: Rig) -> None:
     await west.start()
     await _link(global_, "west", "awaitsTakeover")
     await rig.watch(10)
-    await global_.raftmesh("zone", "confirm", "west", "--yes")
+    await global_.raftmesh("confirm", "zone/west", "--yes")
     await _link(global_, "west", "connected")
     await rig.watch(10)
     await traffic.served_by(stock)

@@ -267,7 +267,7 @@ def enforcement_warnings(view: View, mesh: str, dataplane: Resource | None) -> I
         return
     # A ZoneEgress has no mesh, and refuses the instances of all.
     if any(key.mesh in (mesh, "") and held.reason == HoldReason.DIFFERS for key, held in held_proxies(view)):
-        yield "servers whose changes are held after a restore get no new revocation; see `raftmesh cluster held`"
+        yield "servers whose changes are held after a restore get no new revocation; see `raftmesh confirm --list`"
     identity = identity_for(view, dataplane) if dataplane else None
     backend = stored.spec.enabled_ca
     if dataplane and identity is None and backend is None:

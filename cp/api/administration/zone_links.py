@@ -12,36 +12,28 @@ from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
-from cp.api.schemas import READ, TEXT, array, obj, page, ref
+from cp.api.schemas import READ, page, ref
 from cp.auth.rights import Right
+from cp.confirmations import zones
 from cp.http_errors import Problem, not_found, not_valid
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from cp.write.operations import Expect, Operation, PutOp
 from cp.zones.admission import is_zone_name
-from cp.zones.claims import is_connected
 from cp.zones.links import known_links, why_waiting
 from kds.events.limits import PROBLEMS_MAX
 from kds.link_status import (
     allowed_deletions,
-    epoch_of,
     holder_of,
-    is_current,
     permissions_of,
     plan_of,
-    read_allowed,
 )
 from kds.rules.sharing import list_withheld
-from kds.takeover import CONFIRMED, takeover_of
 from mesh.errors import FieldError
 from mesh.records import (
-    CONFIRMATION,
-    CONFIRMATION_FOR_ZONE,
-    ZONE_HOLDER,
     ZONE_PERMISSIONS,
-    ZONE_TAKEOVER,
 )
-from mesh.records.links import Holder, LinkStatus
+from mesh.records.links import LinkStatus
 from mesh.records.links import Problem as LinkProblem
 from mesh.records.permissions import Permissions
 from mesh.view import View
@@ -51,7 +43,6 @@ TITLE = "Could not change the link"
 LISTED_MAX = 256
 OWN_SECRETS_MAX = 5_000
 MESH_CHARS_MAX = 253
-_CONFIRMATION = obj(None, {"plan": TEXT, "kinds": array(TEXT)})
 
 
 @route("GET /zone-links", right=Right.READ, tag="zones", response=page(ref("ZoneLink")), parameters=READ)
@@ -67,36 +58,6 @@ async def get_zone_link(request: web.Request, context: Context, zone: str) -> Js
     """The link of one zone."""
     view = await view_for(request, context)
     return document_of(_link(context, view, zone), view)
-
-
-@route("PUT /zone-links/{zone}/confirmation", right=Right.OPERATE, tag="zones", body=_CONFIRMATION)
-async def confirm_differences(request: web.Request, context: Context, zone: str) -> web.Response:
-    """Confirm the differences that are held; without `kinds`, all of them."""
-    body = await read_object(request)
-    view = await view_for(request, context)
-    link = _link(context, view, zone)
-    if body.get("plan", plan_of(link)) != plan_of(link):
-        raise Problem(
-            409, TITLE, f"the differences have changed; see `raftmesh zone status {zone}`, and retry"
-        )
-    sides = {CONFIRMATION: link.held}
-    if context.config.mode == "global":
-        sides[CONFIRMATION_FOR_ZONE] = link.held_by_peer
-    known = sorted({each.kind for held in sides.values() for each in held})
-    kinds = body.get("kinds", known)
-    if not isinstance(kinds, list) or not all(isinstance(kind, str) for kind in kinds):
-        raise not_valid(TITLE, [FieldError("kinds", "must be a list of strings")])
-    if unknown := [kind for kind in kinds if kind not in known]:
-        reason = f"no differences of {unknown[0][:40]} are held; held: {', '.join(known) or 'none'}"
-        raise not_valid(TITLE, [FieldError("kinds", reason)])
-    if not kinds:
-        raise Problem(409, TITLE, f"the link of {zone} has nothing to confirm here")
-    operations = [
-        PutOp(record.document(read_allowed(view, zone, record).with_all(chosen), zone))
-        for record, held in sides.items()
-        if (chosen := [each for each in held if each.kind in kinds])
-    ]
-    return await _write(request, context, *operations)
 
 
 @route(
@@ -121,18 +82,10 @@ async def change_permissions(request: web.Request, context: Context) -> web.Resp
 
 @route("PUT /zone-links/{zone}/takeover", right=Right.OPERATE, tag="zones")
 async def take_over(request: web.Request, context: Context) -> web.Response:
-    """Let Global serve a zone that waits, or give its name to another cluster."""
+    """Let Global serve a zone without a review, as `migrate` and `zone join` do after copying its resources."""
     zone = _zone_of_global(request, context)
     view = await view_for(request, context)
-    operations: list[Operation] = []
-    is_stale = epoch_of(view.index) and not is_current(view, ZONE_TAKEOVER.key(zone))
-    known = takeover_of(view, zone)
-    if known is None or known.state != "confirmed" or known.restored or is_stale:
-        operations.append(PutOp(ZONE_TAKEOVER.document(CONFIRMED, zone)))
-    holder, stored = holder_of(view, zone), ZONE_HOLDER.stored(view, zone)
-    if stored is not None and holder.key_hash and not is_connected(view, zone):
-        successor = holder.rival or Holder(holder.address)  # without a rival, the next that connects
-        operations.append(PutOp(ZONE_HOLDER.document(successor, zone), expect=Expect(version=stored.version)))
+    operations = zones.take_over(view, zone)
     return await _write(request, context, *operations)
 
 

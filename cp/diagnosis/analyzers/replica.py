@@ -108,7 +108,7 @@ def check_held_proxies(replica: Replica) -> Iterator[Diagnostic]:
         is_urgent = any(held.reason == HoldReason.DIFFERS and not held.renews for _, held in proxies)
         text += ", and certificates are not renewed" if is_urgent else ""
         yield replica_check(
-            "held changes", "error" if is_urgent else "warning", f"{text}; see `raftmesh cluster held`"
+            "held changes", "error" if is_urgent else "warning", f"{text}; see `raftmesh confirm --list`"
         )
 
 

@@ -61,7 +61,7 @@ def check_zone_operation(replica: Replica) -> Iterator[Diagnostic]:
             yield replica_check("zones", "info", f"the link of {link.zone} is connected")
         if count := count_of((*link.held, *link.held_by_peer)):
             remedy = (
-                f"`raftmesh zone status {link.zone}` shows them, and `raftmesh zone confirm` releases them"
+                f"`raftmesh zone status {link.zone}` shows them, and `raftmesh confirm zone` releases them"
             )
             yield replica_check(
                 "held changes", "warning", f"the link of {link.zone} holds {count} differences; {remedy}"

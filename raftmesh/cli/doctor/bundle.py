@@ -43,7 +43,7 @@ _OF_REPLICA = {
     "metrics.txt": "/metrics",
 }
 _OF_MESHES = {"problems.json": "/problems", "topology.json": "/topology", "traffic.json": "/traffic"}
-_OF_CLUSTER = {"zone-links.json": "/zone-links", "held.json": "/cluster/held", "guards.json": "/guards"}
+_OF_CLUSTER = {"zone-links.json": "/zone-links", "held.json": "/confirmations", "guards.json": "/guards"}
 _OF_PROXY = {"config-dump.json": "xds", "stats.txt": "stats", "clusters.txt": "clusters"}
 
 Proxy = tuple[str, str, str]

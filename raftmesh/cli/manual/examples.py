@@ -25,7 +25,6 @@ sync mesh/ --reason "commit 4f2a9c1"  # write what changed in a folder, and dele
 sync mesh/ --check  # in CI: fail if the control plane differs from the folder
 delete -f timeout.yaml  # all resources of a file, or none
 delete meshtimeout slow --reason "not needed"  # delete it, and record why
-delete dataplanes --silent  # delete all that disconnected without deregistering
 export --profile all -a > all.yaml  # everything, with secrets
 history  # the latest changes by users
 history meshtimeout slow  # who changed it, when and why
@@ -75,7 +74,9 @@ cluster status  # the cluster version, and the release of each replica
 cluster finish-upgrade  # after all replicas run the new release
 cluster token --replace cp-3  # a token for the successor of a dead replica
 cluster join --token "$T" --cp-address https://cp-1:5682 --node-id cp-4 --address cp-4:5683 --tls-dir tls  # join
-cluster held  # after a restore: what proxies are not sent
+confirm --list  # the changes that wait for an operator
+confirm proxies  # after a restore: send proxies the restored configuration
+confirm zone/east  # release the changes that the link of one zone holds
 cluster transfer-leader cp-2  # before maintenance of the leader
 backup -o mesh.backup  # while the cluster runs
 restore mesh.backup --data-dir /var/lib/raftmesh  # for a single replica

@@ -115,7 +115,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Changes between zone {{ $labels.zone }} and Global are waiting for confirmation
-      description: Run `raftmesh zone confirm {{ $labels.zone }}` on Global to review and confirm them.
+      description: Run `raftmesh confirm zone/{{ $labels.zone }}` on Global to review and confirm them.
 - name: raftmesh-proxies
   rules:
   - alert: RaftmeshProxiesHeld
@@ -124,7 +124,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: After a restore, {{ $value }} proxies are not receiving changes, and may not be receiving new certificates
-      description: Run `raftmesh cluster held` for the differences, and `raftmesh cluster confirm` to send them.
+      description: Run `raftmesh confirm --list` for the differences, and `raftmesh confirm proxies` to send them.
 - name: raftmesh-certificates
   rules:
   - alert: RaftmeshProxyCertificateNotRenewed

@@ -38,7 +38,6 @@ from raftmesh.api.cluster import (
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.operations import held
 from raftmesh.cli.output import render, show, warn
 from raftmesh.cli.parameters import DURATION, FILE, PATH, TABLE, flag, output_option, pass_flags
 from raftmesh.cli.tables import table
@@ -60,10 +59,6 @@ _RAFT_ADDRESS = "the address at which other replicas reach its Raft port"
 @group()
 def cluster() -> None:
     """Show and change the members of the cluster."""
-
-
-cluster.add_command(held.held)
-cluster.add_command(held.confirm)
 
 
 # --- showing ---------------------------------------------------------------------------------

@@ -17,11 +17,11 @@ from mesh.formats.durations import format_s
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.operations import zone_confirm, zone_join, zone_permissions
-from raftmesh.cli.operations.zone_confirm import any_zone_argument, zone_argument
+from raftmesh.cli.names import complete_names
+from raftmesh.cli.operations import zone_join, zone_permissions
 from raftmesh.cli.operations.zone_permissions import PermissionFlags
 from raftmesh.cli.output import pluralize, show
-from raftmesh.cli.parameters import LIFETIME, TABLE, output_option, pass_flags
+from raftmesh.cli.parameters import LIFETIME, TABLE, Decorator, Parsed, output_option, pass_flags
 from raftmesh.cli.tables import age, table
 from raftmesh.client.client import Client
 
@@ -29,6 +29,26 @@ Document = Mapping[str, Any]
 
 TOKEN_VALID_FOR = "365d"
 COLUMNS = ("ZONE", "STATE", "SINCE", "PEER", "VERSION", "SENT", "BEHIND", "RECEIVED", "NOT COPIED", "HELD")
+
+
+def _not_empty(text: str) -> str:
+    """Reject an empty name, with which a token would be valid for every zone."""
+    if not text:
+        raise ValueError("must not be empty")
+    return text
+
+
+zone_argument = click.argument(
+    "zone",
+    type=Parsed("zone", _not_empty, None),
+    shell_complete=complete_names("zone"),
+    help="the name of the zone",
+)
+
+
+def any_zone_argument(text: str) -> Decorator:
+    """Add the optional argument ZONE, with this help."""
+    return click.argument("zone", default="", shell_complete=complete_names("zone"), help=text)
 
 
 @group("zone")
@@ -39,9 +59,6 @@ def zone_group() -> None:
 for _command in (
     zone_join.join,
     zone_join.leave,
-    zone_confirm.confirm,
-    zone_confirm.take_over,
-    zone_confirm.allow_deletions,
 ):
     zone_group.add_command(_command)
 
@@ -103,7 +120,7 @@ def row(link: Document, now: datetime) -> tuple[str, ...]:
         behind,
         str(link[received]),
         str(link["withheld"] + link["refused"]),
-        str(zone_confirm.count_of(link)),
+        str(_held_count(link)),
     )
 
 
@@ -138,8 +155,8 @@ def details(link: Document, now: datetime) -> Iterator[str]:
     for problem in link["problems"]:
         side = "the peer: " if problem["side"] == "peer" else ""
         yield f"  {_named(problem)}: {side}{problem['reason']}"
-    yield f"held:        {pluralize(zone_confirm.count_of(link), 'difference')}"
-    yield from zone_confirm.plan_lines(link)
+    yield f"held:        {pluralize(_held_count(link), 'difference')}"
+    yield from _held_lines(link)
 
 
 def warnings(link: Document) -> Iterator[str]:
@@ -152,10 +169,10 @@ def warnings(link: Document) -> Iterator[str]:
         yield str(link["notice"])
     if link["refused"]:
         yield f"{link['refused']} resources were refused; `raftmesh zone status {link['zone']}` has the reasons"
-    if kinds := sorted({each["kind"] for _, held in zone_confirm.sides(link) for each in held}):
+    if kinds := sorted({each["kind"] for _, held in _held_sides(link) for each in held}):
         yield (
             f"differences of {', '.join(kinds)} are held; if they are intended, run "
-            f"`raftmesh zone confirm {link['zone']}`"
+            f"`raftmesh confirm zone/{link['zone']}`"
         )
 
 
@@ -241,3 +258,32 @@ def allow(zone: str, flags: PermissionFlags, output: str, connection: Connection
 def _unknown(zone: str, client: Client) -> CommandError:
     known = ", ".join(str(each["name"]) for each in client.items("/zones"))
     return CommandError(f"there is no zone {zone}; known: {known or 'none'}")
+
+
+def _held_sides(link: Document) -> Iterator[tuple[str, list[Document]]]:
+    """Where differences are held, and which; without deletions that are confirmed and about to be done."""
+    allowed = link["allowedDeletions"]
+    own = [
+        each for each in link["held"] if each.get("changed") or each["deleted"] > allowed.get(each["kind"], 0)
+    ]
+    for side, held in (("here", own), ("by the peer", link.get("heldByPeer", []))):
+        if held:
+            yield side, held
+
+
+def _held_count(link: Document) -> int:
+    """Return the number of differences that both sides hold."""
+    return sum(each["deleted"] + each.get("changed", 0) for _, held in _held_sides(link) for each in held)
+
+
+def _held_lines(link: Document) -> Iterator[str]:
+    """Yield what a confirmation would do. It names fields but no values, so it has no secrets."""
+    for side, held in _held_sides(link):
+        yield f"  held {side} (- delete, ~ change, + create):"
+        for hold in held:
+            lines = [*(f"- {name}" for name in hold["names"]), *hold.get("changes", ())]
+            yield from (f"    {line[:2]}{hold['kind']} {line[2:]}" for line in lines)
+            if (more := hold["deleted"] + hold.get("changed", 0) - len(lines)) > 0:
+                yield f"      and {more} more of the kind {hold['kind']}"
+            if any("-token-revocations" in line for line in lines):
+                yield "      tokens that were revoked would be valid again; revoke them again first"

@@ -212,7 +212,7 @@ def _returning(sides: Sides) -> Iterator[str]:
     for document in kept:
         yield f"replaced by the version of Global: {_named(*key_of(document))}"
     if kept:
-        yield f"if Global has deleted some of these, they may stay until `raftmesh zone confirm {sides.name}`"
+        yield f"if Global has deleted some of these, they may stay until `raftmesh confirm zone/{sides.name}`"
 
 
 def _lines(comparison: Comparison) -> Iterator[str]:

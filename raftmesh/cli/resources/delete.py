@@ -9,7 +9,6 @@ from dataclasses import dataclass
 import click
 import msgspec
 
-from mesh.documents.codec import decode
 from mesh.kinds.base import Kind
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
@@ -38,7 +37,6 @@ from raftmesh.cli.resources.documents import (
     variables,
 )
 from raftmesh.cli.resources.plan import Key
-from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.cli.resources.writing.confirmation import check_write, with_planned_warnings, yes_option
 from raftmesh.cli.resources.writing.preconditions import (
     expected_version,
@@ -75,11 +73,6 @@ from raftmesh.client.errors import ApiError, NotFound
 @recursive_option
 @var_option
 @click.option("--ignore-not-found", is_flag=True, help="succeed if a resource does not exist")
-@click.option(
-    "--silent",
-    is_flag=True,
-    help="in place of NAME: all proxies of this type that are silent, also those whose removal is held",
-)
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="show what would be deleted, and delete nothing")
 @mesh_option()
 @if_match_option
@@ -94,7 +87,6 @@ def delete(
     recursive: bool,
     pairs: Sequence[str],
     ignore_not_found: bool,
-    silent: bool,
     is_dry_run: bool,
     mesh: str,
     if_match: str | None,
@@ -106,7 +98,7 @@ def delete(
     """Delete resources, by their names or those of files."""
     exclusive({"TYPE": kind_name, "-f": files}, required=True)
     if files:
-        exclusive({"-f": files, "--silent": silent, "--mesh": is_mesh_given()})
+        exclusive({"-f": files, "--mesh": is_mesh_given()})
         keys: list[Key] = [
             each.key for each, _ in read_input(files, variables(pairs), recursive=recursive).writable()
         ]
@@ -116,11 +108,7 @@ def delete(
         keys = named_keys(kind_name, names, mesh)
     deleter = _Deleter(connection.client(), reason, yes, is_dry_run, ignore_not_found)
     version = expected_version(if_match, None, len(keys))
-    if silent:
-        if keys[0][2] or version:
-            raise CommandError("--silent: cannot be combined with NAME or --if-match")
-        results = deleter.delete_silent(KINDS[keys[0][0]], keys[0][1])
-    elif files or len(keys) > 1:
+    if files or len(keys) > 1:
         results = deleter.delete_all([Delete(*key, version) for key in deleter.existing(keys)])
     else:
         results = deleter.delete_named(keys[0], version)
@@ -130,8 +118,6 @@ def delete(
         else f"deleted {describe_key(each.key, mesh)}" + " (dry run)" * is_dry_run
         for each in results
     ]
-    if silent and not results and output == "text":
-        lines = [f"no {keys[0][0]} is silent"]
     show(output, {"results": msgspec.to_builtins(list(results))}, *lines)
 
 
@@ -174,7 +160,7 @@ class _Deleter:
         """Delete one resource, or the copy that has this name, with the request and the errors of kumactl."""
         kind, mesh, name = KINDS[key[0]], key[1], key[2]
         if not name:
-            raise CommandError("NAME: is required, unless --silent is given")
+            raise CommandError("NAME: is required")
         results = self._try(kind, mesh, name, version)
         if not results and (copy := copy_name(self.client, kind, mesh, name)) != name:
             if kind.name not in INSIGHT_OF_KIND and copy.startswith(f"{name}-"):
@@ -202,16 +188,3 @@ class _Deleter:
             return ()
         warnings = planned.results[0].warnings if planned.results else ()
         return (Result(kind.name, mesh, name, "deleted", warnings=warnings),)
-
-    def delete_silent(self, kind: Kind, mesh: str) -> tuple[Result, ...]:
-        """Delete the proxies whose insights say that they are silent."""
-        if kind.name not in INSIGHT_OF_KIND:
-            raise CommandError(f"--silent: applies only to {', '.join(INSIGHT_OF_KIND)}")
-        stored = {each["name"] for each in self.client.list(kind.name, mesh=mesh)}
-        insights = map(decode, self.client.list(INSIGHT_OF_KIND[kind.name], mesh=mesh))
-        operations = [
-            Delete(kind.name, mesh, each.name)
-            for each in insights
-            if each.spec.is_unreachable and each.name in stored
-        ]
-        return tuple(result for batch in batches(operations) for result in self.delete_all(batch))

@@ -353,7 +353,7 @@ def test_without_the_migration_a_zone_without_proxies_keeps_its_meshes(tmp_path:
         end_zone()
         zone.start("zone", recipe().restart)
         log = zone.directory / "zone.log"
-        until("the zone's log has the remedy", lambda: "raftmesh zone confirm east" in log.read_text())
+        until("the zone's log has the remedy", lambda: "raftmesh confirm zone/east" in log.read_text())
         assert "awaits takeover" in top.run(recipe().status).stdout
         assert zone.stored() == before
         follow(world, recipe().from_zone)

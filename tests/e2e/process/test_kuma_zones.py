@@ -27,6 +27,7 @@ from raftmesh.demo.cluster import HOST, Replica
 from raftmesh.demo.processes import Process
 from raftmesh.demo.scenario import until
 from raftmesh.demo.zone_changes import policy
+from tests.support.cp.confirmations import confirmation_of
 from tests.support.process.kuma_zones import STEP_S, ZONES, kuma_process
 
 pytestmark = pytest.mark.process
@@ -243,7 +244,8 @@ async def test_a_zone_that_lost_its_store_loses_nothing_on_global(world: World) 
         return any(each["kind"] == "Dataplane" for each in link["held"])
 
     await until("the deletions are held", is_held, STEP_S)
-    await world.api.put(world.replica, "/zone-links/east/confirmation", {})
+    held = await world.api.get(world.replica, "/confirmations?id=zone/east")
+    await world.api.post(world.replica, "/confirmations", confirmation_of(held))
 
     async def has_deleted() -> bool:
         return await world.names(world.replica, "/meshes/default/dataplanes") == {"new"}

@@ -112,8 +112,8 @@ async def test_nobody_there_is_told_in_the_words_of_the_system(cli: Cli, address
         ("mesh status", "mtls", None),
         ("mesh skip-proxies", "skipped", []),
         ("mesh rotate-ca --abort", "outcome", "unchanged"),
-        ("cluster confirm", "confirmed", 0),
-        ("zone confirm", "confirmed", []),
+        ("confirm --list", "items", []),
+        ("confirm", "confirmed", []),
     ],
 )
 async def test_json_is_all_that_standard_output_gets(

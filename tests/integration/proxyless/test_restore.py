@@ -69,8 +69,8 @@ class RestorableMesh(GrpcMesh):
 
     async def holds(self, *names: str) -> bool:
         """Return whether exactly these workloads are held."""
-        items = (await self.call("GET", "/cluster/held"))["items"]
-        return {item["name"] for item in items} == set(names)
+        items = (await self.call("GET", "/confirmations"))["items"]
+        return {proxy.partition("/")[2] for item in items for proxy in item["proxies"]} == set(names)
 
 
 @pytest.fixture
@@ -118,6 +118,6 @@ async def test_a_retired_ca_returns_only_when_an_operator_confirms(mesh: Restora
         return is_held
 
     await eventually(are_held, poll_s=0.2)
-    await mesh.raftmesh("cluster", "confirm", "--yes")
+    await mesh.raftmesh("confirm", "proxies", "--yes")
     await eventually(lambda: trusted.read_text() == retired, within_s=90, poll_s=0.2)
     await (await mesh.workload("new", "new")).sees(BACKEND, "v1")

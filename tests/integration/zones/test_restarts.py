@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from raftmesh.demo.scenario import until
+from tests.support.cp.confirmations import confirmation_of
 from tests.support.zones.changes import dataplane, mesh_document, timeout
 from tests.support.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked, linked
 from tests.support.zones.stores import until_equal
@@ -138,4 +139,5 @@ async def until_held(side: ControlPlane, kind: str) -> None:
 
 
 async def allow_deletions(side: ControlPlane) -> None:
-    await side.client.put(side.address, "/zone-links/east/confirmation", {})
+    held = await side.client.get(side.address, "/confirmations?id=zone/east")
+    await side.client.post(side.address, "/confirmations", confirmation_of(held))

@@ -160,10 +160,11 @@ async def test_a_held_removal_is_reported_and_an_operator_ends_it(api: Api, cli:
     await api.store.submit(transaction_of(insight))
     found = await checks(cli, api, status=1)
     assert "its proxies are unreachable, and their removal is held" in found["no-healthy-endpoint", "error"]
-    assert (await cli("delete", "dataplanes", "--silent", api=api)).out == 'deleted Dataplane "web-1"\n'
-    assert (await cli("delete", "dataplanes", "--silent", api=api)).out == "no Dataplane is silent\n"
-    for wrong in (["dataplanes"], ["meshes", "--silent"], ["dataplanes", "web-2", "--silent"]):
-        assert (await cli("delete", *wrong, api=api)).status == 1
+    assert "unreachable/default keeps waiting" in (await cli("confirm", "--yes", api=api)).out
+    assert (await cli("confirm", "unreachable/default", api=api)).status == 1
+    assert "- Dataplane web-1" in (await cli("confirm", "unreachable/default", "--yes", api=api)).out
+    assert [proxy.name for proxy in api.worker.live.view.list("Dataplane")] == ["web-2"]
+    assert (await cli("confirm", "--list", api=api)).out == "nothing is held\n"
 
 
 async def test_a_proxy_that_does_not_run(api: Api, cli: Cli) -> None:

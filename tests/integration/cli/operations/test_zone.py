@@ -58,11 +58,15 @@ async def test_a_link_that_needs_attention(on_global: Api, cli: Cli) -> None:
     assert ran.status == 1
     for told in ("MeshTLS default/t: the peer: unknown field x", "- MeshTimeout b", "and 18 more"):
         assert told in ran.out
-    assert "raftmesh zone confirm east" in ran.err
-    allowed = await cli("zone", "allow-deletions", "east", "--output", "json", api=on_global)
-    assert json.loads(allowed.out) == {"confirmed": ["east"]}
+    assert "raftmesh confirm zone/east" in ran.err
+    allowed = await cli("confirm", "zone/east", "--yes", "--output", "json", api=on_global)
+    assert json.loads(allowed.out) == {"confirmed": ["zone/east/MeshTimeout"], "notHeld": []}
     ran = await cli("zone", "status", "east", api=on_global)
-    assert (ran.status, "zone confirm" in ran.err, "1 resources were refused" in ran.err) == (1, False, True)
+    assert (ran.status, "raftmesh confirm" in ran.err, "1 resources were refused" in ran.err) == (
+        1,
+        False,
+        True,
+    )
     await write_link(on_global)
     assert (await cli("zone", "status", "east", api=on_global)).status == 0
 

@@ -152,7 +152,7 @@ async def test_a_zone_leaves_and_joins_the_same_global_again(
     ran = await cli(*join, api=zone)
     assert "replaced by the version of Global: MeshRateLimit shop/changed-" in ran.out, ran.err
     await eventually(lambda: LINK_STATUS.get(zone.worker.live.view, "east").held)
-    assert (await cli("zone", "confirm", "east", "--yes", api=zone)).status == 0
+    assert (await cli("confirm", "zone/east", "--yes", api=zone)).status == 0
     wanted = {"same": ("global", 1), "changed": ("global", 2), "own": ("zone", 3)}
     await eventually(lambda: limits(zone) == limits(on_global) == wanted)
 

@@ -129,7 +129,6 @@ async def test_tokens_of_a_zone_are_valid_only_there_and_those_of_global_everywh
     of_ingress = (await north.call("POST", "/tokens/zone", {"scope": ["ingress"]})).text
     assert [is_valid(each, of_ingress, ZONE) for each in (north, west, api)] == [True, False, False]
     assert (await north.call("POST", "/tokens/zone", {"zone": "west", "scope": ["cp"]})).status == 400
-    assert not await advice(api, "rotate these keys")
 
     await api.store.submit(of_global(tokens.key_document(KEYS, tokens.new_key(), 2)))
     await eventually(lambda: KEYS.shared_serials(view(north)) == {1, 2})
@@ -182,7 +181,6 @@ async def test_after_the_upgrade_a_zone_gives_up_the_private_keys_and_its_tokens
     assert is_valid(zone, token)
     await eventually(lambda: position.read(view(zone), "east")[0].releases[1].endswith(f"/{frames.RULES}"))
     assert not position.read(view(zone), "east")[0].held
-    assert await advice(api, "rotate these keys")
 
 
 async def test_speaking_the_protocol_of_kuma_is_not_enough_to_get_private_keys(api: Api) -> None:

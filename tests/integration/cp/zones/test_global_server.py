@@ -22,6 +22,7 @@ from mesh.resource import ResourceKey
 from raftmesh.version import version
 from raftstore.errors import Unavailable
 from raftstore.types import Delete, Key, Txn
+from tests.support.cp.confirmations import confirm
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import DATAPLANE, Zone, allow, connected
 from tests.support.waiting import eventually
@@ -333,6 +334,6 @@ async def test_the_consent_to_deletions_is_used_once(api: Api) -> None:
         await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
         await zone.put(DATAPLANE | {"name": "new"})
         await eventually(lambda: (link := LINK_STATUS.get(view(), "east")) is not None and link.held)
-        assert (await api.put("/zone-links/east/confirmation", {})).status == 200
+        await confirm(api, "zone/east")
         await eventually(lambda: len(view().list("Dataplane")) == 1)
         await eventually(lambda: not allowed_deletions(view(), "east"))

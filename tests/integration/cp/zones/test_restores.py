@@ -118,15 +118,16 @@ async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_conf
         checks = (await top.get("/cluster/checks")).json["checks"]
         assert any("the link of east holds 2 differences" in each["message"] for each in checks)
         assert 'zone_link_changes_held{zone="east"} 2.0' in (await top.get("/metrics")).text
-        assert (await top.put("/zone-links/east/confirmation", {"plan": "another"})).status == 409
+        outdated = {"digests": {f"zone/east/{PERMISSIONS}": "another"}}
+        assert (await top.call("POST", "/confirmations", outdated)).status == 409
 
-        plan = await cli("zone", "confirm", api=top)
+        plan = await cli("confirm", "zone", api=top)
         assert f"+ {PERMISSIONS} default/wide" in plan.out and f"- {PERMISSIONS} default/deny" in plan.out
         assert (
             "zone kuma can neither hold nor report differences" in plan.out
             and "nothing was written" in plan.out
         )
-        assert (await cli("zone", "confirm", "--yes", api=top)).status == 0
+        assert (await cli("confirm", "zone", "--yes", api=top)).status == 0
         await eventually(lambda: names(east, PERMISSIONS) == names(new, PERMISSIONS) == {"wide", "anew"})
         await eventually(lambda: len(kuma.live.view.list(PERMISSIONS)) == 2)
 
@@ -149,7 +150,7 @@ async def test_a_zone_waits_if_a_restored_global_has_lost_a_change_of_its_permis
     await allow(top, "anew")
     await eventually(lambda: names(west, PERMISSIONS) and "permissions" in why_refused(view(top), "east"))
     assert not names(east, PERMISSIONS)
-    assert "from any address" in (await cli("zone", "confirm", "east", "--yes", api=top)).out
+    assert "from any address" in (await cli("confirm", "zone/east", "--yes", api=top)).out
     await eventually(lambda: names(east, PERMISSIONS))
 
 
@@ -175,8 +176,8 @@ async def test_a_restored_global_refuses_a_token_that_its_zones_know_to_be_revok
     await allow(top, "anew")
     await eventually(lambda: names(west, PERMISSIONS))
     assert not names(east, PERMISSIONS)
-    assert "would be valid again" in (await cli("zone", "confirm", api=top)).out
-    assert (await cli("zone", "take-over", "east", "--yes", api=top)).status == 0  # west may lie
+    assert "would be valid again" in (await cli("confirm", "zone", api=top)).out
+    assert (await cli("confirm", "zone/east/takeover", "--yes", api=top)).status == 0  # west may lie
     await eventually(lambda: names(east, PERMISSIONS))
 
 
@@ -219,8 +220,8 @@ async def test_a_name_stays_with_its_cluster_until_the_operator_gives_it_to_anot
     await eventually(lambda: is_connected(view(top), "east") and names(real, PERMISSIONS))
     await stopped(real)
     await eventually(lambda: waiting_rival(view(top), "east"))
-    assert "nothing to confirm" in (await cli("zone", "confirm", "--yes", api=top)).out  # only by name
-    assert (await cli("zone", "confirm", "east", "--yes", api=top)).status == 0
+    assert "nothing to confirm" in (await cli("confirm", "zone", "--yes", api=top)).out  # only by name
+    assert (await cli("confirm", "zone/east", "--yes", api=top)).status == 0
 
     # The restored zone knows fewer services. Global keeps them until its proxies are back.
     await eventually(lambda: (link := LINK_STATUS.get(view(top), "east")) and link.held)

@@ -69,7 +69,7 @@ async def test_a_zone_with_meshes_gets_nothing_until_the_operator_confirms(
     caplog: pytest.LogCaptureFixture,
     own: dict[str, Any],
 ) -> None:
-    remedy = "raftmesh zone confirm east"
+    remedy = "raftmesh confirm zone/east"
     zone = Zone(api, "east")
     await zone.put(MESH, own)
     assert remedy in await refused(api, zone)
@@ -83,10 +83,10 @@ async def test_a_zone_with_meshes_gets_nothing_until_the_operator_confirms(
 
     scaled_to_zero = Zone(api, "east")
     await scaled_to_zero.put(MESH, GENERATOR)
-    await cli("zone", "take-over", "east", api=api)  # without --yes
+    await cli("confirm", "zone/east/takeover", api=api)  # without --yes
     assert await refused(api, scaled_to_zero)
 
-    assert (await cli("zone", "take-over", "east", "--yes", api=api)).status == 0
+    assert (await cli("confirm", "zone/east/takeover", "--yes", api=api)).status == 0
     async with connected(zone):
         await eventually(lambda: not zone.live.view.get("Mesh", "", "default").spec.networking)
 

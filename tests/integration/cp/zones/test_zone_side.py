@@ -20,6 +20,7 @@ from mesh.records import GLOBAL_LINK, LINK_STATUS, ZONE_TAKEOVER
 from mesh.records.links import LinkStatus
 from raftmesh.demo.scenario import until
 from raftstore.types import Outcome, Txn
+from tests.support.cp.confirmations import confirm
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.local_global import ENVIRON as OF_GLOBAL
 from tests.support.cp.zones.local_global import LocalGlobal, local_global
@@ -142,7 +143,7 @@ async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) 
         view = zone.worker.live.view
         assert view.get("Mesh", "", "default").spec.enabled_ca is not None  # type: ignore[union-attr]
         assert view.get("Secret", "default", KEY).spec.data == "AA=="  # type: ignore[union-attr]
-        assert (await zone.put(f"/zone-links/{ZONE}/confirmation", {})).status == 200
+        await confirm(zone, "zone")
         await has(zone, "new")
         status = await link(zone, connected=True, held=(), refused=0)
         assert not status.problems
@@ -167,7 +168,7 @@ async def test_a_restored_global_brings_nothing_back(make_api: ApiFactory) -> No
         await holds(zone, kind, "Secret")
         assert names(zone, kind) == {"closed"}
         assert zone.worker.live.view.get("Secret", "default", KEY).spec.data == "AQ=="  # type: ignore[union-attr]
-        assert (await zone.put(f"/zone-links/{ZONE}/confirmation", {})).status == 200
+        await confirm(zone, "zone")
         await has(zone, "open", kind=kind)
         await link(zone, connected=True, held=())
 

@@ -14,4 +14,4 @@ def test_a_revocation_warns_of_servers_that_are_held_after_a_restore(reason: str
     stream = {"id": "cp-1/0/1", "connectTime": "2026-01-01T00:00:00Z", "status": status}
     insight = {"type": "DataplaneInsight", "mesh": "default", "name": "backend-1", "subscriptions": [stream]}
     warnings = enforcement_warnings(view_of([mesh(mtls=MTLS), insight]), "default", None)
-    assert any("raftmesh cluster held" in warning for warning in warnings) == warns
+    assert any("raftmesh confirm --list" in warning for warning in warnings) == warns

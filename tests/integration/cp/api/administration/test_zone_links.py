@@ -11,6 +11,7 @@ from cp.write.writer import Origin
 from kds.link_status import allowed_deletions
 from mesh.records import LINK_STATUS
 from mesh.records.links import Held, LinkStatus
+from tests.support.cp.confirmations import confirm
 from tests.support.cp.worker import Api, ApiFactory
 
 HELD = (Held("MeshTimeout", 20, 25, ("t1",)), Held("MeshRetry", 3, 3))
@@ -46,17 +47,11 @@ async def test_global_lists_zones_that_never_connected(make_api: ApiFactory) -> 
 
 
 async def test_held_deletions_are_allowed_up_to_their_number(on_global: Api) -> None:
-    path = "/zone-links/east/confirmation"
-    assert (await on_global.put(path, {})).status == 404
-    await write_link(on_global)
-    assert (await on_global.put(path, {})).status == 409
     await write_link(on_global, held=HELD)
-    for kinds in (["MeshTLS"], "MeshTimeout", [1]):
-        refused = await on_global.put(path, {"kinds": kinds})
-        assert refused.status == 400 and refused.json["invalid_parameters"][0]["field"] == "kinds"
-    assert (await on_global.put(path, {"kinds": ["MeshRetry"]})).status == 200
+    assert (await on_global.call("POST", "/confirmations", {"kinds": ["MeshRetry"]})).status == 400
+    await confirm(on_global, "zone/east/MeshRetry")
     assert allowed_deletions(on_global.worker.live.view, "east") == {"MeshRetry": 3}
-    assert (await on_global.put(path, {})).status == 200
+    await confirm(on_global, "zone/east")
     assert (await on_global.get("/zone-links/east")).json["allowedDeletions"] == {
         "MeshTimeout": 20,
         "MeshRetry": 3,

@@ -1,0 +1,171 @@
+"""Changes that the links between zones and Global hold.
+
+| id | the rules that hold it |
+|---|---|
+| `zone/ZONE/KIND` | mass deletions (kds/apply/deletions.py); a peer that is behind (kds/rules/held_changes.py) |
+| `zone/ZONE/takeover` | a zone that has meshes (kds/takeover.py); a cluster that claims a name (cp/zones/claims.py) |
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Sequence
+
+from cp.http_errors import bad_parameter, not_found
+from cp.runtime.settings.schema import Config
+from cp.write.operations import Expect, Operation, PutOp
+from cp.zones.admission import is_zone_name
+from cp.zones.claims import is_connected
+from cp.zones.links import known_links, why_waiting
+from kds.link_status import (
+    allowed_deletions,
+    count_of,
+    epoch_of,
+    holder_of,
+    is_current,
+    permissions_of,
+    plan_of,
+    read_allowed,
+)
+from kds.takeover import CONFIRMED, takeover_of
+from mesh.records import (
+    CONFIRMATION,
+    CONFIRMATION_FOR_ZONE,
+    LINK_STATUS,
+    ZONE_HOLDER,
+    ZONE_PERMISSIONS,
+    ZONE_TAKEOVER,
+)
+from mesh.records.links import Held, Holder, LinkStatus
+from mesh.view import View
+from raftmesh.api.confirmations import HeldChange
+
+
+def held_changes(config: Config, view: View) -> Iterator[HeldChange]:
+    """Yield the pending takeovers and the held differences of all links."""
+    for link in known_links(config, view):
+        if why_waiting(view, link.zone):
+            yield _takeover(view, link.zone)
+        yield from _differences(config, view, link)
+
+
+def named_takeover(config: Config, view: View, change_id: str) -> HeldChange | None:
+    """Return the takeover with this id, which can be confirmed before the zone connects; None for other ids.
+
+    Raises:
+        Problem: This is not Global, or the zone name is invalid.
+    """
+    match change_id.split("/"):
+        case ["zone", zone, "takeover"]:
+            if config.mode != "global":
+                raise bad_parameter("id", "only Global takes over zones; use the address of Global")
+            if not is_zone_name(zone):
+                raise bad_parameter("id", "a zone name has at most 63 lower case letters, digits or '-'")
+            return _takeover(view, zone)
+    return None
+
+
+def check_selector(config: Config, view: View, selector: str) -> None:
+    """Raise Problem if a selector names an unknown zone, so that a typo does not look like an empty list."""
+    match selector.split("/"):
+        case ["zone", zone, *_] if all(link.zone != zone for link in known_links(config, view)):
+            raise not_found(f"There is no zone {zone[:80]}; see `raftmesh zone status`")
+
+
+def release_changes(config: Config, view: View, changes: Sequence[HeldChange]) -> Iterator[Operation]:
+    """Yield the records that confirm these takeovers and differences."""
+    kinds: dict[str, set[str]] = {}
+    for change in changes:
+        if change.reason == "takeover":
+            yield from take_over(view, change.zone)
+        else:
+            kinds.setdefault(change.zone, set()).add(change.kind)
+    for link in known_links(config, view):
+        sides = {CONFIRMATION: link.held}
+        # Global passes a confirmation on to the zone, but a zone cannot confirm for Global.
+        if config.mode == "global":
+            sides[CONFIRMATION_FOR_ZONE] = link.held_by_peer
+        for record, holds in sides.items():
+            if chosen := [held for held in holds if held.kind in kinds.get(link.zone, ())]:
+                allowed = read_allowed(view, link.zone, record).with_all(chosen)
+                yield PutOp(record.document(allowed, link.zone))
+
+
+def take_over(view: View, zone: str) -> Iterator[Operation]:
+    """Yield the records that let Global serve a zone, and give its name to the cluster that claims it."""
+    takeover = takeover_of(view, zone)
+    is_from_backup = epoch_of(view.index) and not is_current(view, ZONE_TAKEOVER.key(zone))
+    if takeover is None or takeover.state != "confirmed" or takeover.restored or is_from_backup:
+        yield PutOp(ZONE_TAKEOVER.document(CONFIRMED, zone))
+    holder = holder_of(view, zone)
+    stored = ZONE_HOLDER.stored(view, zone)
+    # A connected zone never loses its name.
+    if stored is not None and holder.key_hash and not is_connected(view, zone):
+        successor = holder.rival or Holder(holder.address)  # without a rival, the next cluster that connects
+        yield PutOp(ZONE_HOLDER.document(successor, zone), expect=Expect(version=stored.version))
+
+
+def _takeover(view: View, zone: str) -> HeldChange:
+    permissions = permissions_of(view, zone)
+    meshes = ", ".join(mesh.name for mesh in view.list("Mesh") if permissions.allows_mesh(mesh.name))
+    networks = ", ".join(permissions.networks) or "any address"
+    # The operator admits one cluster with certain permissions, so a change of either needs another review.
+    rival = holder_of(view, zone).rival or Holder()
+    reviewed = f"{rival.key_hash} {rival.log} {ZONE_PERMISSIONS.version(view, zone)}"
+    link = LINK_STATUS.get(view, zone)
+    return HeldChange(
+        id=f"zone/{zone}/takeover",
+        reason="takeover",
+        message=why_waiting(view, zone) or f"zone {zone} would be served, whatever meshes it has",
+        diff=(
+            f"+ the zone connects {'without' if permissions.without_token else 'with'} a token, from {networks}",
+            f"~ the meshes here ({meshes or 'none'}) replace those of the same name, with their mTLS settings",
+            "- every mesh that this Global lacks, with everything in it, and the policies and keys that it lacks",
+        ),
+        digest=hashlib.blake2b(reviewed.encode(), digest_size=8).hexdigest(),
+        # A connected zone only waits because Global was restored. Any other zone may be an impostor.
+        requires_id=link is None or not link.connected,
+        zone=zone,
+    )
+
+
+def _differences(config: Config, view: View, link: LinkStatus) -> Iterator[HeldChange]:
+    allowed = allowed_deletions(view, link.zone)
+    # Deletions that are already confirmed are about to be applied.
+    own = [held for held in link.held if held.changed or held.deleted > allowed.get(held.kind, 0)]
+    is_global = config.mode == "global"
+    by_kind: dict[str, dict[str, Held]] = {}
+    for held in own:
+        by_kind.setdefault(held.kind, {})["on Global" if is_global else "in the zone"] = held
+    for held in link.held_by_peer:
+        if is_global:
+            by_kind.setdefault(held.kind, {})["in the zone"] = held
+        else:
+            yield _difference(link, f"{held.kind}/global", {"on Global": held}, digest="")
+    for kind, sides in sorted(by_kind.items()):
+        # The digest covers the whole link, because kinds depend on each other, as a Mesh does on its Secrets.
+        yield _difference(link, kind, sides, plan_of(link))
+
+
+def _difference(link: LinkStatus, id_suffix: str, sides: dict[str, Held], digest: str) -> HeldChange:
+    """Describe the differences of one kind. The keys of `sides` say where they would be applied."""
+    diff = []
+    for place, held in sides.items():
+        suffix = f" ({place})" if len(sides) > 1 else ""
+        diff += [f"- {held.kind} {name}{suffix}" for name in held.names]
+        diff += [f"{line[:2]}{held.kind} {line[2:]}{suffix}" for line in held.changes]
+    message = f"these changes would be applied {' and '.join(sides)}"
+    if not digest:
+        message += "; confirm them there"
+    if any("-token-revocations" in line for line in diff):
+        message += "; tokens that were revoked would be valid again, so revoke them again first"
+    return HeldChange(
+        id=f"zone/{link.zone}/{id_suffix}",
+        reason="zone-differs",
+        message=message,
+        diff=tuple(diff),
+        omitted=max(count_of(sides.values()) - len(diff), 0),
+        digest=digest,
+        zone=link.zone,
+        kind=next(iter(sides.values())).kind,
+    )

@@ -1,0 +1,166 @@
+"""`raftmesh confirm`: shows the changes that wait for an operator, and releases them (ADR 179)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import click
+
+from mesh.wording.__init__ import some_of
+from raftmesh.api.confirmations import Confirmed, HeldChange, HeldChangeList
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.identity.returning import Return, returns_of
+from raftmesh.cli.operations import zone_permissions
+from raftmesh.cli.output import confirm_write, narration, show
+from raftmesh.cli.parameters import DURATION, flag, output_option, pass_flags
+from raftmesh.client.client import Client
+
+_CA_KINDS = {"Mesh", "Secret"}
+
+
+@dataclass(frozen=True)
+class ConfirmFlags:
+    """How a confirmation proceeds."""
+
+    only_lists: bool = flag("--list", is_flag=True, help="only show the changes")
+    yes: bool = flag("--yes", is_flag=True, help="do not ask for confirmation")
+    wait_s: float = flag(
+        "--timeout", type=DURATION, default="5m", help="for each step of a change of the CA (default: 5m)"
+    )
+    force: bool = flag(
+        "--force", is_flag=True, help="change the CA without waiting for proxies; connections may fail"
+    )
+
+
+@command()
+@click.argument(
+    "selectors",
+    nargs=-1,
+    metavar="[ID]...",
+    help="ids, or their leading segments, such as zone/east (default: all)",
+)
+@pass_flags(ConfirmFlags)
+@output_option()
+@connection_options
+def confirm(selectors: Sequence[str], flags: ConfirmFlags, output: str, connection: Connection) -> int:
+    """Show the changes that wait for an operator, and release them."""
+    if flags.only_lists and (flags.yes or flags.force):
+        raise CommandError("--list: cannot be combined with --yes or --force")
+    # An unset shell variable must not select everything.
+    if "" in selectors:
+        raise CommandError("ID: must not be empty")
+    client = connection.client()
+    by_id = {change.id: change for selector in selectors or [""] for change in client.held_changes(selector)}
+    changes = tuple(by_id.values())
+    if flags.only_lists:
+        show(output, HeldChangeList(changes), *(list(_lines(changes)) or ["nothing is held"]))
+        return 0
+    with narration(output):
+        outcome = _confirm(client, selectors, changes, flags)
+    show(output, outcome or Confirmed())
+    return 1 if outcome is None else 0
+
+
+def _confirm(
+    client: Client, selectors: Sequence[str], changes: Sequence[HeldChange], flags: ConfirmFlags
+) -> Confirmed | None:
+    """Show the plan, ask, and carry it out. Returns None if the operator declines."""
+    for line in _lines(changes):
+        print(line)
+    chosen = []
+    for change in changes:
+        if change.requires_id and not _is_named(change, selectors):
+            print(f"{change.id} keeps waiting; to release it, run `raftmesh confirm {change.id}`")
+        elif change.digest:
+            chosen.append(change)
+    ca_changes = _ca_changes(client, selectors, chosen, force=flags.force)
+    if not chosen and not ca_changes:
+        print("nothing to confirm")
+        return Confirmed()
+    for line in _consequences(client, chosen, ca_changes):
+        print(line)
+    if not confirm_write(flags.yes):
+        return None
+    # All proxies trust both CAs before a zone gets Global's, so that no connection between zones fails.
+    for ca_change in ca_changes:
+        ca_change.trust(flags.wait_s, force=flags.force)
+    outcome = client.confirm(*chosen)
+    for ca_change in ca_changes:
+        ca_change.finish(flags.wait_s, force=flags.force)
+    print(f"confirmed: {some_of(outcome.confirmed)}" if outcome.confirmed else "done")
+    if any(change.proxies for change in chosen):
+        print("the changes are sent once proxies have had time to reconnect, at most 90 s after the start")
+    if outcome.not_held:
+        print(f"no longer held as shown: {some_of(outcome.not_held)}; see `raftmesh confirm --list`")
+    return outcome
+
+
+def _is_named(change: HeldChange, selectors: Sequence[str]) -> bool:
+    """Return whether a selector names the change's zone or mesh, not merely its source."""
+    return any("/" in selector and f"{change.id}/".startswith(f"{selector}/") for selector in selectors)
+
+
+def _lines(changes: Sequence[HeldChange]) -> Iterator[str]:
+    """Describe the changes. Those that read the same are shown once."""
+    groups: dict[tuple[str, tuple[str, ...], int], list[HeldChange]] = {}
+    for change in changes:
+        groups.setdefault((change.message, change.diff, change.omitted), []).append(change)
+    for (message, diff, omitted), group in groups.items():
+        yield f"{some_of([change.id for change in group])}: {message}"
+        if proxies := [name for change in group for name in change.proxies]:
+            yield f"  {some_of(proxies)}"
+        yield from (f"    {line}" for line in diff)
+        if omitted:
+            yield f"    and {omitted} more"
+
+
+def _consequences(
+    client: Client, chosen: Sequence[HeldChange], ca_changes: Sequence[Return]
+) -> Iterator[str]:
+    if admitted := {change.zone for change in chosen if change.reason == "takeover"}:
+        for link in client.items("/zone-links"):
+            if link["zone"] in admitted:
+                yield f"permissions of zone {link['zone']}:"
+                yield from (f"  {line}" for line in zone_permissions.lines(link["permissions"]))
+        yield "a Kuma zone that has a token also needs `raftmesh zone allow ZONE --signing-keys`"
+    for ca_change in ca_changes:
+        yield f"mesh {ca_change.mesh!r}: all zones change to the CA that Global has, in three steps"
+        yield "  if it was retired because it leaked, see `raftmesh docs operations/zones#after-a-restore` first"
+
+
+def _ca_changes(
+    client: Client, selectors: Sequence[str], chosen: Sequence[HeldChange], *, force: bool
+) -> list[Return]:
+    """Return the CA changes that belong to this confirmation. Raises CommandError if they cannot be done in steps."""
+    links = list(client.items("/zone-links"))
+    # A Kuma zone cannot hold differences, so it gets Global's CA as soon as it is taken over.
+    raftmesh_zones = {link["zone"] for link in links if link["protocol"] == "events"}
+    admitted = {change.zone for change in chosen if change.reason == "takeover"} - raftmesh_zones
+    released = {change.zone for change in chosen if change.kind in _CA_KINDS and change.zone}
+    selects_all_zones = not selectors or "zone" in selectors
+    # Repeating an interrupted command finishes its CA change, although nothing is held any more.
+    is_repeated = not chosen and any(selector.startswith("zone/") for selector in selectors)
+    if not links or not (selects_all_zones or is_repeated or admitted or released):
+        return []
+    if client.call("GET", "/config").body.get("mode") != "global":
+        if released and not force and any(link["roots"] and link["connected"] for link in links):
+            raise CommandError(
+                "the Mesh or its Secrets are held, so the zone may end up with a different CA from other zones; run "
+                "this on Global, which changes it in steps, or here with --force"
+            )
+        return []
+    ca_changes = returns_of(client, links)
+    if selects_all_zones:
+        return ca_changes
+    if force:
+        return []
+    if is_repeated:
+        return [ca_change for ca_change in ca_changes if not ca_change.zones]
+    if any(ca_change.zones - released for ca_change in ca_changes):
+        raise CommandError(
+            "other zones hold the same CA; confirm all zones together, or this one with --force"
+        )
+    return ca_changes
