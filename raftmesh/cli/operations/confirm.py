@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import click
 
-from mesh.wording.__init__ import some_of
+from mesh.wording import some_of
 from raftmesh.api.confirmations import Confirmed, HeldChange, HeldChangeList
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
