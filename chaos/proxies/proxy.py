@@ -94,7 +94,10 @@ class Channel:
 
     def send(self, number: int, *messages: bytes) -> None:
         if number in self._calls:
-            self._h2.send_data(number, b"".join(len(each).to_bytes(5) + each for each in messages))
+            data = b"".join(len(message).to_bytes(5) + message for message in messages)
+            frame_bytes = self._h2.max_outbound_frame_size
+            for start in range(0, len(data), frame_bytes):
+                self._h2.send_data(number, data[start : start + frame_bytes])
         self.connection.send(self._h2.data_to_send())
 
     async def read_while_open(self, number: int) -> None:
