@@ -220,10 +220,12 @@ def test_a_route_that_leads_nowhere_does_not_exist(refs: list[dict[str, Any]]) -
 
 
 @pytest.mark.parametrize("refs", DEAD_ENDS)
-def test_a_destination_whose_only_route_leads_nowhere_has_no_listener(refs: list[dict[str, Any]]) -> None:
-    """Its requests must not go to the service that the route replaces."""
-    found = Sidecar(route("r", prefix("/", backendRefs=refs))).config
-    assert HTTP_OUT not in found[LISTENER] and "default_api___msvc_80" not in found[CLUSTER]
+def test_a_destination_whose_only_route_leads_nowhere_fails_its_requests(refs: list[dict[str, Any]]) -> None:
+    """Its requests must not go to the service that the route replaces, nor to the passthrough."""
+    sidecar = Sidecar(route("r", prefix("/", backendRefs=refs)))
+    (only_route,) = sidecar.routes(HTTP_OUT)
+    assert only_route["directResponse"]["status"] == 500
+    assert "default_api___msvc_80" not in sidecar.config[CLUSTER]
 
 
 def test_servers_outside_the_mesh_get_their_own_host_name() -> None:
