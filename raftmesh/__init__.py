@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from raftmesh.api.endpoint import Document
     from raftmesh.api.guards import Guard
     from raftmesh.api.history import Commit, Event, Snapshot
+    from raftmesh.api.problems import Diagnosis, Diagnostic
     from raftmesh.api.rollouts import NewCA, RolloutStatus, StartRollout
     from raftmesh.api.traffic import Traffic
     from raftmesh.api.transactions import Delete, Plan, Put, Result, Written
@@ -38,6 +39,7 @@ else:
         "api.transactions",
         "api.history",
         "api.rollouts",
+        "api.problems",
         "api.traffic",
         "client.contexts",
         "client.client",
@@ -61,6 +63,8 @@ __all__ = [
     "Conflict",
     "ControlPlane",
     "Delete",
+    "Diagnosis",
+    "Diagnostic",
     "Document",
     "Error",
     "Event",

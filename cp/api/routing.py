@@ -78,8 +78,8 @@ class Reply(Generic[ResponseT]):
 class JsonReply(Generic[ResponseT]):
     """A response that is assembled as JSON, because the request decides which members it has.
 
-    Prefer a struct: mypy cannot compare this body with the declared type, so tests/integration/client/test_contract.py
-    has to.
+    Prefer a struct: mypy cannot compare this body with the declared type, so a test has to
+    (tests/support/cp/api/contract.py).
     """
 
     body: Json

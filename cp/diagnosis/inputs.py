@@ -8,13 +8,13 @@ from typing import NamedTuple
 from cp.diagnosis.expirations import Expiration
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import Unreadable
-from mesh.analysis.codes import Severity
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.topology import Topology
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftmesh.api.encryption import EncryptionStatus
+from raftmesh.api.problems import Severity
 from raftstore.port import Status
 
 

@@ -9,11 +9,11 @@ from cp.diagnosis.inputs import ClusterState, Host, Replica, replica_check
 from cp.diagnosis.worker import Worker
 from cp.pki.encryption.rotation import member_ids
 from cp.pki.encryption.status import describe
-from mesh.analysis.codes import Severity
 from mesh.analysis.diagnostic import Diagnostic, by_urgency
 from mesh.analysis.registry import Category, Needs, select
 from mesh.analysis.runner import ViewAnalysis, load_analyzers
 from raftmesh.api.cluster import Check, CheckStatus
+from raftmesh.api.problems import Severity
 from raftstore.errors import StoreError
 from raftstore.port import Status
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import msgspec
+
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
 from cp.zones.claims import waiting_rival
@@ -15,6 +17,7 @@ from mesh.records import (
 )
 from mesh.records.links import LinkStatus
 from mesh.view import View
+from raftmesh.api.zones import LinkState
 
 
 def known_links(config: Config, reader: Reader) -> Iterator[LinkStatus]:
@@ -34,3 +37,8 @@ def known_links(config: Config, reader: Reader) -> Iterator[LinkStatus]:
 def why_waiting(view: View, zone: str) -> str:
     """Return why Global does not serve a zone until the operator confirms, with the remedy; "" if it does."""
     return why_refused(view, zone) or waiting_rival(view, zone)
+
+
+def public_state(link: LinkStatus) -> LinkState:
+    """Return the part of a link's record that the API declares. The record also has the value of a secret."""
+    return msgspec.convert(msgspec.to_builtins(link), LinkState)

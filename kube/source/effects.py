@@ -15,11 +15,12 @@ from cp.write.analysis import analysis_context
 from kube.api.cache import ALL_NAMESPACES, Objects
 from kube.api.objects import ApiKind, Ref, Watch
 from kube.source.translation import Condition
-from mesh.analysis.status.statuses import KINDS, Status, Statuses
+from mesh.analysis.status.statuses import KINDS, Statuses
 from mesh.documents.ownership import is_from_kubernetes
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
+from raftmesh.api.problems import PolicyStatus
 
 EFFECTIVE = "Effective"
 # The pause after a computation is its CPU time multiplied by this factor, within the bounds below.
@@ -84,7 +85,7 @@ class Effects:
         return conditions, time.thread_time() - began
 
 
-def _condition(status: Status) -> Condition:
+def _condition(status: PolicyStatus) -> Condition:
     message = " ".join(f"It {finding.message}; {finding.remedy}." for finding in status.findings)
     return Condition(
         EFFECTIVE, None if status.state == "Unknown" else bool(status.affected), status.state, message

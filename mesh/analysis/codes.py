@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from mesh.proxies.external_access import DIRECT, DIRECT_FROM
-
-Severity = Literal["error", "warning", "unknown", "info"]
+from raftmesh.api.problems import Severity
 
 
 class Code(NamedTuple):

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import NamedTuple
 
-from mesh.analysis.codes import Severity
-from mesh.analysis.diagnostic import Diagnostic, Direction, Subject
+from mesh.analysis.diagnostic import Diagnostic, Subject
 from mesh.naming import NO_DESTINATION_INBOUND
+from raftmesh.api.problems import Direction, Severity
 
 Statistics = Mapping[str, int]
 

@@ -5,9 +5,7 @@ Kuma's status (mesh/overview.py) calls a proxy online while it rejects its confi
 
 from __future__ import annotations
 
-from typing import Any, Literal
-
-from msgspec import Struct
+from typing import Any
 
 from mesh.kinds.observability.insights import (
     DiscoverySubscription,
@@ -22,50 +20,15 @@ from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.proxies.identity import caller_name
 from mesh.proxies.serving import ClosedPorts, takes_traffic
 from mesh.resource import Resource
+from raftmesh.api.topology import ProxyState
 
-ProxyStatus = Literal["online", "degraded", "unready", "rejecting", "offline"]
 _NONE = ("", "0")
 
 
-class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
-    """A Dataplane, ZoneIngress or ZoneEgress. Times are RFC 3339; unknown texts are empty.
+class ProxySummary(ProxyState, frozen=True, kw_only=True):
+    """The state of a proxy, with the types of the parts that come from its insight."""
 
-    role: sidecar, gateway, ingress or egress.
-    status: `degraded` if some inbounds are not ready, `unready` if none is.
-    since: when it connected or, if it is offline, disconnected.
-    caller: its name as the source of traffic. calls: the destinations that its resource names.
-    services, unready_services: those in its tags, and those of them without a ready inbound.
-    ports, unready_ports: of its inbounds. tags: its labels and tags, each as `name=value`.
-    cache_error: why its runner cannot write its cache. redirection_error: why redirected traffic of its host fails.
-    unknown_name: a name of the mesh that its application keeps looking up in vain.
-    opa_error: why its OPA does not decide as the policies say.
-    duplicate: another machine that has claimed its name.
-    """
-
-    type: str
-    mesh: str
-    name: str
-    zone: str
-    role: str
-    address: str
-    status: ProxyStatus
-    since: str
-    version: str
-    envoy_version: str
-    certificate_issued: str
-    certificate_expires: str
     rejections: tuple[RejectedResource, ...]
-    tags: tuple[str, ...]
-    caller: str = ""
-    calls: tuple[str, ...] = ()
-    services: tuple[str, ...] = ()
-    unready_services: tuple[str, ...] = ()
-    ports: tuple[int, ...] = ()
-    unready_ports: tuple[int, ...] = ()
-    cache_error: str = ""
-    redirection_error: str = ""
-    unknown_name: str = ""
-    opa_error: str = ""
     duplicate: DuplicateProxy | None = None
 
     def serves(self, service: str) -> bool:

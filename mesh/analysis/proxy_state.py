@@ -7,7 +7,6 @@ from datetime import datetime
 
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxies import ProxySummary
-from mesh.analysis.services import ServiceSummary
 from mesh.analysis.topology import Topology
 from mesh.formats.pem import certificates_in
 from mesh.kinds.observability.insights import DUPLICATE_VALID_S
@@ -20,6 +19,7 @@ from mesh.proxies.unreachable import unreachable_proxies
 from mesh.quarantine.failures import failures
 from mesh.reader import Reader
 from mesh.resource import Resource
+from raftmesh.api.topology import ServiceSummary
 
 # A certificate is near its end if less than this share of its lifetime is left. Then its renewal is overdue: raftmesh
 # renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.

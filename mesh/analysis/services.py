@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from msgspec import Struct, field
-
 from mesh.analysis.proxies import ProxySummary, zone_of
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS, ZONE_SERVICES, ZoneIngress, ZoneServices
@@ -17,33 +15,10 @@ from mesh.kinds.services.service_key import ServiceKey
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
+from raftmesh.api.topology import ServiceSummary
 
 Proxies = Mapping[ResourceKey, ProxySummary]
 _ROLES = {"MeshService": "service", "MeshExternalService": "external", "MeshMultiZoneService": "multizone"}
-
-
-class ServiceSummary(Struct, rename="camel"):
-    """A service. name: as users wrote it, followed by `.NAMESPACE` if it has one. zone: empty if it is in none.
-
-    role: service, gateway, ingress, egress, external or multizone.
-    type, resource: kind and stored name of the resource that declares it; empty if only tags do.
-    status: `online`, `degraded`, `offline`; `empty` without proxies; `unknown` if nobody reports it.
-    proxies: the names of its Dataplanes in this cluster; serving: how many of them are connected and ready.
-    callers: the names of these proxies as sources of traffic; calls: the destinations that they name.
-    """
-
-    mesh: str
-    name: str
-    zone: str
-    role: str
-    namespace: str = ""
-    type: str = ""
-    resource: str = ""
-    status: str = "unknown"
-    serving: int = 0
-    proxies: list[str] = field(default_factory=list)
-    callers: list[str] = field(default_factory=list)
-    calls: list[str] = field(default_factory=list)
 
 
 class _Services:

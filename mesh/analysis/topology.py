@@ -6,10 +6,11 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from mesh.analysis.proxies import ProxySummary, summarise, zone_of
-from mesh.analysis.services import ServiceSummary, services_of
+from mesh.analysis.services import services_of
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
+from raftmesh.api.topology import ServiceSummary
 
 
 class Topology(NamedTuple):

@@ -154,6 +154,33 @@ class TapStatus(Model, frozen=True):
     warnings: list[str]
 
 
+class LoadedDestination(Model, frozen=True):
+    """A destination that a proxy has loaded on demand.
+
+    Attributes:
+        kind: "Service" for a destination that is known by tags.
+        called: A time at which the workload called it. Later calls update it only occasionally.
+    """
+
+    kind: str
+    name: str
+    called: str
+
+
+class ProxyLoading(Model, frozen=True):
+    """How and why a proxy loads its destinations.
+
+    Attributes:
+        destinations: The workload's learned destinations that the proxy may reach; empty if it loads all.
+    """
+
+    loading: Literal["All", "OnDemand"]
+    reason: str
+    workload: str
+    destinations: list[LoadedDestination]
+
+
+GET_LOADING = Endpoint("GET /meshes/{mesh}/dataplanes/{name}/_loading", NO_BODY, ProxyLoading)
 LIST_PODS_WITHOUT_SIDECAR = Endpoint("GET /pods-without-sidecar", NO_BODY, PodSidecars)
 GET_POD_SIDECAR = Endpoint("GET /pods/{namespace}/{name}/sidecar", NO_BODY, PodSidecar)
 EXPLAIN_PROXY = Endpoint("GET /meshes/{mesh}/dataplanes/{name}/_explain", NO_BODY, Explanation)

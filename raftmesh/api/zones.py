@@ -8,6 +8,75 @@ from typing import Any, Literal
 from raftmesh.api.endpoint import NO_BODY, Empty, Endpoint, Model
 
 
+class UncopiedResource(Model, frozen=True):
+    """A resource that a link does not copy. `side` is the cluster that noticed: "here" or "peer"."""
+
+    kind: str
+    mesh: str
+    name: str
+    reason: str
+    side: str
+
+
+class HeldDifferences(Model, frozen=True):
+    """The differences of one kind that wait for an operator.
+
+    Attributes:
+        deleted: How many of the `present` resources the peer lacks.
+        names: The first of them.
+        changed: How many resources the peer would change or create.
+        changes: The first of them, as "~ NAME: FIELDS" or "+ NAME".
+    """
+
+    kind: str
+    deleted: int
+    present: int
+    names: tuple[str, ...]
+    changed: int
+    changes: tuple[str, ...]
+    digest: str
+
+
+class LinkState(Model, frozen=True):
+    """The fields of a link's record that every user may read. Positions are log indexes; 0 if the peer runs Kuma.
+
+    Attributes:
+        language: "events" between raftmesh clusters, "kds" with Kuma.
+        replica: The replica that holds the link.
+        lag_events: The number of events that the peer has not acknowledged yet.
+        problems: The first resources that were withheld or refused.
+        token_expires: The expiry of the zone's newest token in Unix seconds; 0 without one.
+        roots: By mesh, the CA certificates (PEM) that the zone trusts while it holds a change of them.
+        notice: Why Global accepts nothing from this zone.
+    """
+
+    zone: str
+    connected: bool
+    language: str
+    replica: str
+    peer: str
+    peer_version: str
+    since: str
+    last_error: str
+    sent_position: int
+    acknowledged_position: int
+    received_position: int
+    lag_events: int
+    lag_seconds: float
+    sent: int
+    received: int
+    withheld: int
+    refused: int
+    problems: tuple[UncopiedResource, ...]
+    held: tuple[HeldDifferences, ...]
+    token_expires: int
+    token_renews: bool
+    held_by_peer: tuple[HeldDifferences, ...]
+    peer_epoch: int | None
+    roots: dict[str, str]
+    notice: str
+
+
 class JoinedGlobal(Model, frozen=True):
     """The link of a zone to Global.
 

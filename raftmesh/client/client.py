@@ -25,6 +25,7 @@ from raftmesh.api.guards import (
 )
 from raftmesh.api.headers import REASON_HEADER
 from raftmesh.api.history import GET_HISTORY, Commit, Event, Snapshot
+from raftmesh.api.problems import LIST_PROBLEMS, Diagnosis
 from raftmesh.api.traffic import GET_TRAFFIC, Traffic
 from raftmesh.api.transactions import (
     COMMIT_GUARDED,
@@ -230,6 +231,22 @@ class Client(RolloutMethods):
     def abort_guard(self, guard_id: str, *, reason: str = "") -> Guard:
         """Ask to undo a guarded change now; `follow_guard` has the outcome. Raises Conflict if the guard has ended."""
         return self.request(ABORT_GUARD, id=guard_id, headers=reason_headers(reason))
+
+    def problems(
+        self, *, mesh: str = "", service: str = "", caller: str = "", instance: str = "", advice: bool = False
+    ) -> Diagnosis:
+        """Return the known problems with their remedies, the most urgent first; by default those of all meshes.
+
+        Args:
+            service: Only those of this service, and of the calls from and to it.
+            caller: With `service`, only those of the calls from this service to it.
+            instance: Only those of this proxy, and of the calls from and to its services.
+            advice: Also list settings that may be intended, and raise no alert.
+        """
+        params = _query(mesh=mesh, service=service, caller=caller, instance=instance)
+        if advice:
+            params["advice"] = "true"
+        return self.request(LIST_PROBLEMS, params=params)
 
     def traffic(self, *, mesh: str = "", service: str = "", window_s: float = 60.0) -> Traffic:
         """Return the rates, errors and latencies between services, by default in all meshes.

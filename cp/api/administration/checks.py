@@ -6,29 +6,15 @@ import time
 
 from cp.api.context import Context
 from cp.api.routing import route
-from cp.api.schemas import ANYTHING, TEXT, array, obj, one_of
 from cp.auth.rights import Right
 from cp.diagnosis.runner import analyze_replica, to_check
 from cp.runtime.settings.shared import flat, shared_settings
 from mesh.documents.codec import rfc3339
-from raftmesh.api.cluster import ReplicaChecks
+from raftmesh.api.cluster import GET_CHECKS, ReplicaChecks
 from raftmesh.version import version
 
 
-@route(
-    "GET /cluster/checks",
-    right=Right.METADATA,
-    tag="cluster",
-    response=obj(
-        {
-            "version": TEXT,
-            "settings": ANYTHING,
-            "id": TEXT,
-            "time": TEXT,
-            "checks": array(obj({"name": TEXT, "status": one_of("ok", "warning", "error"), "message": TEXT})),
-        }
-    ),
-)
+@route(GET_CHECKS, right=Right.METADATA, tag="cluster")
 async def get_checks(context: Context) -> ReplicaChecks:
     """The state of this replica: settings, certificates, disk, open access, connections."""
     now_ms = time.time_ns() // 1_000_000

@@ -25,9 +25,9 @@ from cp.net.fetch import read_at_most
 from cp.proxies.server.envoy_admin import RESPONSE_BYTES_MAX, CredentialFilter, EnvoyAdmin, target_of
 from cp.zones.inspection import inspect
 from mesh.analysis import counters
-from mesh.analysis.diagnostic import Diagnostics
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.problems import Diagnostics
 
 CHUNK_BYTES = 1 << 16
 DIAGNOSED_BYTES_MAX = 64 << 20  # the statistics of some 4,000 clusters

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
@@ -19,34 +18,10 @@ from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.records.loading import called_by, caller_of, is_on_demand, places_in
 from mesh.resource import Resource
 from mesh.view import View
+from raftmesh.api.inspection import GET_LOADING, LoadedDestination, ProxyLoading
 
 
-class LoadedDestination(msgspec.Struct, rename="camel"):
-    """kind: "Service" for one that is known by tags. called: a time at which the workload called it; later calls renew
-    that only from time to time."""
-
-    kind: str
-    name: str
-    called: str
-
-
-class ProxyLoading(msgspec.Struct, rename="camel"):
-    """reason: why the proxy loads destinations in this way. workload: whose learned destinations it has.
-    destinations: those learned destinations, as far as it may reach them; none if it loads all."""
-
-    loading: Loading
-    reason: str
-    workload: str
-    destinations: list[LoadedDestination]
-
-
-@route(
-    "GET /meshes/{mesh}/dataplanes/{name}/_loading",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    parameters=READ,
-)
+@route(GET_LOADING, right=Right.READ, scope=Scope.MESH, tag="inspection", parameters=READ)
 async def get_proxy_loading(request: web.Request, context: Context, mesh: str, name: str) -> ProxyLoading:
     """Which destinations a proxy loads, and why."""
     if context.config.mode == "global":

@@ -9,28 +9,17 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.scope import mesh_in_scope
-from cp.api.routing import Json, route
-from cp.api.schemas import FLAG, NUMBER, READ, SELECTION, TEXT, TIME, array, obj, one_of
+from cp.api.routing import route
+from cp.api.schemas import READ, SELECTION
 from cp.auth.rights import Right, Scope
 from cp.diagnosis.expirations import expirations
 from cp.limits import DIAGNOSTICS_MAX
 from mesh.documents.codec import rfc3339
-
-_EXPIRATION = obj(
-    {"credential": one_of("certificate", "ca", "token"), "type": TEXT, "mesh": TEXT, "name": TEXT}
-    | {"source": TEXT, "expires": TIME, "renews": FLAG, "announced": FLAG, "message": TEXT}
-)
+from raftmesh.api.problems import LIST_EXPIRATIONS, ExpiringCredential, ExpiringCredentials
 
 
-@route(
-    "GET /expirations",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="summaries",
-    response=obj({"total": NUMBER, "items": array(_EXPIRATION)}),
-    parameters=[*SELECTION, *READ],
-)
-async def list_expirations(request: web.Request, context: Context) -> Json:
+@route(LIST_EXPIRATIONS, right=Right.READ, scope=Scope.MESH, tag="summaries", parameters=[*SELECTION, *READ])
+async def list_expirations(request: web.Request, context: Context) -> ExpiringCredentials:
     """The certificates, CAs and tokens that expire; first those that need an operator."""
     view, now_s = await view_for(request, context), time.time()
     wanted = {field: request.query[field] for field in ("type", "mesh", "name") if field in request.query}
@@ -40,9 +29,17 @@ async def list_expirations(request: web.Request, context: Context) -> Json:
         key=lambda each: (not each.is_announced(now_s), each.expires_s),
     )
     items = [
-        {field: getattr(each, field) for field in ("credential", "type", "mesh", "name", "source", "renews")}
-        | {"expires": rfc3339(int(each.expires_s * 1000)), "announced": each.is_announced(now_s)}
-        | {"message": each.describe(now_s)}
-        for each in sorted_items[:DIAGNOSTICS_MAX]
+        ExpiringCredential(
+            credential=item.credential,
+            type=item.type,
+            mesh=item.mesh,
+            name=item.name,
+            source=item.source,
+            renews=item.renews,
+            expires=rfc3339(int(item.expires_s * 1000)),
+            announced=item.is_announced(now_s),
+            message=item.describe(now_s),
+        )
+        for item in sorted_items[:DIAGNOSTICS_MAX]
     ]
-    return {"total": len(sorted_items), "items": items}
+    return ExpiringCredentials(len(sorted_items), items)

@@ -26,14 +26,15 @@ from cp.diagnosis.calls.selection import Selection
 from cp.diagnosis.diagnostician import Diagnostician, Problems, topology_for
 from cp.http_errors import bad_parameter
 from cp.limits import DIAGNOSTICS_MAX
-from mesh.analysis.diagnostic import Diagnosis, Diagnostic, Status, by_urgency
+from mesh.analysis.diagnostic import Diagnostic, by_urgency
 from mesh.documents.codec import rfc3339
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
+from raftmesh.api.problems import LIST_PROBLEMS, Diagnosis, Status
 
 
 @route(
-    "GET /problems",
+    LIST_PROBLEMS,
     right=Right.READ,
     scope=Scope.MESH,
     tag="summaries",

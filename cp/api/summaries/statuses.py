@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 
 from aiohttp import web
-from msgspec import Struct
 
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
@@ -16,19 +15,13 @@ from cp.auth.rights import Right, Scope
 from cp.http_errors import bad_parameter
 from cp.write.analysis import analysis_context
 from mesh.analysis.status.statuses import KINDS as KINDS_WITH_STATUS
-from mesh.analysis.status.statuses import Status, Statuses
+from mesh.analysis.status.statuses import Statuses
 from mesh.registry import KINDS
-
-
-class StatusList(Struct):
-    """The statuses of the selected resources."""
-
-    total: int
-    items: list[Status]
+from raftmesh.api.problems import LIST_STATUSES, StatusList
 
 
 @route(
-    "GET /statuses",
+    LIST_STATUSES,
     right=Right.READ_RESOURCES,
     scope=Scope.MESH,
     tag="summaries",

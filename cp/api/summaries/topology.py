@@ -9,48 +9,36 @@ from __future__ import annotations
 import time
 
 from aiohttp import web
-from msgspec import to_builtins
 
 from cp.api.context import Context
 from cp.api.requests.consistency import read_number, view_for
 from cp.api.requests.scope import in_scope, is_scoped, mesh_in_scope, within_scope
-from cp.api.routing import Json, route
-from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, TIME, array, obj, query
+from cp.api.routing import route
+from cp.api.schemas import NUMBER, READ, query
 from cp.auth.rights import Right, Scope
 from cp.diagnosis.diagnostician import topology_for
 from cp.diagnosis.worker import own_zone
 from cp.runtime.view.history import History
-from cp.zones.links import known_links
+from cp.zones.links import known_links, public_state
 from mesh.documents.codec import rfc3339
 from mesh.kinds.mesh import Mesh
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.topology import GET_TOPOLOGY, MeshSummary, MeshTopology
 
 _PROXY_KINDS = {each: kind for kind, insight in INSIGHT_OF_KIND.items() for each in (kind, insight)}
-_NAMED = {"type": TEXT, "mesh": TEXT, "name": TEXT}
-_ROWS = array(obj({**_NAMED, "zone": TEXT, "role": TEXT, "status": TEXT}))
 
 
 @route(
-    "GET /topology",
+    GET_TOPOLOGY,
     right=Right.READ,
     scope=Scope.MESH,
     tag="summaries",
-    response=obj(
-        {
-            "index": NUMBER,
-            "time": TIME,
-            "zone": TEXT,
-            "since": {"type": ["integer", "null"]},
-        }
-        | {"meshes": array(ANYTHING), "links": array(ANYTHING), "services": _ROWS, "proxies": _ROWS}
-        | {"removed": array(array(TEXT))}
-    ),
     parameters=[query("since", NUMBER, "only the proxies that changed after this index"), *READ],
 )
-async def get_topology(request: web.Request, context: Context) -> Json:
+async def get_topology(request: web.Request, context: Context) -> MeshTopology:
     """All meshes, services and proxies with their state."""
     since = read_number("since", request.query["since"]) if "since" in request.query else None
     view = await view_for(request, context)
@@ -61,18 +49,17 @@ async def get_topology(request: web.Request, context: Context) -> Json:
     else:
         keys = _changed_proxies(history, since, view.index)
     keys = [key for key in keys if in_scope(request, key)]
-    body = {
-        "index": view.index,
-        "time": rfc3339(time_ms),
-        "zone": own_zone(context),
-        "since": since,
-        "meshes": [_mesh(view, mesh) for mesh in within_scope(request, view.list("Mesh"))],
-        "links": [] if is_scoped(request) else list(known_links(context.config, view)),
-        "services": [service for service in topology.services if mesh_in_scope(request, service.mesh)],
-        "proxies": [proxies[key] for key in keys if key in proxies],
-        "removed": [list(key) for key in keys if key not in proxies],
-    }
-    return dict(to_builtins(body))
+    return MeshTopology(
+        index=view.index,
+        time=rfc3339(time_ms),
+        zone=own_zone(context),
+        since=since,
+        meshes=[_mesh(view, mesh) for mesh in within_scope(request, view.list("Mesh"))],
+        links=[] if is_scoped(request) else list(map(public_state, known_links(context.config, view))),
+        services=[service for service in topology.services if mesh_in_scope(request, service.mesh)],
+        proxies=[proxies[key] for key in keys if key in proxies],
+        removed=[list(key) for key in keys if key not in proxies],
+    )
 
 
 def evaluation_time_ms(request: web.Request, context: Context, view: View) -> int:
@@ -90,11 +77,11 @@ def _changed_proxies(history: History, since: int, until: int) -> list[ResourceK
     return sorted(proxies)
 
 
-def _mesh(view: View, mesh: Resource[Mesh]) -> Json:
+def _mesh(view: View, mesh: Resource[Mesh]) -> MeshSummary:
     counts = {kind.name: view.count(kind.name, mesh.name) for kind in KINDS.values() if kind.path}
-    return {
-        "name": mesh.name,
-        "mtls": mesh.spec.mtls.enabled_backend if mesh.spec.mtls else "",
-        "meshServices": mesh.spec.mesh_services_mode,
-        "resources": {kind: count for kind, count in counts.items() if count},
-    }
+    return MeshSummary(
+        name=mesh.name,
+        mtls=mesh.spec.mtls.enabled_backend if mesh.spec.mtls else "",
+        mesh_services=mesh.spec.mesh_services_mode,
+        resources={kind: count for kind, count in counts.items() if count},
+    )

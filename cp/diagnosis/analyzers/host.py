@@ -15,9 +15,9 @@ from cp.diagnosis.inputs import Host, replica_check
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import host_names
 from cp.runtime.settings.loader import check as setting_errors
-from mesh.analysis.codes import Severity
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
+from raftmesh.api.problems import Severity
 
 EXPIRES_NOW_S = 7 * 86_400
 DISK_FREE_MIN = 1 << 30  # bytes; a log and its snapshots need a few hundred megabytes

@@ -7,7 +7,6 @@ from typing import Literal, NamedTuple
 
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
-from mesh.analysis.diagnostic import Change
 from mesh.analysis.proxies import rejections_of
 from mesh.documents.codec import rfc3339
 from mesh.documents.ownership import SOURCE_KIND
@@ -16,6 +15,7 @@ from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftmesh.api.history import OTHER_CLUSTERS
+from raftmesh.api.problems import Change
 
 Action = Literal["created", "updated", "deleted", "joined", "left"]
 Mark = Literal["", "rejects", "reconnects"]

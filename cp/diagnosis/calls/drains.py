@@ -13,8 +13,9 @@ from cp.observability.drains.counts import Drained, format_drained
 from cp.observability.drains.proxies import DRAINING_KINDS, ROUTE_KINDS, drain_time_s
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.edges import INBOUND, ZONE_PROXIES, timestamp
-from mesh.analysis.diagnostic import Change, Diagnostic, diagnostic
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.registry import POLICY_KINDS
+from raftmesh.api.problems import Change
 from xds.ecds.drains import DEFAULT_DRAIN_TIME_S
 
 # How long a change may take to reach a proxy, and how far the clocks of replicas may differ.

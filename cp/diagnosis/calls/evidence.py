@@ -15,7 +15,6 @@ from cp.observability.traffic.edges import TAGGED, Edge, Source, Target, Values
 from cp.observability.traffic.summary import Summary
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.proxies import ProxySummary
-from mesh.analysis.services import ServiceSummary
 from mesh.analysis.topology import Topology
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.inspection.provenance import Callee, applies_to_port, mesh_wide_values, sections_of
@@ -25,6 +24,7 @@ from mesh.policy.merging.subset import TooManySubsets
 from mesh.proxies.identity import caller_name
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.topology import ServiceSummary
 
 # The work of one diagnosis is limited. Beyond these limits, problems are listed without their policy or their change.
 CALLS_EXPLAINED_MAX, CHANGES_READ_MAX = 200, 200_000

@@ -36,9 +36,9 @@ from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge,
 from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason
 from cp.observability.traffic.limits import SLOW_MS
 from cp.observability.traffic.summary import Summary
-from mesh.analysis.codes import Severity
-from mesh.analysis.diagnostic import Diagnostic, FailingCall, by_urgency
+from mesh.analysis.diagnostic import Diagnostic, by_urgency
 from mesh.registry import KINDS
+from raftmesh.api.problems import FailingCall, Severity
 
 # Shares of the calls between two services. A single failure says little about its share.
 ERROR_SHARE, SINGLE_ERROR_SHARE, WARNING_SHARE = 0.01, 0.2, 0.001

@@ -22,9 +22,9 @@ from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Sourc
 from cp.observability.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, Reason, describe
 from cp.observability.traffic.names import Names
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
-from mesh.analysis.services import ServiceSummary
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.resource import Resource
+from raftmesh.api.topology import ServiceSummary
 
 ASK_ITS_ZONE = "run raftmesh doctor on Global or in that zone"
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Literal
 
-from msgspec import Struct
-
 from mesh.analysis.analyzers import matching
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic
@@ -14,12 +12,12 @@ from mesh.analysis.runner import Budget, analyze_resource
 from mesh.limits import STATUSES_WORK_MAX
 from mesh.policy.matching.proxy import item_of
 from mesh.resource import Resource
+from raftmesh.api.problems import PolicyState, PolicyStatus, StatusFinding
 
 KINDS = matching.KINDS
 """The kinds that have a computed status."""
 
-State = Literal["Active", "Unused", "NoProxies", "Unresolved", "Overridden", "Shadow", "Unknown"]
-_STATES: dict[str, State] = {
+_STATES: dict[str, PolicyState] = {
     "selects-no-proxy": "NoProxies",
     "unresolved-reference": "Unresolved",
     "mesh-services-disabled": "Unresolved",
@@ -27,43 +25,6 @@ _STATES: dict[str, State] = {
     "policy-overridden": "Overridden",
     "weakens-binding": "Overridden",
 }
-
-
-class Finding(Struct, frozen=True, omit_defaults=True, rename="camel"):
-    """A diagnostic as a status shows it, without the subject.
-
-    Attributes:
-        code: One of `mesh.analysis.codes.CODES`.
-        message: The rest of a sentence that begins with the resource's name.
-        missing: The unresolved reference.
-        overridden_by: The names of the resources that take precedence; KIND/NAME if their kind is another.
-    """
-
-    severity: Literal["warning", "info"]
-    code: str
-    message: str
-    remedy: str
-    missing: str = ""
-    overridden_by: tuple[str, ...] = ()
-
-
-class Status(Struct, frozen=True):
-    """The status of one resource.
-
-    Attributes:
-        state: "Unused" if it selects proxies, but none has the traffic that it is for; "Unknown" if it was too costly
-            to compute.
-        selected: The number of proxies that it selects.
-        affected: The number of those at which it has an effect.
-    """
-
-    type: str
-    mesh: str
-    name: str
-    state: State
-    selected: int
-    affected: int
-    findings: list[Finding]
 
 
 class Statuses:
@@ -78,11 +39,11 @@ class Statuses:
         # Costly regular expressions must not make the state of other policies unknown.
         self._document_budget = Budget(work_max)
 
-    def status(self, resource: Resource) -> Status:
+    def status(self, resource: Resource) -> PolicyStatus:
         """Return the status of a stored resource whose kind is in KINDS."""
         diagnostics = self._budget.run(analyze_resource, resource, self._context, Needs.PROXIES)
         if diagnostics is None:
-            return Status(*resource.key, "Unknown", 0, 0, [])
+            return PolicyStatus(*resource.key, "Unknown", 0, 0, [])
         diagnostics += (
             self._document_budget.run(analyze_resource, resource, self._context, Needs.DOCUMENT) or ()
         )
@@ -91,21 +52,21 @@ class Statuses:
         # The analyzers have already computed this, within the budget.
         reach = matching.reach_of(resource, self._context)
         if item_of(resource).meta.shadow:
-            return Status(*resource.key, "Shadow", reach.selected, 0, findings)
-        return Status(
+            return PolicyStatus(*resource.key, "Shadow", reach.selected, 0, findings)
+        return PolicyStatus(
             *resource.key, _state(findings, reach.affected), reach.selected, reach.affected, findings
         )
 
 
-def _finding(problem: Diagnostic) -> Finding:
+def _finding(problem: Diagnostic) -> StatusFinding:
     severity: Literal["warning", "info"] = "info" if problem.severity == "info" else "warning"
     if problem.code in ("selects-no-proxy", "unresolved-reference"):
-        return Finding(severity, problem.code, problem.message, problem.remedy, missing=problem.detail)
+        return StatusFinding(severity, problem.code, problem.message, problem.remedy, missing=problem.detail)
     message = f"{problem.message}: {problem.detail}" if problem.detail else problem.message
-    return Finding(severity, problem.code, message, problem.remedy, overridden_by=problem.overridden_by)
+    return StatusFinding(severity, problem.code, message, problem.remedy, overridden_by=problem.overridden_by)
 
 
-def _state(findings: list[Finding], affected: int) -> State:
+def _state(findings: list[StatusFinding], affected: int) -> PolicyState:
     for finding in findings:
         # An expected gap does not matter if the rest of the policy has an effect.
         if finding.code in _STATES and (finding.severity == "warning" or not affected):

@@ -2,25 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime
-from typing import Any
 from urllib.parse import quote
 
-from mesh.analysis.diagnostic import Change, Diagnosis, Diagnostic, FailingCall
+from mesh.analysis.diagnostic import Diagnostic
 from mesh.errors import closest
-from raftmesh.cli.doctor.results import CheckResult, decode_response
+from raftmesh.api.problems import Change, Diagnosis, FailingCall
+from raftmesh.api.topology import GET_TOPOLOGY, ServiceSummary
+from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
 
-Json = Mapping[str, Any]
 CALLS_SHOWN_MAX, PASSING_CALLS_SHOWN_MAX, INSTANCES_SHOWN_MAX = 5, 20, 10
-
-
-def fetch_problems(client: Client, **selection: str) -> Diagnosis:
-    """Return the list of problems. selection: the parameters of `GET /problems`. Raises CommandError."""
-    params = {name: value for name, value in selection.items() if value}
-    return decode_response(client.call("GET", "/problems", params=params).body, Diagnosis)
 
 
 def headline(problem: Diagnostic) -> str:
@@ -79,7 +73,7 @@ def of_meshes(client: Client, mesh: str) -> list[CheckResult]:
     """Return the rows of all problems. mesh: "" for all. Raises CommandError."""
     if mesh:
         client.call("GET", f"/meshes/{quote(mesh, safe='')}")
-    rows = rows_of(fetch_problems(client, mesh=mesh, advice="true"))
+    rows = rows_of(client.problems(mesh=mesh, advice=True))
     if all(row.status == "ok" for row in rows):
         rows.insert(
             0, CheckResult(mesh or "meshes", "proxies", "ok", "no problems with proxies, services or calls")
@@ -93,10 +87,10 @@ def of_service(client: Client, mesh: str, service: str, caller: str = "") -> lis
     Raises CommandError.
     """
     client.call("GET", f"/meshes/{quote(mesh, safe='')}")
-    known = [each for each in client.call("GET", "/topology").body["services"] if each["mesh"] == mesh]
-    names = {name for each in known for name in (each["name"], *each["callers"])}
+    known = [each for each in client.request(GET_TOPOLOGY).services if each.mesh == mesh]
+    names = {name for each in known for name in (each.name, *each.callers)}
     service, caller = (_full_name(each, known) for each in (service, caller))
-    diagnosis = fetch_problems(client, mesh=mesh, service=service, caller=caller)
+    diagnosis = client.problems(mesh=mesh, service=service, caller=caller)
     calls = [call for each in diagnosis.items for call in each.calls]
     for name in filter(None, (caller, service)):
         if name not in names and all(name not in (each.caller, each.service) for each in calls):
@@ -108,24 +102,21 @@ def of_service(client: Client, mesh: str, service: str, caller: str = "") -> lis
             return [CheckResult(f"{mesh}/{name}", "service", "error", f"there is no such service; {hint}")]
     rows = rows_of(diagnosis)
     for summary in known:
-        if summary["name"] == service and summary["serving"]:
+        if summary.name == service and summary.serving:
             message = (
-                f"{summary['serving']} of {len(summary['proxies'])} are connected and ready "
-                f"in zone {summary['zone']}"
+                f"{summary.serving} of {len(summary.proxies)} are connected and ready in zone {summary.zone}"
             )
             rows.append(CheckResult(f"{mesh}/{service}", "instances", "ok", message))
     # A pod calls as NAME_NAMESPACE_svc_PORT.
     source = caller or service
-    sources = {source, *(name for each in known if each["name"] == source for name in each["callers"])}
+    sources = {source, *(name for each in known if each.name == source for name in each.callers)}
     return rows + _other_calls(client, mesh, service, caller, sources, calls)
 
 
-def _full_name(name: str, services: Sequence[Json]) -> str:
+def _full_name(name: str, services: Sequence[ServiceSummary]) -> str:
     """The name of a service with its namespace, if only one has it."""
     names = {
-        each["name"]
-        for each in services
-        if name in (each["name"], each["name"].removesuffix(f".{each['namespace']}"))
+        each.name for each in services if name in (each.name, each.name.removesuffix(f".{each.namespace}"))
     }
     return names.pop() if len(names) == 1 else name
 
@@ -140,15 +131,17 @@ def _other_calls(
 ) -> list[CheckResult]:
     """The rates of the calls that no problem affects. sources: the names of the caller, else the service, in calls."""
     affected, rows = {(each.caller, each.service) for each in failing}, []
-    only = {"service": (caller or service).partition(".")[0]} if len(sources) == 1 else {}
-    for edge in client.call("GET", "/traffic", params={"mesh": mesh, **only}).body["edges"]:
-        to = edge["destination"]
-        ends = edge["source"]["name"], ".".join(filter(None, (to["name"], to["namespace"])))
+    only = (caller or service).partition(".")[0] if len(sources) == 1 else ""
+    for edge in client.traffic(mesh=mesh, service=only).edges:
+        to = edge.destination
+        ends = edge.source.name, ".".join(filter(None, (to.name, to.namespace)))
         is_wanted = (all if caller else any)((ends[0] in sources, ends[1] == service))
-        if edge["rate"] and ends not in affected and is_wanted:
-            unit = "requests" if edge["protocol"] == "http" else "connections"
-            latency = f", p95 {edge['p95Ms']:.3g} ms" if edge.get("p95Ms") else ""
-            message = f"{ends[0]} to {ends[1] or 'addresses outside the mesh'}: {edge['rate']:.2g} {unit}/s{latency}"
+        if edge.rate and ends not in affected and is_wanted:
+            unit = "requests" if edge.protocol == "http" else "connections"
+            latency = f", p95 {edge.p95_ms:.3g} ms" if edge.p95_ms else ""
+            message = (
+                f"{ends[0]} to {ends[1] or 'addresses outside the mesh'}: {edge.rate:.2g} {unit}/s{latency}"
+            )
             rows.append(CheckResult(f"{mesh}/{service}", "calls", "ok", message))
     if not rows and not failing:
         message = (

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from datetime import datetime
-from typing import Any
 
 from mesh.registry import KINDS
 from mesh.resource import PROXYLESS
-from raftmesh.cli.doctor.problems import fetch_problems, rows_of
+from raftmesh.api.problems import LIST_EXPIRATIONS
+from raftmesh.api.topology import GET_TOPOLOGY, ProxyState
+from raftmesh.cli.doctor.problems import rows_of
 from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.client.client import Client, path_of
-
-Json = Mapping[str, Any]
 
 
 def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResult]:
@@ -24,32 +23,30 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
     if resource.status == 404:
         remedy = "check the name and --mesh; if its runner was started, the runner's log has the reason"
         return [CheckResult(where, "connection", "error", f"there is no such {kind}; {remedy}")]
-    topology = client.call("GET", "/topology").body
+    topology = client.request(GET_TOPOLOGY)
     own = (kind, mesh, name)
-    diagnosis = fetch_problems(client, mesh=mesh, instance=name)
+    diagnosis = client.problems(mesh=mesh, instance=name)
     results = [each for each in rows_of(diagnosis) if each.name != "proxy-offline"]
     if not any(each.name.startswith(("token-expir", "proxy-refused")) for each in results):
         results += _token(client, where, own)
-    proxy = next((each for each in topology["proxies"] if _key(each) == own), None)
-    if proxy is None or proxy["status"] == "offline":
+    proxy = next((each for each in topology.proxies if _key(each) == own), None)
+    if proxy is None or proxy.status == "offline":
         state = (
-            f"has been disconnected since {proxy['since']}"
-            if proxy and proxy["since"]
-            else "has never connected"
+            f"has been disconnected since {proxy.since}" if proxy and proxy.since else "has never connected"
         )
         remedy = "start `raftmesh dp run`; its log shows whether the address, CA or token is wrong"
         return [*results, CheckResult(where, "connection", "error", f"{state}; {remedy}")]
-    is_proxyless = f"{PROXYLESS}=true" in proxy["tags"]
+    is_proxyless = f"{PROXYLESS}=true" in proxy.tags
     if _is_starting(client, path) and not any(each.status == "error" for each in results):
         who = "its gRPC application" if is_proxyless else "Envoy"
         results.append(
             CheckResult(where, "start", "error", f"{who} has not accepted its listeners yet; use --wait")
         )
-    envoy = "proxyless" if is_proxyless else f"Envoy {proxy['envoyVersion']}"
-    versions = f"runner {proxy['version']}, {envoy}"
-    results.append(CheckResult(where, "connection", "ok", f"connected since {proxy['since']}; {versions}"))
-    if proxy["certificateExpires"] and not any(each.name.startswith("certificate") for each in results):
-        results.append(CheckResult(where, "certificate", "ok", f"valid until {proxy['certificateExpires']}"))
+    envoy = "proxyless" if is_proxyless else f"Envoy {proxy.envoy_version}"
+    versions = f"runner {proxy.version}, {envoy}"
+    results.append(CheckResult(where, "connection", "ok", f"connected since {proxy.since}; {versions}"))
+    if proxy.certificate_expires and not any(each.name.startswith("certificate") for each in results):
+        results.append(CheckResult(where, "certificate", "ok", f"valid until {proxy.certificate_expires}"))
     return results
 
 
@@ -62,17 +59,13 @@ def _is_starting(client: Client, path: str) -> bool:
 def _token(client: Client, where: str, proxy: tuple[str, str, str]) -> Iterator[CheckResult]:
     """The time left of a proxy's token, if it is not announced by a diagnostic."""
     params = dict(zip(("type", "mesh", "name"), proxy, strict=True))
-    for expiration in client.call("GET", "/expirations", params=params, missing_ok=True).body.get(
-        "items", ()
-    ):
-        is_over = datetime.fromisoformat(expiration["expires"]).timestamp() <= time.time()
+    for expiration in client.request(LIST_EXPIRATIONS, params=params).items:
+        is_over = datetime.fromisoformat(expiration.expires).timestamp() <= time.time()
         renewal = (
-            "its runner renews it automatically"
-            if expiration["renews"]
-            else "it is not renewed automatically"
+            "its runner renews it automatically" if expiration.renews else "it is not renewed automatically"
         )
-        yield CheckResult(where, "token", "error" if is_over else "ok", f"{expiration['message']}; {renewal}")
+        yield CheckResult(where, "token", "error" if is_over else "ok", f"{expiration.message}; {renewal}")
 
 
-def _key(row: Json) -> tuple[str, str, str]:
-    return row["type"], row["mesh"], row["name"]
+def _key(row: ProxyState) -> tuple[str, str, str]:
+    return row.type, row.mesh, row.name

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from raftmesh.api.cluster import ClusterMember, ClusterStatus, ReplicaChecks
-from raftmesh.cli.doctor.results import CheckResult, decode_response
+from raftmesh.api.cluster import GET_CHECKS, GET_CLUSTER, ClusterMember, ClusterStatus, ReplicaChecks
+from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client
 
@@ -29,10 +29,10 @@ class Replica(NamedTuple):
 
 def examine(client: Client) -> Replica:
     """Ask the one replica of a client. Raises CommandError."""
-    status = decode_response(client.call("GET", "/cluster").body, ClusterStatus)
+    status = client.request(GET_CLUSTER)
     before_s = time.time()
     try:
-        response = decode_response(client.call("GET", "/cluster/checks").body, ReplicaChecks)
+        response = client.request(GET_CHECKS)
     except CommandError as error:
         if error.status == 403:
             # The user may still see the problems of a mesh.

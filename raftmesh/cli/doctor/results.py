@@ -4,15 +4,11 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
-import msgspec
-
-from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import pluralize, printable, style_text, write_raw
 from raftmesh.cli.tables import table
 
-T = TypeVar("T")
 Status = Literal["ok", "unknown", "warning", "error"]
 _ORDER: tuple[Status, ...] = ("ok", "unknown", "warning", "error")
 _COLOURS = {"ok": "green", "unknown": "cyan", "warning": "yellow", "error": "red"}
@@ -76,13 +72,3 @@ def _totals(results: Sequence[CheckResult]) -> str:
     if unknown := count(results, "unknown"):
         totals.append(f"{unknown} unknown")
     return ", ".join(totals) + "\n"
-
-
-def decode_response(body: object, struct: type[T]) -> T:
-    """Return the body of a response as the struct from which the server encoded it. Raises CommandError."""
-    try:
-        return msgspec.convert(body, struct)
-    except msgspec.ValidationError as error:
-        raise CommandError(
-            f"unexpected response: {error}; use the same raftmesh release as the control plane"
-        ) from None

@@ -15,11 +15,13 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
+from raftmesh.api.inspection import GET_LOADING, ProxyLoading
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import render
 from raftmesh.cli.parameters import flag
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
+from raftmesh.client.errors import decode_response
 
 Document = Mapping[str, Any]
 ASPECTS = ("layout", "rules", "routes", "loading")
@@ -54,7 +56,7 @@ def part_text(client: Client, base: str, aspect: str, part: Part, output: str) -
     if output == "table" and aspect == "layout":
         return layout_text(document)
     if output == "table" and aspect == "loading":
-        return loading_text(document)
+        return loading_text(decode_response(document, GET_LOADING.response))
     return render(document, "yaml" if output == "table" else output)
 
 
@@ -81,15 +83,15 @@ def _suffix(aspect: str, part: Part) -> str:
     return f"_outbounds/{outbound}/_routes/{route}/_policies" if route else f"_outbounds/{outbound}/_policies"
 
 
-def loading_text(loading: Document) -> str:
+def loading_text(loading: ProxyLoading) -> str:
     """Return how a proxy loads its destinations, and those that it has because its workload has called them."""
-    text = f"Loading: {loading['loading']}, because {loading['reason']}.\n"
-    if loading["loading"] == "All":
+    text = f"Loading: {loading.loading}, because {loading.reason}.\n"
+    if loading.loading == "All":
         return text
-    if not loading["destinations"]:
-        return f"{text}The workload {loading['workload']} has not called any destination yet.\n"
-    rows = [[each["kind"], each["name"], each["called"]] for each in loading["destinations"]]
-    heading = f"Loaded because the workload {loading['workload']} has called them:"
+    if not loading.destinations:
+        return f"{text}The workload {loading.workload} has not called any destination yet.\n"
+    rows = [[each.kind, each.name, each.called] for each in loading.destinations]
+    heading = f"Loaded because the workload {loading.workload} has called them:"
     return f"{text}{heading}\n\n{table(['KIND', 'NAME', 'CALLED'], rows)}"
 
 

@@ -7,10 +7,12 @@ from collections.abc import Iterator
 import msgspec
 
 from mesh.registry import KINDS
+from raftmesh.api.cluster import GET_CLUSTER
 from raftmesh.api.endpoint import Document
+from raftmesh.api.problems import Diagnosis
+from raftmesh.api.topology import GET_TOPOLOGY, MeshSummary, MeshTopology
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.doctor.problems import fetch_problems
 from raftmesh.cli.output import print_coloured, printable, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.cli.tables import table
@@ -27,42 +29,42 @@ def status(output: str, connection: Connection) -> int:
     The exit status is 1 if the cluster has no quorum, or a problem is an error.
     """
     client = connection.client()
-    cluster, topology = (client.call("GET", path).body for path in ("/cluster", "/topology"))
-    links, problems = topology["links"], fetch_problems(client)
-    members = [each for each in cluster["members"] if each["role"] != "removed"]
+    cluster = client.request(GET_CLUSTER)
+    topology = client.request(GET_TOPOLOGY)
+    links, problems = topology.links, client.problems()
+    members = [each for each in cluster.members if each.role != "removed"]
     summary = {
         "address": client.last_url,
-        "leader": cluster["leader"],
-        "hasQuorum": cluster["hasQuorum"],
-        "replicas": {"connected": sum(each["connected"] for each in members), "total": len(members)},
-        "zoneLinks": {"connected": sum(each["connected"] for each in links), "total": len(links)},
-        "meshes": [_mesh(each, topology) for each in topology["meshes"]],
+        "leader": cluster.leader,
+        "hasQuorum": cluster.has_quorum,
+        "replicas": {"connected": sum(each.connected for each in members), "total": len(members)},
+        "zoneLinks": {"connected": sum(each.connected for each in links), "total": len(links)},
+        "meshes": [_mesh(each, topology) for each in topology.meshes],
         "problems": msgspec.to_builtins(problems),
     }
     if output != "text":
         show(output, summary)
-    for line in _lines(summary) if output == "text" else ():
+    for line in _lines(summary, problems) if output == "text" else ():
         print_coloured(line)
     has_errors = any(each.severity == "error" for each in problems.items)
-    return int(has_errors or not cluster["hasQuorum"])
+    return int(has_errors or not cluster.has_quorum)
 
 
-def _mesh(mesh: Document, topology: Document) -> Document:
-    proxies, services = (
-        [each for each in topology[part] if each["mesh"] == mesh["name"]] for part in ("proxies", "services")
-    )
+def _mesh(mesh: MeshSummary, topology: MeshTopology) -> Document:
+    proxies = [proxy for proxy in topology.proxies if proxy.mesh == mesh.name]
+    services = [service for service in topology.services if service.mesh == mesh.name]
     return {
-        "name": mesh["name"],
-        "mtls": mesh["mtls"] or ("MeshIdentity" if "MeshIdentity" in mesh["resources"] else "off"),
-        "proxies": {"connected": sum(each["status"] != "offline" for each in proxies), "total": len(proxies)},
+        "name": mesh.name,
+        "mtls": mesh.mtls or ("MeshIdentity" if "MeshIdentity" in mesh.resources else "off"),
+        "proxies": {"connected": sum(each.status != "offline" for each in proxies), "total": len(proxies)},
         "services": len(services),
         "policies": sum(
-            count for kind, count in mesh["resources"].items() if kind in KINDS and KINDS[kind].is_policy
+            count for kind, count in mesh.resources.items() if kind in KINDS and KINDS[kind].is_policy
         ),
     }
 
 
-def _lines(summary: Document) -> Iterator[str]:
+def _lines(summary: Document, problems: Diagnosis) -> Iterator[str]:
     leader = (
         f"the leader is {summary['leader']}" if summary["hasQuorum"] and summary["leader"] else "NO QUORUM"
     )
@@ -81,11 +83,10 @@ def _lines(summary: Document) -> Iterator[str]:
         for each in summary["meshes"]
     ]
     yield "\n" + table(("MESH", "mTLS", "PROXIES", "SERVICES", "POLICIES"), rows)
-    problems = summary["problems"]
-    for problem in problems["items"][:PROBLEMS_SHOWN_MAX]:
-        name = "/".join(part for part in (problem.get("mesh"), problem.get("name")) if part)
-        yield printable(f"{problem['severity']}: {problem.get('type', '')} {name}: {problem['message']}")
-    count = problems["total"]
+    for problem in problems.items[:PROBLEMS_SHOWN_MAX]:
+        name = "/".join(part for part in (problem.mesh, problem.name) if part)
+        yield printable(f"{problem.severity}: {problem.type} {name}: {problem.message}")
+    count = problems.total
     yield f"{count or 'No'} known problem{'s' * (count != 1)}; `raftmesh doctor` also checks the replicas"
 
 

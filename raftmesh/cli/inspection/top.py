@@ -16,7 +16,7 @@ from mesh.formats.durations import format_s
 from raftmesh.api.traffic import GET_TRAFFIC, Traffic, TrafficEdge
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.doctor.problems import fetch_problems, headline
+from raftmesh.cli.doctor.problems import headline
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import is_terminal, printable, show, write_raw
@@ -58,7 +58,7 @@ def top(service: str, mesh: str, window_s: float, once: bool, output: str, conne
 
     def read() -> tuple[Json, list[str]]:
         traffic, document = client.read(GET_TRAFFIC, params=params)
-        return document, lines_of(traffic, fetch_problems(client, mesh=mesh, service=service).items)
+        return document, lines_of(traffic, client.problems(mesh=mesh, service=service).items)
 
     response, lines = read()
     if not is_live:

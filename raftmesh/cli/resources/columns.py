@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from mesh.registry import Kind
+from raftmesh.api.problems import PolicyStatus
 from raftmesh.cli.names import ORIGIN_COLUMNS, label_of
 from raftmesh.cli.tables import age
 
@@ -111,20 +112,27 @@ def _proxies(document: Document) -> str:
     return "-" if counts is None else f"{counts.get('healthy', 0)}/{counts.get('total', 0)}"
 
 
+def _status_of(document: Document) -> PolicyStatus | None:
+    return document.get(STATUS)
+
+
+def _affected(document: Document) -> str:
+    status = _status_of(document)
+    return str(status.affected) if status else "-"
+
+
 def _state(document: Document) -> str:
     """Return the state, with what overrides the policy or the names that do not exist."""
-    if (status := document.get(STATUS)) is None:
+    if (status := _status_of(document)) is None:
         return "-"
-    is_active = status["state"] == "Active"
-    findings = [each for each in status["findings"] if each["severity"] == "warning" or not is_active]
-    by = ",".join(dict.fromkeys(name for each in findings for name in each.get("overriddenBy", ())))
-    missing = ",".join(dict.fromkeys(each["missing"] for each in findings if each.get("missing")))
-    if status["state"] == "Overridden":
+    is_active = status.state == "Active"
+    findings = [each for each in status.findings if each.severity == "warning" or not is_active]
+    by = ",".join(dict.fromkeys(name for each in findings for name in each.overridden_by))
+    missing = ",".join(dict.fromkeys(each.missing for each in findings if each.missing))
+    if status.state == "Overridden":
         return f"Overridden by {by}"
-    detail = (
-        missing or (by and f"partly overridden by {by}") or (is_active and findings and findings[0]["code"])
-    )
-    return str(status["state"]) + (f" ({detail})" if detail else "")
+    detail = missing or (by and f"partly overridden by {by}") or (is_active and findings and findings[0].code)
+    return str(status.state) + (f" ({detail})" if detail else "")
 
 
 _GLOBAL: tuple[Column, ...] = (_field("name"),)
@@ -135,7 +143,7 @@ _POLICY: tuple[Column, ...] = (
     ("FROM", _references("from")),
 )
 _STATUS: tuple[Column, ...] = (
-    ("PROXIES", lambda document: str(document[STATUS]["affected"]) if STATUS in document else "-"),
+    ("PROXIES", _affected),
     ("STATUS", _state),
 )
 _SERVICE: tuple[Column, ...] = (("PORTS", _ports), ("HOSTNAMES", _hostnames), ("HEALTHY", _proxies))

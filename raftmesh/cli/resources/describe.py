@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import click
+import msgspec
 
 from mesh.redaction import redacted_document
 from mesh.registry import KINDS, Kind
 from raftmesh.api.endpoint import Document
 from raftmesh.api.history import Event
+from raftmesh.api.inspection import EXPLAIN_PROXY
+from raftmesh.api.problems import Diagnostic, PolicyStatus, StatusFinding
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import complete_more, complete_references, get_stored, mesh_option, named_keys
@@ -57,18 +61,18 @@ def describe(kind_name: str, names: Sequence[str], mesh: str, output: str, conne
     kind, mesh, name = keys[0]
     if not name:
         keys = [(kind, mesh, each["name"]) for each in client.list(kind, mesh=mesh)]
-    problems = {
-        each: _optional(client, "/problems", {"mesh": each} if each else {})["items"]
-        for each in {mesh for _, mesh, _ in keys}
-    }
+    problems = {mesh: _problems(client, mesh) for mesh in {mesh for _, mesh, _ in keys}}
     described = [_description(client, KINDS[kind], mesh, name, problems[mesh]) for kind, mesh, name in keys]
     texts = ["\n".join(_lines(each)) + "\n" for each in described]
+    documents = msgspec.json.decode(msgspec.json.encode(described))
     show(
-        output, described[0] if name and len(keys) == 1 else described, "\n".join(texts) or f"no {kind} found"
+        output, documents[0] if name and len(keys) == 1 else documents, "\n".join(texts) or f"no {kind} found"
     )
 
 
-def _description(client: Client, kind: Kind, mesh: str, name: str, problems: Sequence[Document]) -> Document:
+def _description(
+    client: Client, kind: Kind, mesh: str, name: str, problems: Sequence[Diagnostic]
+) -> Document:
     stored = get_stored(client, kind, mesh, name)
     name = stored.document["name"]
     path, filters = (
@@ -79,37 +83,45 @@ def _description(client: Client, kind: Kind, mesh: str, name: str, problems: Seq
     if kind.is_policy:
         page = _optional(client, f"{path}/_resources/dataplanes", {"size": str(SHOWN_MAX)})
         description["proxies"] = {"total": page["total"], "names": [each["name"] for each in page["items"]]}
-    for status in statuses_of(client, [stored.document]).values():
+    status = next(iter(statuses_of(client, [stored.document]).values()), None)
+    if status:
         description["computedStatus"] = status
     if kind.name == "Dataplane":
-        description["policies"] = [
-            f"{each['type']} {each['name']}"
-            for each in _optional(client, f"{path}/_explain", {}).get("from", ())
-        ]
-    description["problems"] = [
-        each for each in problems if (each.get("type"), each.get("name")) == (kind.name, name)
-    ]
-    listed = {each["message"] for each in description["problems"]}
-    description["problems"] += [
-        each
-        for each in description.get("computedStatus", {}).get("findings", ())
-        if each["severity"] == "warning" and each["message"] not in listed
-    ]
+        description["policies"] = []
+        with _unless_refused():
+            sources = client.request(EXPLAIN_PROXY, mesh=mesh, name=name).sources
+            description["policies"] = [f"{source.type} {source.name}" for source in sources]
+    own = [problem for problem in problems if (problem.type, problem.name) == (kind.name, name)]
+    listed = {problem.message for problem in own}
+    findings = [finding for finding in status.findings if finding.severity == "warning"] if status else []
+    description["problems"] = [*own, *(finding for finding in findings if finding.message not in listed)]
     description["history"] = _optional(
         client, "/history", filters | {"size": str(EVENTS_MAX), "include": "changes"}
     )["items"]
     return description
 
 
-def _optional(client: Client, path: str, params: Mapping[str, str]) -> Document:
-    """Return a list of the API; an empty one with an unknown total if this user or control plane does not have it."""
+@contextlib.contextmanager
+def _unless_refused() -> Iterator[None]:
+    """Skip the rest of the block if this user may not read a part, or this control plane does not have it."""
     try:
-        body: Document = client.call("GET", path, params=params).body
+        yield
     except ApiError as error:
         if error.status >= 500:
             raise
-        return {"items": [], "total": None}
-    return body
+
+
+def _problems(client: Client, mesh: str) -> list[Diagnostic]:
+    with _unless_refused():
+        return client.problems(mesh=mesh).items
+    return []
+
+
+def _optional(client: Client, path: str, params: Mapping[str, str]) -> Document:
+    """Return a list of the API; an empty one with an unknown total if this user or control plane does not have it."""
+    with _unless_refused():
+        return dict(client.call("GET", path, params=params).body)
+    return {"items": [], "total": None}
 
 
 def _lines(description: Document) -> Iterator[str]:
@@ -121,16 +133,11 @@ def _lines(description: Document) -> Iterator[str]:
     yield _section(
         "Labels", [f"{name}={value}" for name, value in (document.pop("labels", None) or {}).items()]
     )
-    if computed := description.get("computedStatus"):
-        selected = pluralize(computed["selected"], "selected proxy", "selected proxies")
-        notes = [
-            f"{each['message']}; {each['remedy']}"
-            for each in computed["findings"]
-            if each["severity"] == "info"
-        ]
-        yield _section(
-            "Effect", [f"{computed['state']}: affects {computed['affected']} of {selected}", *notes]
-        )
+    computed: PolicyStatus | None = description.get("computedStatus")
+    if computed:
+        selected = pluralize(computed.selected, "selected proxy", "selected proxies")
+        notes = [f"{each.message}; {each.remedy}" for each in computed.findings if each.severity == "info"]
+        yield _section("Effect", [f"{computed.state}: affects {computed.affected} of {selected}", *notes])
     status = document.pop("status", None)
     spec = document.get("spec", document)
     yield _section("Spec", [render(spec, "yaml")] if spec else [])
@@ -141,9 +148,10 @@ def _lines(description: Document) -> Iterator[str]:
         yield _section("Selected proxies", proxies["names"] + [f"and {more} more"] * (more > 0))
     if description.get("policies"):
         yield _section("Policies", description["policies"])
+    problems: list[Diagnostic | StatusFinding] = description["problems"]
     yield _section(
         "Problems",
-        [f"{each['severity']}: {each['message']}; {each['remedy']}" for each in description["problems"]],
+        [f"{each.severity}: {each.message}; {each.remedy}" for each in problems],
     )
     yield _section(
         "Recent changes",

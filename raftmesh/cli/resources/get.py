@@ -16,6 +16,7 @@ from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from raftmesh.api.endpoint import Document
 from raftmesh.api.history import Commit
+from raftmesh.api.problems import LIST_STATUSES, PolicyStatus
 from raftmesh.cli.access.issued_tokens import show_tokens
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
@@ -300,7 +301,7 @@ def _formatted(
     return table([name for name, _ in columns], [[cell(each) for _, cell in columns] for each in rows])
 
 
-def statuses_of(client: Client, documents: Sequence[Document]) -> dict[ResourceKey, Document]:
+def statuses_of(client: Client, documents: Sequence[Document]) -> dict[ResourceKey, PolicyStatus]:
     """Return the computed statuses of the policies and gateways among some resources; none from a control plane that
     has none, such as Kuma or an earlier release."""
     kinds = {kind.name for each in documents if (kind := KINDS.get(each["type"])) and kind.is_policy}
@@ -309,10 +310,8 @@ def statuses_of(client: Client, documents: Sequence[Document]) -> dict[ResourceK
     parts = zip(("type", "mesh", "name"), zip(*keys, strict=True), strict=False)
     params = {name: values[0] for name, values in parts if len(set(values)) == 1}
     try:
-        return {
-            key_of(each): each
-            for each in (client.call("GET", "/statuses", params=params).body["items"] if keys else ())
-        }
+        statuses = client.request(LIST_STATUSES, params=params).items if keys else []
+        return {ResourceKey(status.type, status.mesh, status.name): status for status in statuses}
     except ApiError as error:
         if error.status >= 500:
             raise

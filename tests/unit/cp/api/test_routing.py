@@ -8,8 +8,9 @@ import msgspec
 import pytest
 
 from cp.api.openapi import description
-from cp.api.routing import Function, Json, Route, route, routes_of
+from cp.api.routing import Function, Json, Reply, Route, route, routes_of
 from cp.auth.rights import Right
+from raftmesh.api.endpoint import NO_BODY, Endpoint
 
 
 class Sender(msgspec.Struct):
@@ -74,3 +75,29 @@ def test_a_handler_needs_a_description_and_parameters_that_exist() -> None:
         route("GET /zones", right=Right.READ)(undescribed)
     with pytest.raises(TypeError, match="zome is not a part of the path"):
         route("GET /zones/{zone}", right=Right.READ)(misspelled)
+
+
+def test_an_endpoint_describes_both_bodies_and_binds_the_return_type() -> None:
+    endpoint = Endpoint("POST /greetings/{name}", Sender, Greeting)
+
+    @route(endpoint, right=Right.READ)
+    async def greet() -> Reply[Greeting]:
+        """Greet a user."""
+        return Reply(Greeting([]))
+
+    async def untyped() -> Json:
+        """Greet a user."""
+        return {}
+
+    operation = description(routes(greet))["paths"]["/greetings/{name}"]["post"]
+    assert operation["requestBody"]["content"]["application/json"]["schema"]["required"] == ["name"]
+    assert operation["responses"]["200"]["content"]["application/json"]["schema"]["required"] == ["senders"]
+    with pytest.raises(TypeError, match="must return Greeting"):
+        route(endpoint, right=Right.READ)(untyped)
+
+
+def test_an_endpoint_encodes_its_path_variables_and_takes_no_others() -> None:
+    endpoint = Endpoint("GET /greetings/{name}", NO_BODY, Greeting)
+    assert endpoint.path(name="a/b c") == "/greetings/a%2Fb%20c"
+    with pytest.raises(TypeError, match="takes the path variables"):
+        endpoint.path(name="a", mesh="default")

@@ -11,9 +11,10 @@ import pytest
 from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
 from mesh.admission.defaults import default_policies
-from mesh.analysis.status.statuses import KINDS, Status, Statuses
+from mesh.analysis.status.statuses import KINDS, Statuses
 from mesh.documents.codec import to_document
 from mesh.view import View
+from raftmesh.api.problems import PolicyStatus
 from tests.support.mesh.analysis.running import (
     context_of,
     matching_problems,
@@ -107,7 +108,7 @@ EDGE = {
 }
 
 
-def status_of(view: View, document: Json, zone: str = "default") -> Status:
+def status_of(view: View, document: Json, zone: str = "default") -> PolicyStatus:
     stored = view.get(document["type"], "default", document["name"])
     assert stored is not None
     return Statuses(context_of(view, zone)).status(stored)
@@ -178,7 +179,9 @@ def test_a_policy_for_one_destination_loses_to_the_default_only_if_it_is_called_
     status = status_of(world(own, mode=mode, outbound=BY_TAG), own)
     assert (status.state, status.selected, status.affected) == ("Overridden", 3, 0)
     assert status.findings[0].overridden_by == ("mesh-timeout-all-default",)
-    assert status_of(world(own), own) == Status("MeshTimeout", "default", own["name"], "Active", 3, 2, [])
+    assert status_of(world(own), own) == PolicyStatus(
+        "MeshTimeout", "default", own["name"], "Active", 3, 2, []
+    )
 
 
 @pytest.mark.parametrize(

@@ -37,6 +37,13 @@ async def test_links_are_listed_as_recorded(on_global: Api) -> None:
     assert missing.status == 404 and "west" in missing.json["title"]
 
 
+async def test_no_response_has_the_revocation_list_that_a_zone_reported(on_global: Api) -> None:
+    await write_link(on_global, revoked="id-of-a-revoked-token")
+    for path in ("/zone-links", "/topology"):
+        text = (await on_global.get(path)).text
+        assert '"east"' in text and "id-of-a-revoked-token" not in text
+
+
 async def test_global_lists_zones_that_never_connected(make_api: ApiFactory) -> None:
     api = await make_api(KUMA_MODE="global")
     await write_link(api)

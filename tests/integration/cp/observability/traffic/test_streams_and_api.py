@@ -12,8 +12,10 @@ import pytest
 
 from chaos.traffic_reports import encode_report, sent
 from cp.auth import tokens
+from raftmesh.api.traffic import Traffic
 from tests.support.cli.running import Cli
 from tests.support.cli.running import cli as cli
+from tests.support.cp.api.contract import undeclared_members
 from tests.support.cp.auth.rights_of_streams import PEM, token
 from tests.support.cp.auth.rights_of_streams import api as api
 from tests.support.cp.worker import Api, ApiFactory
@@ -64,6 +66,8 @@ async def test_reports_count_for_the_proxy_of_the_token(
     await eventually(lambda: api.worker.traffic.collector.reports, "the report arrives")
     shown = (await cli("top", "web", api=api)).out.splitlines()
     assert ["web", "web", "5.0", "conn/s", "0.0%"] in [line.split()[:5] for line in shown]
+    assert not undeclared_members((await api.get("/traffic?series=true")).json, Traffic)
+    assert [call["source"]["name"] for call in (await api.get("/traffic/calls")).json["calls"]] == ["web"]
     assert "No calls" in (await cli("top", "db", api=api)).out
     assert "mesh_traffic_connections_total{" in (await api.get("/metrics")).text
     assert (await cli("suggest", "reachable-backends", api=api)).status == 0

@@ -20,11 +20,12 @@ from cp.runtime.view.history import Entry
 from mesh.admission.defaults import default_documents
 from mesh.analysis.analyzers.outbounds import check_egress
 from mesh.analysis.codes import CODES
-from mesh.analysis.diagnostic import Change, Diagnostic
+from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.proxy_state import diagnose_topology
 from mesh.analysis.topology import topology_of
 from mesh.documents.codec import rfc3339
 from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, PROXYLESS, ZONE
+from raftmesh.api.problems import Change
 from tests.support.mesh.analysis.documents import (
     MESH,
     NOON,

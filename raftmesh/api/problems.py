@@ -1,0 +1,181 @@
+"""Problems, the computed statuses of policies, and credentials that expire."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from raftmesh.api.endpoint import NO_BODY, Endpoint, Model
+
+Severity = Literal["error", "warning", "unknown", "info"]
+Status = Literal["error", "warning", "unknown", "ok"]
+Direction = Literal["inbound", "outbound", ""]
+
+
+class FailingCall(Model, frozen=True):
+    """The calls from one service to another that a problem affects. All rates are per second.
+
+    Attributes:
+        caller: Empty for clients outside the mesh.
+        rate: The rate of all calls.
+        error_rate: The rate of the calls that this problem makes fail.
+        retried_rate: The rate of failed attempts that were retried.
+    """
+
+    caller: str
+    caller_mesh: str
+    service: str
+    mesh: str
+    rate: float
+    error_rate: float
+    retried_rate: float = 0.0
+
+
+class Change(Model, frozen=True):
+    """The change of a resource in the commit `index`. Proxies join and leave.
+
+    Attributes:
+        display_name: The name that its author gave it; `name` has a suffix if it is a copy from another cluster.
+    """
+
+    index: int
+    time: str
+    action: Literal["created", "updated", "deleted", "joined", "left"]
+    type: str
+    mesh: str
+    name: str
+    actor: str
+    undoable: bool
+    display_name: str = ""
+
+
+class Diagnostic(Model, frozen=True, omit_defaults=True):
+    """One problem, with its remedy.
+
+    Attributes:
+        type: A kind of resource, or "Service".
+        message: The rest of a sentence that begins with `name`, or for a counter with `count`.
+        detail: The field at fault, the unresolved name, or the error text of Envoy or of a peer. May be empty.
+        service: The service to which the problem belongs, if any.
+        instances: The Dataplanes at fault, if they are known.
+        since: When it began, in RFC 3339, if that is known.
+        calls: The calls that it makes fail, including those further up the chain; the worst first.
+        change: The change with which it began, if one fits.
+        counter: The name of the counter of Envoy that shows the problem, if one does.
+        count: Its value, which is the number of failures since Envoy started.
+        cluster: The cluster of Envoy that is affected, if one is.
+        direction: Whether the counter is of calls that the proxy receives, or sends.
+        overridden_by: The names of the policies that take precedence; KIND/NAME for those of another kind.
+    """
+
+    severity: Severity
+    code: str
+    type: str
+    mesh: str
+    name: str
+    zone: str
+    message: str
+    detail: str
+    remedy: str
+    service: str = ""
+    instances: tuple[str, ...] = ()
+    since: str = ""
+    calls: tuple[FailingCall, ...] = ()
+    change: Change | None = None
+    counter: str = ""
+    count: int = 0
+    cluster: str = ""
+    direction: Direction = ""
+    overridden_by: tuple[str, ...] = ()
+
+
+class Diagnostics(Model, frozen=True):
+    """A list of diagnostics in a response of the API. `total` also counts those that the list has no room for."""
+
+    total: int
+    items: list[Diagnostic]
+
+
+class Diagnosis(Diagnostics, frozen=True):
+    """All problems at `time` (RFC 3339). `status` is the worst severity among them, or "ok" if there are none."""
+
+    status: Status
+    time: str
+
+
+PolicyState = Literal["Active", "Unused", "NoProxies", "Unresolved", "Overridden", "Shadow", "Unknown"]
+
+
+class StatusFinding(Model, frozen=True, omit_defaults=True):
+    """A diagnostic as a status shows it, without the subject.
+
+    Attributes:
+        code: One of `mesh.analysis.codes.CODES`.
+        message: The rest of a sentence that begins with the resource's name.
+        missing: The unresolved reference.
+        overridden_by: The names of the resources that take precedence; KIND/NAME if their kind is another.
+    """
+
+    severity: Literal["warning", "info"]
+    code: str
+    message: str
+    remedy: str
+    missing: str = ""
+    overridden_by: tuple[str, ...] = ()
+
+
+class PolicyStatus(Model, frozen=True):
+    """The status of one resource.
+
+    Attributes:
+        state: "Unused" if it selects proxies, but none has the traffic that it is for; "Unknown" if it was too costly
+            to compute.
+        selected: The number of proxies that it selects.
+        affected: The number of those at which it has an effect.
+    """
+
+    type: str
+    mesh: str
+    name: str
+    state: PolicyState
+    selected: int
+    affected: int
+    findings: list[StatusFinding]
+
+
+class StatusList(Model, frozen=True):
+    """The statuses of the selected resources."""
+
+    total: int
+    items: list[PolicyStatus]
+
+
+class ExpiringCredential(Model, frozen=True):
+    """A certificate, CA or token, with the resource or replica that has it.
+
+    Attributes:
+        source: The file of a certificate, the backend of a CA, or the join token of a Mesh.
+        renews: Whether it is renewed automatically.
+        announced: Whether it expires so soon that an operator has to act.
+    """
+
+    credential: Literal["certificate", "ca", "token"]
+    type: str
+    mesh: str
+    name: str
+    source: str
+    renews: bool
+    expires: str
+    announced: bool
+    message: str
+
+
+class ExpiringCredentials(Model, frozen=True):
+    """The most urgent expirations. `total` counts all."""
+
+    total: int
+    items: list[ExpiringCredential]
+
+
+LIST_PROBLEMS = Endpoint("GET /problems", NO_BODY, Diagnosis)
+LIST_STATUSES = Endpoint("GET /statuses", NO_BODY, StatusList)
+LIST_EXPIRATIONS = Endpoint("GET /expirations", NO_BODY, ExpiringCredentials)
