@@ -256,7 +256,8 @@ RETRIABLE_HEADER = "x-raftmesh-retriable"
 """A proxy adds it to its own error response if the request can be sent again without harm."""
 NO_DESTINATION_INBOUND = "self_transparentproxy_no_destination_inbound"
 # How the names of a proxy's own certificates begin, and those of the CAs that it trusts.
-IDENTITY_SECRETS = (identity_secret_name(""), identity_secret_name("", unified=True), "kri_mid_")
+MESH_IDENTITY_SECRET = "kri_mid_"
+IDENTITY_SECRETS = (identity_secret_name(""), identity_secret_name("", unified=True), MESH_IDENTITY_SECRET)
 CA_SECRETS = (ca_secret_name(""), ca_secret_name("", unified=True), TRUST_BUNDLE_SECRET)
 
 

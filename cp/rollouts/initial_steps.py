@@ -24,7 +24,7 @@ from mesh.formats.pem import certificates_in
 from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.kinds.security.meshidentity import bundled_of, ca_secret_names, generated_names
-from mesh.kinds.security.rollout import Issuer, Rollout, rollout_of
+from mesh.kinds.security.rollout import BACK, MIGRATE, ROTATE, Issuer, Rollout, rollout_of
 from mesh.kinds.security.secrets import SECRET
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import intended_identity, needs_identity
@@ -34,9 +34,6 @@ from raftmesh.api.rollouts import NewCA, RolloutType, StartRollout
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
 START_TITLE = "Could not start a rollout"
-MIGRATE = "migrate-identity"
-BACK = "migrate-identity --back"
-ROTATE = "rotate-ca"
 COMMANDS: dict[RolloutType, str] = {
     "RotateCA": ROTATE,
     "MigrateToIdentity": MIGRATE,

@@ -48,6 +48,7 @@ from xds.protocol.effects import Acked, Effect, Nacked, Opened, Refuse, Send
 from xds.protocol.node import node_info
 from xds.protocol.ordering import REJECTED_BECAUSE_OF, in_send_order
 from xds.protocol.rejections import sharing_unopened_file
+from xds.protocol.renamed_certificates import has_all_secrets, has_rejections, under_former_names
 from xds.protocol.status import StreamStatus
 from xds.protocol.subscription import UNKNOWN, Change, InFlight, ResponseContent, Subscription
 from xds.protocol.waits import Waits
@@ -244,6 +245,14 @@ class Session(ABC):
         names = subscription.never_accepted.intersection(subscription.rejected.entries)
         return ((), names) if subscription.has_unnamed else (names, ())
 
+    def has_rejections(self) -> bool:
+        """Return whether the client rejects a cluster, a listener or a filter."""
+        return has_rejections(self._subscriptions)
+
+    def has_all_secrets(self) -> bool:
+        """Return whether the client has acknowledged the current version of each secret that it subscribes to."""
+        return has_all_secrets(self._subscriptions.get(SECRET), self._resources(SECRET))
+
     def versions(self, type_url: str) -> dict[str, str]:
         """Return what the client has acknowledged: resource name -> version."""
         subscription = self._subscriptions.get(type_url)
@@ -367,6 +376,9 @@ class Session(ABC):
             self._drop_withheld()
             return self._send_certificates(now)
         self._keep_marked()
+        if secrets := self._subscriptions.get(SECRET):
+            is_needed = self._is_withheld is None and self.has_rejections()
+            secrets.set_aliases(under_former_names(secrets, self._resources(SECRET)) if is_needed else None)
         self._drop_withheld()
         self._waits.begin(self._snapshot)
         for subscription in self._ordered:

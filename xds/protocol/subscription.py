@@ -116,6 +116,8 @@ class Subscription:
     replaced: frozenset[str] = _NONE
     # The client has resources from an earlier stream, and did not say which.
     has_unnamed: bool = False
+    # Resources that are served in addition to the snapshot (xds/protocol/renamed_certificates.py).
+    aliases: Mapping[str, Encoded] | None = None
 
     # --- what the client wants -----------------------------------------------------------------
 
@@ -179,6 +181,12 @@ class Subscription:
         if self.replaced:
             self.replaced &= self.names
             self.dirty.update(name for name in self.replaced if counterpart(name) in self.dirty)
+
+    def set_aliases(self, aliases: Mapping[str, Encoded] | None) -> None:
+        """Serve these resources although the snapshot lacks their names."""
+        self.aliases = aliases
+        if aliases:
+            self.dirty.update(name for name, alias in aliases.items() if self.has.get(name) != alias.version)
 
     def follow(self, names: Iterable[str]) -> None:
         """The client waits for these although they did not change (their cluster did)."""
@@ -276,6 +284,8 @@ class Subscription:
         """
         if self.exchanged:
             return ResponseContent([], sorted(self.exchanged))
+        if self.aliases:
+            resources = {**self.aliases, **resources}
         while True:
             content = ResponseContent([], [])
             for name in sorted(self.suspects[0] if self.suspects else self.dirty):

@@ -16,7 +16,7 @@ from cp.proxies.lifecycle.connections import Connection, Connections
 from cp.proxies.lifecycle.node_identity import is_proxyless_node
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from mesh.kinds.mesh import MESH
-from mesh.kinds.security.rollout import RECORD, Rollout, rollout_of
+from mesh.kinds.security.rollout import RECORD, ROTATE, Rollout, rollout_of
 from mesh.naming import admin_name
 from mesh.proxies.mtls_rollout import OFF, STRICT, target, token_of
 from mesh.records import MTLS_STEP
@@ -110,12 +110,12 @@ def _note(
     if set(tokens) <= set(connection.applied_steps):
         return
     if switch:
-        is_awaited: IsAwaited = _everything
-    elif all(rollout.roots for rollout in rollouts.values() if rollout.token in tokens):
-        is_awaited = _nothing  # replacing the CA of `Mesh.mtls` changes only secrets
+        is_applied = has_applied(connection.stream, _everything)
     else:
-        is_awaited = _depends_on_identities
-    if not has_applied(connection.stream, is_awaited):
+        is_applied = _has_applied_rollouts(
+            connection.stream, [rollout for rollout in rollouts.values() if rollout.token in tokens]
+        )
+    if not is_applied:
         if switch is None or switch.token not in tokens or connection.held is None:
             return
         if switch.token in connection.applied_steps or not is_past(connection.stream.session, switch.target):
@@ -123,6 +123,18 @@ def _note(
         tokens = (switch.token,)
     connection.applied_steps = tokens
     connections.report_soon(node.id)
+
+
+def _has_applied_rollouts(stream: Stream, rollouts: Collection[Rollout]) -> bool:
+    """Return whether a proxy has accepted the resources that the steps of these rollouts depend on."""
+    if all(rollout.roots for rollout in rollouts):
+        return has_applied(stream, _nothing)  # replacing the CA of `Mesh.mtls` changes only secrets
+    if has_applied(stream, _depends_on_identities):
+        return True
+    # Rotating the CA of a MeshIdentity changes no ID. So the clusters and listeners that a proxy keeps after a
+    # rejection still work if they get the new secrets (xds/protocol/renamed_certificates.py).
+    only_rotates = all(rollout.roots or rollout.command == ROTATE for rollout in rollouts)
+    return only_rotates and stream.session.has_rejections() and stream.session.has_all_secrets()
 
 
 def is_past(session: Session, position: int) -> bool:

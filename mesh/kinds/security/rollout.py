@@ -20,6 +20,11 @@ import msgspec
 from mesh.reader import Reader
 
 RECORD = "identity-transition"  # stored in logs and sent to zones, so it must not change
+# Values of `Rollout.command`.
+MIGRATE = "migrate-identity"
+BACK = "migrate-identity --back"
+ROTATE = "rotate-ca"
+
 Step = Literal["prepare", "trust", "issue", "drop", "verify"]
 STEPS: tuple[Step, ...] = get_args(Step)
 

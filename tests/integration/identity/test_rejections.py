@@ -26,13 +26,16 @@ class Shop(Services):
         return any(stream["rejections"] for stream in await self.streams())
 
 
-async def test_a_rejected_cluster_does_not_hold_up_a_rotation() -> None:
+@pytest.mark.parametrize("issuer", ["Mesh", "MeshIdentity"])
+async def test_a_rejected_cluster_does_not_hold_up_a_rotation(issuer: str) -> None:
     # These clusters provide no load balancer.
     patch = {"operation": "Patch", "match": {"origin": "outbound"}, "value": "lbPolicy: CLUSTER_PROVIDED"}
     with tempfile.TemporaryDirectory(prefix="reject-") as directory:
         shop = Shop(Path(directory))
         try:
             await shop.start({"meshServices": {"mode": "Exclusive"}, **MTLS})
+            if issuer == "MeshIdentity":
+                await carry_out(shop.api, "migrate-identity")
             async with shop.policy(
                 "MeshProxyPatch", {"default": {"appendModifications": [{"cluster": patch}]}}
             ):
@@ -43,5 +46,8 @@ async def test_a_rejected_cluster_does_not_hold_up_a_rotation() -> None:
                         await asyncio.wait([rotation], timeout=0.1)
                         assert await shop.says(shop.ports.lines) == "v1: hello"
                 await rotation
+                # The old CA is no longer trusted, and the client still runs the earlier version of the cluster.
+                assert await shop.has_rejections()
+                assert await shop.says(shop.ports.lines) == "v1: hello"
         finally:
             await shop.close()
