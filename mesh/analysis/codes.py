@@ -325,6 +325,16 @@ CODES: dict[str, Code] = {
         "error",
         "do this on the proxy's machine; the runner's log lists all such problems",
     ),
+    "rollout-blocked": Code(
+        "warning", "remove the cause and run raftmesh mesh rollout resume, or run raftmesh mesh rollout abort"
+    ),
+    "rollout-stalled": Code(
+        "warning",
+        "see raftmesh mesh status; if the proxies that it waits for are gone, run raftmesh mesh skip-proxies",
+    ),
+    "rollout-paused": Code(
+        "warning", "run raftmesh mesh rollout resume or abort; until then, proxies may trust both CAs"
+    ),
     "removal-held": Code(
         "warning",
         "restore its connection to the control plane; if it is gone, delete it, or all unreachable ones with "

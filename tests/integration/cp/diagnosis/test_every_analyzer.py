@@ -25,6 +25,7 @@ from mesh.analysis.registry import Category, Needs, select
 from mesh.analysis.status import statuses
 from mesh.documents.codec import decode
 from mesh.documents.kubernetes import to_kubernetes
+from mesh.kinds.security.rollout import RECORD
 from mesh.proxies.external_access import STANDS_FOR
 from mesh.quarantine.failures import record_of
 from mesh.records.kubernetes import SourceStatus
@@ -37,7 +38,7 @@ from raftstore.port import Member, Status
 from tests.support.cli.running import Cli
 from tests.support.cp.auth import access
 from tests.support.cp.worker import OPEN, Api, ApiFactory
-from tests.support.identity.documents import identity, inline, permission, root, trust
+from tests.support.identity.documents import identity, inline, permission, root, secret, trust
 from tests.support.kubernetes.custom_resources import CONNECTED, GLOBAL
 from tests.support.mesh.analysis.documents import NOON, insight
 from tests.support.policies.binding import UNENFORCED, binding
@@ -360,6 +361,11 @@ EXAMPLES = {
         ],
     ),
     "check_controllers": Example("controllers-stalled", "generators", fault=stall_controller),
+    "check_rollouts": Example(
+        "rollout-paused",
+        "has a paused rollout",
+        stored=[secret(RECORD, b'{"command": "rotate-ca", "old": {}, "new": {}}')],
+    ),
     "check_proxies": Example("no-healthy-endpoint", "0 of 1 proxies", stored=[WEB]),
     # The list of problems folds this diagnostic into that of the service.
     "check_held_removals": Example("no-healthy-endpoint", "removal is held", stored=UNREACHABLE_WEB),

@@ -158,3 +158,25 @@ async def test_an_invalid_request_names_its_field(api: Api) -> None:
     for spec in ({}, {"provider": {"type": "Bundled"}}, identity(spiffeID={"path": "{{"})["spec"]):
         invalid = {"type": "MigrateToIdentity", "toIdentity": identity() | {"spec": spec}}
         assert (await api.call("POST", ROLLOUTS, invalid)).status in (400, 409)
+
+
+async def test_a_rollout_without_progress_is_a_problem(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def problems() -> dict[str, str]:
+        items = (await api.get("/problems")).json["items"]
+        return {item["code"]: item["detail"] for item in items if item["code"].startswith("rollout-")}
+
+    path = f"{ROLLOUTS}/{(await api.call('POST', ROLLOUTS, ROTATE)).json['id']}"
+    assert not await problems()
+    await api.call("POST", f"{path}/pause")
+    assert await problems() == {"rollout-paused": "requested by mesh-system:admin"}
+    monkeypatch.setattr("cp.rollouts.runs.PROGRESS_DEADLINE_S", -1.0)
+    await api.call("POST", f"{path}/resume", {})
+    assert "web: not connected" in (await problems())["rollout-stalled"]
+    await write_secret(api, Rollout("rotate-ca", Issuer(), Issuer()))
+    assert list(await problems()) == ["rollout-blocked"]
+    await api.delete(f"/meshes/default/secrets/{RECORD}")
+    assert not await problems()
+
+    monkeypatch.setattr("cp.diagnosis.analyzers.rollouts.PROGRESS_DEADLINE_S", -1.0)
+    await api.put("/meshes/default", mesh())
+    assert "accepts plaintext" in (await problems())["rollout-stalled"]
