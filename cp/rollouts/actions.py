@@ -99,8 +99,7 @@ def pause(run: RolloutRun, user: str) -> RolloutRun:
     """Return a run for which no further step is written."""
     if run.state != "Running":
         return run
-    # Clients tell by `pause_after` whether the rollout has paused at an applied step.
-    return replace(run, state="Paused", message=f"requested by {user}", pause_after=None)
+    return replace(run, state="Paused", message=f"requested by {user}")
 
 
 def resume(

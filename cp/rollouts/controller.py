@@ -86,7 +86,8 @@ def decide(state: MeshState, rollout: Rollout, run: RolloutRun) -> Decision | No
 
 def _after_applied_step(state: MeshState, rollout: Rollout, run: RolloutRun) -> Decision | None:
     if run.pause_after and rollout.steps.index(rollout.step) >= rollout.steps.index(run.pause_after):
-        return Decision(replace(run, state="Paused", message=f"requested after the step {run.pause_after}"))
+        message = f"requested after the step {run.pause_after}"
+        return Decision(replace(run, state="Paused", message=message, pause_after=None))
     if unreleased_zones(state, run):
         return None
     following = next_step(rollout)

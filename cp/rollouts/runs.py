@@ -66,9 +66,7 @@ def _verified(view: View, mesh: str, run: RolloutRun, rollout: Rollout | None) -
         )
     if run.state == "Running" and run.epoch != epoch_number(view):
         # The rollout may have been aborted after the backup, and the acknowledgements in the backup are outdated.
-        return replace(
-            run, state="Paused", message="the cluster was restored from a backup", pause_after=None
-        )
+        return replace(run, state="Paused", message="the cluster was restored from a backup")
     return run
 
 

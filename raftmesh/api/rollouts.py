@@ -130,6 +130,7 @@ class RolloutStatus(Model, frozen=True, kw_only=True):
         step: The name of the current one of `steps`.
         aborting: Whether the steps lead back to the former issuer.
         run_by_global: Whether this is a zone's view of a rollout of Global. Only Global knows its state.
+        pause_after: The step of a requested pause that has not been reached yet.
         updated: When the last step was written or the state was changed, in RFC 3339.
         waiting: Everything that the step waits for, as phrases.
         awaited_proxies: The first 500 proxies that the step waits for.

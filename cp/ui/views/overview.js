@@ -25,6 +25,7 @@ import {
 } from "../parts/basics.js";
 import { latestChanges } from "../parts/changes.js";
 import { guardCard } from "../parts/guards.js";
+import { rolloutButton, rolloutCard } from "../parts/rollouts.js";
 import { table } from "../parts/table.js";
 import { problemList } from "../parts/problems.js";
 
@@ -46,6 +47,7 @@ export function view(mesh) {
     verdict(mesh, traffic, ofReplicas),
     problemList([...ofReplicas, ...mesh.diagnosis.items], mesh.name),
     guardCard(mesh),
+    rolloutCard(mesh),
     card("Map", meshMap(mesh, traffic), linkButton(href("map"), "All traffic")),
     columns(
       card(
@@ -162,7 +164,8 @@ function meshCard(mesh, { name, mtls, meshServices, resources }) {
     "Runner versions": versions("version"),
     "Envoy versions": versions("envoyVersion"),
   });
-  return card(`Mesh ${name}`, content, linkButton(hrefOf({ type: "Mesh", name }), "YAML"));
+  const rotate = Boolean(mtls || resources.MeshIdentity) && rolloutButton(mesh);
+  return card(`Mesh ${name}`, content, rotate, linkButton(hrefOf({ type: "Mesh", name }), "YAML"));
 }
 
 function meshTable({ meshes, allProxies }) {

@@ -48,7 +48,8 @@ class Return:
         with contextlib.redirect_stdout(sys.stderr):
             stopped = follow(self.client, rollout, timeout_s, prefix=f"mesh {self.mesh!r}, ")
         # If a user has paused it, some proxies may not trust both CAs yet, and nothing may be confirmed.
-        if not stopped.has_ended and stopped.pause_after is None:
+        has_reached_pause = rollout.pause_after is not None and stopped.pause_after is None
+        if not stopped.has_ended and not has_reached_pause:
             raise CommandError(
                 f"mesh {self.mesh!r}: the rollout is paused ({stopped.message}); run the command again"
             )

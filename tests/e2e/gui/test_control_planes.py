@@ -17,6 +17,7 @@ from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.worker import make_api as make_api
 from tests.support.gui.chromium import chromium
 from tests.support.gui.visitor import MARKS, visit
+from tests.support.identity.documents import MTLS, sidecar
 from tests.support.mesh.analysis.documents import MESH, Json, insight, mesh_service, proxy, timeout
 
 pytestmark = MARKS
@@ -237,3 +238,38 @@ async def test_a_user_sees_only_the_mesh_that_it_is_limited_to(
             await user.open(view)
             await user.sees(user.main, "-shop")
             assert "classified" not in await user.page.content()
+
+
+async def test_a_ca_rotation_is_started_paused_resumed_and_aborted(
+    make_api: ApiFactory, browser: Browser
+) -> None:
+    api = await make_api()
+    await write(api, MESH | MTLS, sidecar("web"))
+    await exists(api, "/meshes/default/secrets/default.ca-builtin-cert-ca-1")
+    offline = {"id": "1", "connectTime": "2026-01-01T00:00:00Z", "disconnectTime": "2026-01-01T00:00:01Z"}
+    await api.store.submit(
+        transaction_of(
+            {"type": "DataplaneInsight", "mesh": "default", "name": "web", "subscriptions": [offline]}
+        )
+    )
+    async with visit(browser, api.base) as user:
+        await user.open()
+        await user.click("Rotate CA…")
+        await user.sees("New rollout", "to a new CA", "all proxies trust both CAs")
+        await user.page.get_by_label("Pause").select_option("issue")
+        await user.screenshot("rollout-plan", of=user.card("New rollout"))
+        await user.click("Start")
+        await user.sees("Rollout", "running", "web: not connected")
+        await user.click("Pause", user.card("Rollout"))
+        await user.sees(user.main, "has a paused rollout", "Paused: requested by")
+        await user.screenshot("rollout")
+        await user.click("Resume")
+        await user.sees("Rollout", "running")
+        assert (await api.get("/meshes/default/rollouts")).json["items"][0]["pauseAfter"] == "issue"
+        await user.click("Abort")
+        await user.sees("Rollout", "aborting")
+        await api.delete("/meshes/default/dataplanes/web")
+        await user.sees("Rollout", "aborted")
+        await user.click("Rotate CA…")
+        await user.click("Start")
+        await user.sees("Rollout", "completed")
