@@ -32,13 +32,14 @@ from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER, PERMITTED_HEADER
 from kds.link_status import epoch_of, is_current
 from kds.port import CallRefused, LiveViews
+from kds.submission import submit_and_wait
 from mesh.kinds.zone import ZONE, ZONE_INSIGHT, Zone
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID, LINK_STATUS, ZONE_PERMISSIONS, ZONE_TAKEOVER
 from mesh.records.links import Takeover
 from mesh.registry import KINDS
 from mesh.resource import Resource
-from mesh.transactions import put_of, require_unchanged, submit_and_wait
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from raftstore.port import Store
 from raftstore.types import Absent, Key, Txn

@@ -33,11 +33,12 @@ from cp.zones.subscriptions import holder, open_subscription
 from kds.events import position
 from kds.link_status import holder_of, is_current
 from kds.port import CallRefused
+from kds.submission import submit_and_wait
 from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, Zone, ZoneInsight
 from mesh.records import ZONE_HOLDER
 from mesh.records.links import Holder
 from mesh.resource import Resource, ResourceKey
-from mesh.transactions import put_of, require_unchanged, submit_and_wait
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.port import Store

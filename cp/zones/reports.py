@@ -27,6 +27,7 @@ from cp.zones.connection import ZoneConnection
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import close_subscriptions, update_subscription, with_streams
 from kds.link_status import REQUEST_KEY, epoch_of, newly_held, read_allowed, urgent
+from kds.submission import submit_and_wait
 from mesh.documents.codec import decode, encode_value
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.kinds.zone import ZONE, HealthCheck, KdsSubscription
@@ -40,7 +41,7 @@ from mesh.records import (
 )
 from mesh.records.links import LinkStatus
 from mesh.resource import Resource, ResourceKey
-from mesh.transactions import put_of, submit_and_wait
+from mesh.transactions import put_of
 from mesh.view import Changes, View
 from raftstore.port import Store
 from raftstore.types import Absent, Delete, Key, Precondition, Put, Txn, VersionIs, Write

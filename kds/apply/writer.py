@@ -19,9 +19,9 @@ from kds.link_status import allowed_deletions, truncate_problem
 from kds.port import CallRefused, LiveViews
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import IncomingRules
+from kds.submission import submit_and_wait
 from mesh.records.links import Held, Problem
 from mesh.resource import ResourceKey
-from mesh.transactions import submit_and_wait
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Precondition, Txn

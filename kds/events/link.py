@@ -21,10 +21,11 @@ from kds.events.receiver import Superseded
 from kds.events.session import Session
 from kds.link_status import epoch_of, is_current
 from kds.port import LiveViews
+from kds.submission import submit
 from mesh.records import LINK_POSITION, LOG_ID
 from mesh.records.links import LinkStatus, Problem
 from mesh.tasks.concurrency import race
-from mesh.transactions import put_of, require_unchanged, submit
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import Changes, View
 from raftstore.port import Store
 from raftstore.types import Commit, Delete, Key, Outcome, Precondition, Txn

@@ -26,11 +26,12 @@ from kds.apply.writer import Destination
 from kds.channel import CannotConnect, GlobalAddress
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.link_check import check_link
+from kds.submission import submit_and_wait
 from mesh.errors import FieldError
 from mesh.records import GLOBAL_LINK
 from mesh.records.links import GlobalLink
 from mesh.resource import ResourceKey
-from mesh.transactions import require_unchanged, submit_and_wait
+from mesh.transactions import require_unchanged
 from mesh.view import View
 from raftmesh.api.endpoint import Empty
 from raftmesh.api.headers import INDEX_HEADER

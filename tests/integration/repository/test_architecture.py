@@ -82,7 +82,7 @@ def test_commands_send_requests_only_through_the_client() -> None:
         (r"\bfirst_record\(", {"mesh/proxies/mtls_rollout.py", "mesh/write_hooks.py"}),
         (r"\.stored_as\(", {"kds/apply/batch.py", "cp/zones/queries/ended_calls.py"}),  # which only predicts
         (r"\bis_suspicious\(", {"kds/apply/deletions.py"}),
-        (r"\berror\.retry\b", {"mesh/transactions/__init__.py"}),
+        (r"\berror\.retry\b", {"kds/submission.py"}),
     ],
     ids=["begin an mTLS rollout", "accept a copy", "suspect a loss", "submit until the log decides"],
 )

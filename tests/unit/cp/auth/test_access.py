@@ -20,10 +20,10 @@ from cp.auth.users import ADMIN, ADMIN_GROUP, AUTHENTICATED, ONLY_MESH, User
 from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
+from kds.submission import submit_and_wait
 from mesh.documents.codec import decode
 from mesh.registry import KINDS
 from mesh.resource import K8S_NAMESPACE, SERVICE_TAG, ResourceKey
-from mesh.transactions import submit_and_wait
 from tests.support.cp.auth.access import binding, role
 
 READ_ONLY = group_of("read-only", "", "")

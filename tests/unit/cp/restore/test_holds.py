@@ -15,10 +15,10 @@ from cp.limits import RECONNECT_S
 from cp.proxies.lifecycle.connections import Connection, Connections
 from cp.restore.holds import CERTIFICATE_WAIT_S, CONTROLLER, Holds
 from cp.runtime.view.live import LiveView
+from kds.submission import submit_and_wait
 from mesh.proxies.types import CACHED_EPOCHS
 from mesh.records import RESTORE_EPOCH
 from mesh.records.values import Epoch
-from mesh.transactions import submit_and_wait
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.virtualtime import run
 from tests.support.xds.fixtures import StaticSource

@@ -18,11 +18,11 @@ from kds.apply.writer import CopyWriter, Destination
 from kds.port import CallRefused
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import FromGlobal
+from kds.submission import submit_and_wait
 from mesh.documents.codec import decode
 from mesh.records import CONFIRMATION
 from mesh.records.links import Allowed, Held
 from mesh.resource import ORIGIN, Resource
-from mesh.transactions import submit_and_wait
 from raftstore.types import Delete, Exists, Key, Txn
 
 
