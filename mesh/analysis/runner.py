@@ -38,6 +38,11 @@ class Budget:
     def __init__(self, work_max: int = STATUSES_WORK_MAX) -> None:
         self._work_left = work_max
 
+    @property
+    def is_spent(self) -> bool:
+        """Whether no work is left for another resource."""
+        return self._work_left <= 0
+
     def run(self, function: Callable[..., T], *arguments: Any) -> T | None:
         """Call a function that analyzes one resource. Return None if it exceeds its share of the budget."""
         meter = Meter("computing a status", min(STATUS_WORK_MAX, self._work_left))
@@ -162,8 +167,11 @@ class ViewAnalysis:
                 inputs = (resource, context.view.get("Mesh", "", resource.mesh))
                 cached = self._by_document.get(resource.key)
                 if cached is None or cached.inputs != inputs:
-                    # An overrun is cached too, so that a costly mesh cannot delay every run.
                     diagnostics = budgets[resource.mesh].run(self._analyze, resource, context, Needs.DOCUMENT)
+                    if diagnostics is None and budgets[resource.mesh].is_spent:
+                        # Other documents took its share, so the next run analyzes it.
+                        continue
+                    # Its own overrun is cached, so that a costly document cannot delay every run.
                     cached = _Cached(inputs, diagnostics or [])
                 cache[resource.key] = cached
                 yield from cached.diagnostics
