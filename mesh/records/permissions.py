@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import ipaddress
 from dataclasses import replace
-from typing import Annotated
 
 import msgspec
-from msgspec import Meta, Struct, field
 
 from mesh.kinds.proxies.zoneproxy import ZoneIngress
 from mesh.resource import Resource
+from raftmesh.api.zones import ZonePermissions
 
 ZONE_REVOCATIONS = "zone-token-revocations"
 # The GlobalSecrets that a zone needs.
@@ -18,31 +17,8 @@ _OF_ZONE_TOKENS = ("zone-token-signing-key-", ZONE_REVOCATIONS)
 _REVOCATIONS = "dataplane-token-revocations-"
 
 
-class Permissions(Struct, frozen=True, rename="camel"):
-    """The permissions of one zone. The defaults apply to a zone without a record.
-
-    without_token: it may connect without a token. networks: from which it may connect, in CIDR notation; () for all.
-    meshes: of which it may receive and send resources; () for all.
-    producer_policies: its policies with the role `producer` are passed on to other zones.
-    signing_keys: over Kuma's protocol, it gets the private keys that sign dataplane tokens; None if the operator has
-    not decided (see `ZoneAdmission.gets_signing_keys`).
-    separate_calls: its calls may arrive over several connections, as behind a load balancer that distributes calls.
-    own_secrets: Secrets, GlobalSecrets and Configs that it has from the time when it ran alone, as KIND/MESH/NAME. They
-    are not sent: Kuma does not replace them, and on PostgreSQL it ends the connection instead.
-    local_addresses: its ingresses may advertise loopback and link-local addresses to zones on other machines.
-    max_resources, max_bytes: of all that it stores on Global (kds/budget.py).
-    """
-
-    without_token: bool = False
-    networks: tuple[str, ...] = field(default=(), name="from")
-    meshes: tuple[str, ...] = ()
-    producer_policies: bool = False
-    signing_keys: bool | None = None
-    separate_calls: bool = False
-    own_secrets: frozenset[str] = frozenset()
-    local_addresses: bool = False
-    max_resources: Annotated[int, Meta(ge=1, le=1 << 40)] = 100_000
-    max_bytes: Annotated[int, Meta(ge=1, le=1 << 40)] = 256 << 20
+class Permissions(ZonePermissions, frozen=True):
+    """The stored permissions of one zone, with the checks that apply them."""
 
     def allows_address(self, address: str) -> bool:
         """Return whether the zone may connect from an IP address; "" stands for an unknown one."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
+
+from msgspec import Meta, field
 
 from raftmesh.api.endpoint import NO_BODY, Empty, Endpoint, Model
 
@@ -77,6 +79,63 @@ class LinkState(Model, frozen=True):
     notice: str
 
 
+class ZonePermissions(Model, frozen=True):
+    """The permissions of one zone. They are also stored in the log; the defaults apply to a zone without a record.
+
+    Attributes:
+        without_token: Whether it may connect without a token.
+        networks: The networks (CIDR) from which it may connect; empty for all.
+        meshes: The meshes whose resources it may receive and send; empty for all.
+        producer_policies: Whether its policies with the role `producer` are passed on to other zones.
+        signing_keys: Whether it gets, over Kuma's protocol, the private keys that sign dataplane tokens. None if the
+            operator has not decided.
+        separate_calls: Whether its calls may arrive over several connections, as behind a gRPC load balancer.
+        own_secrets: The Secrets, GlobalSecrets and Configs that it kept from running alone, as KIND/MESH/NAME. They
+            are not sent: Kuma does not replace them, and on PostgreSQL it ends the connection instead.
+        local_addresses: Whether its ingresses may advertise loopback and link-local addresses to other machines.
+        max_resources: The limit of the resources that it stores on Global.
+        max_bytes: The limit of their total size.
+    """
+
+    without_token: bool = False
+    networks: tuple[str, ...] = field(default=(), name="from")
+    meshes: tuple[str, ...] = ()
+    producer_policies: bool = False
+    signing_keys: bool | None = None
+    separate_calls: bool = False
+    own_secrets: frozenset[str] = frozenset()
+    local_addresses: bool = False
+    max_resources: Annotated[int, Meta(ge=1, le=1 << 40)] = 100_000
+    max_bytes: Annotated[int, Meta(ge=1, le=1 << 40)] = 256 << 20
+
+
+class ZoneLink(LinkState, frozen=True):
+    """A link, with the operator's decisions about it.
+
+    Attributes:
+        protocol: The same as `language`, which is its former name.
+        allowed_deletions: The number of confirmed deletions, by kind.
+        address: The address from which the zone connects; only Global knows it.
+        awaits_takeover: Why Global does not serve the zone until an operator confirms, or "".
+        plan: Identifies the differences that both sides hold.
+    """
+
+    protocol: str
+    allowed_deletions: dict[str, int]
+    permissions: ZonePermissions
+    address: str
+    awaits_takeover: str
+    plan: str
+
+
+class ZoneLinks(Model, frozen=True):
+    """All links. The list has the form of a page, but `next` is always None."""
+
+    total: int
+    items: list[ZoneLink]
+    next: str | None
+
+
 class JoinedGlobal(Model, frozen=True):
     """The link of a zone to Global.
 
@@ -136,6 +195,11 @@ class StoredCopies(Model, frozen=True):
     refused: list[RefusedCopy]
 
 
+LIST_ZONE_LINKS = Endpoint("GET /zone-links", NO_BODY, ZoneLinks)
+GET_ZONE_LINK = Endpoint("GET /zone-links/{zone}", NO_BODY, ZoneLink)
+# The request is a patch: it has only those members of ZonePermissions that change.
+CHANGE_PERMISSIONS = Endpoint("PUT /zone-links/{zone}/permissions", dict[str, Any], ZonePermissions)
+TAKE_OVER_ZONE = Endpoint("PUT /zone-links/{zone}/takeover", NO_BODY, Empty)
 GET_GLOBAL_LINK = Endpoint("GET /global-link", NO_BODY, JoinedGlobal)
 CHECK_GLOBAL_LINK = Endpoint("POST /global-link/check", JoinRequest, Empty)
 JOIN_GLOBAL = Endpoint("PUT /global-link", JoinRequest, Empty)

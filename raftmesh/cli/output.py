@@ -101,8 +101,8 @@ def render(document: Any, output: str) -> str:
     """Return indented JSON, or YAML with sorted keys. Imports are late, because the runner needs neither."""
     import msgspec
 
-    if isinstance(document, msgspec.Struct):
-        # Through JSON, because YAML has no tuples.
+    first = document[0] if isinstance(document, list) and document else document
+    if isinstance(first, msgspec.Struct):
         document = msgspec.json.decode(msgspec.json.encode(document))
     if output == "json":
         import orjson

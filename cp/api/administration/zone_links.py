@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -11,16 +12,15 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
-from cp.api.routing import Json, route
-from cp.api.schemas import READ, page, ref
+from cp.api.routing import Reply, route
+from cp.api.schemas import READ, schema_of
 from cp.auth.rights import Right
 from cp.confirmations import zones
 from cp.http_errors import Problem, not_found, not_valid
 from cp.net.request_body import read_object
-from cp.net.responses import json_response
 from cp.write.operations import Expect, Operation, PutOp
 from cp.zones.admission import is_zone_name
-from cp.zones.links import known_links, why_waiting
+from cp.zones.links import known_links, public_state, why_waiting
 from kds.events.limits import PROBLEMS_MAX
 from kds.link_status import (
     allowed_deletions,
@@ -37,7 +37,17 @@ from mesh.records.links import LinkStatus
 from mesh.records.links import Problem as LinkProblem
 from mesh.records.permissions import Permissions
 from mesh.view import View
+from raftmesh.api.endpoint import Empty, ResponseT
 from raftmesh.api.headers import INDEX_HEADER
+from raftmesh.api.zones import (
+    CHANGE_PERMISSIONS,
+    GET_ZONE_LINK,
+    LIST_ZONE_LINKS,
+    TAKE_OVER_ZONE,
+    ZoneLink,
+    ZoneLinks,
+    ZonePermissions,
+)
 
 TITLE = "Could not change the link"
 LISTED_MAX = 256
@@ -45,29 +55,23 @@ OWN_SECRETS_MAX = 5_000
 MESH_CHARS_MAX = 253
 
 
-@route("GET /zone-links", right=Right.READ, tag="zones", response=page(ref("ZoneLink")), parameters=READ)
-async def list_zone_links(request: web.Request, context: Context) -> Json:
+@route(LIST_ZONE_LINKS, right=Right.READ, tag="zones", parameters=READ)
+async def list_zone_links(request: web.Request, context: Context) -> ZoneLinks:
     """The links between zones and Global: state, positions, and what is not copied."""
     view = await view_for(request, context)
     documents = [document_of(link, view) for link in known_links(context.config, view)]
-    return {"total": len(documents), "items": documents, "next": None}
+    return ZoneLinks(len(documents), documents, next=None)
 
 
-@route("GET /zone-links/{zone}", right=Right.READ, tag="zones", response=ref("ZoneLink"), parameters=READ)
-async def get_zone_link(request: web.Request, context: Context, zone: str) -> Json:
+@route(GET_ZONE_LINK, right=Right.READ, tag="zones", parameters=READ)
+async def get_zone_link(request: web.Request, context: Context, zone: str) -> ZoneLink:
     """The link of one zone."""
     view = await view_for(request, context)
     return document_of(_link(context, view, zone), view)
 
 
-@route(
-    "PUT /zone-links/{zone}/permissions",
-    right=Right.OPERATE,
-    tag="zones",
-    response=ref("ZonePermissions"),
-    body=ref("ZonePermissions"),
-)
-async def change_permissions(request: web.Request, context: Context) -> web.Response:
+@route(CHANGE_PERMISSIONS, right=Right.OPERATE, tag="zones", body=schema_of(ZonePermissions))
+async def change_permissions(request: web.Request, context: Context) -> Reply[ZonePermissions]:
     """Change what a zone may do; fields that are left out stay as they are."""
     zone, body = _zone_of_global(request, context), await read_object(request)
     view = await view_for(request, context)
@@ -77,16 +81,16 @@ async def change_permissions(request: web.Request, context: Context) -> web.Resp
     if after != before:
         expect = Expect(absent=True) if stored is None else Expect(version=stored.version)
         operations.append(PutOp(ZONE_PERMISSIONS.document(after, zone), expect=expect))
-    return await _write(request, context, *operations, document=msgspec.to_builtins(after))
+    return await _write(request, context, operations, after)
 
 
-@route("PUT /zone-links/{zone}/takeover", right=Right.OPERATE, tag="zones")
-async def take_over(request: web.Request, context: Context) -> web.Response:
+@route(TAKE_OVER_ZONE, right=Right.OPERATE, tag="zones")
+async def take_over(request: web.Request, context: Context) -> Reply[Empty]:
     """Let Global serve a zone without a review, as `migrate` and `zone join` do after copying its resources."""
     zone = _zone_of_global(request, context)
     view = await view_for(request, context)
-    operations = zones.take_over(view, zone)
-    return await _write(request, context, *operations)
+    operations = list(zones.take_over(view, zone))
+    return await _write(request, context, operations, Empty())
 
 
 def _zone_of_global(request: web.Request, context: Context) -> str:
@@ -100,12 +104,12 @@ def _zone_of_global(request: web.Request, context: Context) -> str:
 
 
 async def _write(
-    request: web.Request, context: Context, *operations: Operation, document: Any = None
-) -> web.Response:
+    request: web.Request, context: Context, operations: Sequence[Operation], body: ResponseT
+) -> Reply[ResponseT]:
     if not operations:
-        return json_response(document or {})
+        return Reply(body)
     written = await context.resources.write(operations, origin_of(request, context))
-    return json_response(document or {}, 200, {INDEX_HEADER: str(written.index)})
+    return Reply(body, headers={INDEX_HEADER: str(written.index)})
 
 
 def _link(context: Context, view: View, zone: str) -> LinkStatus:
@@ -115,22 +119,21 @@ def _link(context: Context, view: View, zone: str) -> LinkStatus:
     raise not_found(f"There is no link with the zone {zone[:80]}")
 
 
-def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
+def document_of(link: LinkStatus, view: View) -> ZoneLink:
     """The record, and what the operator decided about the link. Resources of the zone that Global does not pass on
     count as withheld."""
     kept = [LinkProblem(*each.key, each.reason) for each in list_withheld(view, link.zone)]
     problems = (*link.problems, *kept[:PROBLEMS_MAX])
     link = msgspec.structs.replace(link, withheld=link.withheld + len(kept), problems=problems)
-    document: dict[str, Any] = msgspec.to_builtins(link)
-    del document["revoked"], document["revokedEpoch"]  # the value of a secret
-    return document | {
-        "protocol": link.protocol,
-        "allowedDeletions": allowed_deletions(view, link.zone),
-        "permissions": msgspec.to_builtins(permissions_of(view, link.zone)),
-        "address": holder_of(view, link.zone).address,
-        "awaitsTakeover": why_waiting(view, link.zone),
-        "plan": plan_of(link),
-    }
+    return ZoneLink(
+        **msgspec.structs.asdict(public_state(link)),
+        protocol=link.protocol,
+        allowed_deletions=allowed_deletions(view, link.zone),
+        permissions=permissions_of(view, link.zone),
+        address=holder_of(view, link.zone).address,
+        awaits_takeover=why_waiting(view, link.zone),
+        plan=plan_of(link),
+    )
 
 
 def _changed(before: Permissions, body: dict[str, Any]) -> Permissions:

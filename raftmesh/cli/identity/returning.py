@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from raftmesh.api.rollouts import RolloutStatus, StartRollout
+from raftmesh.api.zones import ZoneLink
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.following import follow, unfinished_rollout
 from raftmesh.client.client import Client
@@ -55,16 +55,16 @@ class Return:
             )
 
 
-def returns_of(client: Client, links: Sequence[Mapping[str, Any]]) -> list[Return]:
+def returns_of(client: Client, links: Sequence[ZoneLink]) -> list[Return]:
     """Return the meshes in which zones hold another CA than Global has, or in which such a rollout is unfinished.
 
     Args:
-        links: The documents of all links of Global.
+        links: All links of Global.
     """
     returns = []
     for document in client.items("/meshes"):
         mesh = document["name"]
-        is_held = any(mesh in link.get("roots", {}) for link in links)
+        is_held = any(mesh in link.roots for link in links)
         zones = client.plan_rollout(StartRollout("RestoreCA"), mesh=mesh).zones if is_held else ()
         unfinished = unfinished_rollout(client, mesh)
         if zones or (unfinished is not None and unfinished.type == "RestoreCA"):

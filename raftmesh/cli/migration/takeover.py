@@ -16,7 +16,7 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from mesh.resource import POLICY_ROLE, PRODUCER, ResourceKey
-from raftmesh.api.zones import SET_CLUSTER_ID, ClusterId
+from raftmesh.api.zones import CHANGE_PERMISSIONS, LIST_ZONE_LINKS, SET_CLUSTER_ID, TAKE_OVER_ZONE, ClusterId
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.global_source import GlobalInventory, read_global
 from raftmesh.cli.migration.initial_resources import superfluous
@@ -159,12 +159,8 @@ def _planned(
 
 def _other_zones(inventory: GlobalInventory, target: Client) -> list[str]:
     """The zones that this control plane has served, besides those of the source."""
-    links = target.items("/zone-links")
-    return [
-        each["zone"]
-        for each in links
-        if each["zone"] not in inventory.zones and not each.get("awaitsTakeover")
-    ]
+    links = target.request(LIST_ZONE_LINKS).items
+    return [link.zone for link in links if link.zone not in inventory.zones and not link.awaits_takeover]
 
 
 def _require_no_conflict(takeover: Takeover, target: Client) -> None:
@@ -237,15 +233,14 @@ def _write(
         target.request(SET_CLUSTER_ID, ClusterId(takeover.cluster_id), headers=headers)
     copied = copy_zones(target, takeover.copies, headers, progress.show)
     for move in takeover.moves:
-        path = f"/zone-links/{move.zone}"
         permissions: dict[str, Any] = {"signingKeys": True} if move.needs_signing_keys else {}
         if takeover.found.own_secrets and move.there.is_kuma:
             permissions["ownSecrets"] = takeover.found.own_secrets
         if _has_producers(takeover, move.zone):
             permissions["producerPolicies"] = True
         if permissions:
-            target.call("PUT", f"{path}/permissions", body=permissions, headers=headers)
-        target.call("PUT", f"{path}/takeover", body={}, headers=headers)
+            target.request(CHANGE_PERMISSIONS, permissions, zone=move.zone, headers=headers)
+        target.request(TAKE_OVER_ZONE, zone=move.zone, headers=headers)
     last = write(target, Migration([i for i in items if is_user_key(i.operation)]), headers, progress.show)
     written, transactions = first.written + last.written, first.transactions + last.transactions
     return Outcome(written, transactions, last.failed, first.differing), copied

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from mesh.kinds.proxies.addresses import is_local
+from raftmesh.api.zones import LIST_ZONE_LINKS, ZoneLink, ZonePermissions
 from raftmesh.cli.migration.global_source import GlobalInventory, ZoneThere
 from raftmesh.cli.migration.kuma import at
 from raftmesh.cli.tables import table
@@ -39,20 +40,20 @@ class Move(NamedTuple):
 
 def moves_of(inventory: GlobalInventory, target: Client) -> list[Move]:
     """Return the zones of the source, sorted by name."""
-    here = {str(link.get("zone")): link for link in target.items("/zone-links")}
-    return [_move(zone, here.get(zone.name, {})) for _, zone in sorted(inventory.zones.items())]
+    here = {link.zone: link for link in target.request(LIST_ZONE_LINKS).items}
+    return [_move(zone, here.get(zone.name)) for _, zone in sorted(inventory.zones.items())]
 
 
-def _move(there: ZoneThere, link: Mapping[str, Any]) -> Move:
-    permissions = at(link, "permissions")
+def _move(there: ZoneThere, link: ZoneLink | None) -> Move:
+    permissions = link.permissions if link else ZonePermissions()
     # The permissions of an earlier release, without networks, can only be changed together with those.
-    is_changeable = bool(permissions.get("from")) or not permissions.get("withoutToken")
+    is_changeable = bool(permissions.networks) or not permissions.without_token
     return Move(
         there,
-        bool(link.get("connected")),
-        str(link.get("since", "")),
-        bool(permissions.get("withoutToken")),
-        there.is_kuma and is_changeable and permissions.get("signingKeys") is None,
+        link is not None and link.connected,
+        link.since if link else "",
+        permissions.without_token,
+        there.is_kuma and is_changeable and permissions.signing_keys is None,
     )
 
 

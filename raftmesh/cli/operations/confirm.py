@@ -9,6 +9,7 @@ import click
 
 from mesh.wording import some_of
 from raftmesh.api.confirmations import Confirmed, HeldChange, HeldChangeList
+from raftmesh.api.zones import LIST_ZONE_LINKS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -121,10 +122,10 @@ def _consequences(
     client: Client, chosen: Sequence[HeldChange], ca_changes: Sequence[Return]
 ) -> Iterator[str]:
     if admitted := {change.zone for change in chosen if change.reason == "takeover"}:
-        for link in client.items("/zone-links"):
-            if link["zone"] in admitted:
-                yield f"permissions of zone {link['zone']}:"
-                yield from (f"  {line}" for line in zone_permissions.lines(link["permissions"]))
+        for link in client.request(LIST_ZONE_LINKS).items:
+            if link.zone in admitted:
+                yield f"permissions of zone {link.zone}:"
+                yield from (f"  {line}" for line in zone_permissions.lines(link.permissions))
         yield "a Kuma zone that has a token also needs `raftmesh zone allow ZONE --signing-keys`"
     for ca_change in ca_changes:
         yield f"mesh {ca_change.mesh!r}: all zones change to the CA that Global has, in three steps"
@@ -135,9 +136,9 @@ def _ca_changes(
     client: Client, selectors: Sequence[str], chosen: Sequence[HeldChange], *, force: bool
 ) -> list[Return]:
     """Return the CA changes that belong to this confirmation. Raises CommandError if they cannot be done in steps."""
-    links = list(client.items("/zone-links"))
+    links = client.request(LIST_ZONE_LINKS).items
     # A Kuma zone cannot hold differences, so it gets Global's CA as soon as it is taken over.
-    raftmesh_zones = {link["zone"] for link in links if link["protocol"] == "events"}
+    raftmesh_zones = {link.zone for link in links if link.protocol == "events"}
     admitted = {change.zone for change in chosen if change.reason == "takeover"} - raftmesh_zones
     released = {change.zone for change in chosen if change.kind in _CA_KINDS and change.zone}
     selects_all_zones = not selectors or "zone" in selectors
@@ -146,7 +147,7 @@ def _ca_changes(
     if not links or not (selects_all_zones or is_repeated or admitted or released):
         return []
     if client.call("GET", "/config").body.get("mode") != "global":
-        if released and not force and any(link["roots"] and link["connected"] for link in links):
+        if released and not force and any(link.roots and link.connected for link in links):
             raise CommandError(
                 "the Mesh or its Secrets are held, so the zone may end up with a different CA from other zones; run "
                 "this on Global, which changes it in steps, or here with --force"

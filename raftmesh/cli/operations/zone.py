@@ -6,14 +6,22 @@ Each command goes to any replica: `join`, `status` and `confirm` to either side,
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from typing import Any
 from urllib.parse import quote
 
 import click
+import msgspec
 
 from mesh.formats.durations import format_s
+from raftmesh.api.zones import (
+    CHANGE_PERMISSIONS,
+    GET_ZONE_LINK,
+    LIST_ZONE_LINKS,
+    HeldDifferences,
+    UncopiedResource,
+    ZoneLink,
+)
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -24,8 +32,6 @@ from raftmesh.cli.output import pluralize, show
 from raftmesh.cli.parameters import LIFETIME, TABLE, Decorator, Parsed, output_option, pass_flags
 from raftmesh.cli.tables import age, table
 from raftmesh.client.client import Client
-
-Document = Mapping[str, Any]
 
 TOKEN_VALID_FOR = "365d"
 COLUMNS = ("ZONE", "STATE", "SINCE", "PEER", "VERSION", "SENT", "BEHIND", "RECEIVED", "NOT COPIED", "HELD")
@@ -73,10 +79,6 @@ def _global(connection: Connection) -> Client:
     return client
 
 
-def _path(zone: str, last: str = "") -> str:
-    return f"/zone-links/{quote(zone, safe='')}{last}"
-
-
 # --- showing ---------------------------------------------------------------------------------
 
 
@@ -90,9 +92,9 @@ def status(zone: str, output: str, connection: Connection) -> int:
     The exit status is 1 if a link needs attention: it is not connected, waits, holds differences or has refusals.
     """
     client = connection.client()
-    links = [client.call("GET", _path(zone)).body] if zone else client.items("/zone-links")
+    links = [client.request(GET_ZONE_LINK, zone=zone)] if zone else client.request(LIST_ZONE_LINKS).items
     if output != "table":
-        show(output, links[0] if zone else links, *(link["zone"] for link in links))
+        show(output, links[0] if zone else links, *(link.zone for link in links))
     elif zone:
         print("\n".join(details(links[0], datetime.now(UTC))))
     elif links:
@@ -101,84 +103,86 @@ def status(zone: str, output: str, connection: Connection) -> int:
         print("there are no links with zones; `raftmesh zone join` connects a zone with Global")
     for link in links if output == "table" else ():
         for warning in warnings(link):
-            print(f"Warning: {link['zone']}: {warning}", file=sys.stderr)
-    return 1 if any(not link["connected"] or any(warnings(link)) for link in links) else 0
+            print(f"Warning: {link.zone}: {warning}", file=sys.stderr)
+    return 1 if any(not link.connected or any(warnings(link)) for link in links) else 0
 
 
-def row(link: Document, now: datetime) -> tuple[str, ...]:
+def row(link: ZoneLink, now: datetime) -> tuple[str, ...]:
     """Return a line of the table. Kuma has no positions, and numbers its resources instead."""
-    behind = f"{link['lagEvents']} ({link['lagSeconds']:.1f} s)" if link["lagEvents"] else "-"
-    with_positions = link["language"] == "events"
-    sent, received = ("sentPosition", "receivedPosition") if with_positions else ("sent", "received")
+    behind = f"{link.lag_events} ({link.lag_seconds:.1f} s)" if link.lag_events else "-"
+    with_positions = link.language == "events"
+    sent, received = (
+        (link.sent_position, link.received_position) if with_positions else (link.sent, link.received)
+    )
     return (
-        link["zone"],
+        link.zone,
         _state(link),
-        age(link["since"], now),
-        link["peer"] or "-",
-        link["peerVersion"] or "-",
-        str(link[sent]),
+        age(link.since, now),
+        link.peer or "-",
+        link.peer_version or "-",
+        str(sent),
         behind,
-        str(link[received]),
-        str(link["withheld"] + link["refused"]),
+        str(received),
+        str(link.withheld + link.refused),
         str(_held_count(link)),
     )
 
 
-def _state(link: Document) -> str:
-    if link.get("awaitsTakeover"):
+def _state(link: ZoneLink) -> str:
+    if link.awaits_takeover:
         return "awaits takeover"
-    return "connected" if link["connected"] else "not connected"
+    return "connected" if link.connected else "not connected"
 
 
-def details(link: Document, now: datetime) -> Iterator[str]:
+def details(link: ZoneLink, now: datetime) -> Iterator[str]:
     """Everything about one link, one fact a line."""
     state = _state(link)
-    yield f"zone:        {link['zone']}"
-    yield f"state:       {state}, for {age(link['since'], now)}" if link["since"] else f"state:       {state}"
-    yield f"peer:        {link['peer'] or '-'} {link['peerVersion']}".rstrip()
-    yield f"replica:     {link['replica'] or '-'}"
-    if link.get("address"):  # only Global knows it, and the permissions
-        yield f"address:     {link['address']}"
-        yield from zone_permissions.lines(link["permissions"])
-    if link.get("tokenExpires"):
-        renewal = "the zone renews it" if link["tokenRenews"] else "replace it before that"
-        yield f"token:       expires {datetime.fromtimestamp(link['tokenExpires'], UTC):%Y-%m-%d %H:%M} UTC; {renewal}"
-    if link["language"] == "events":
-        positions = f"position {link['sentPosition']}, acknowledged {link['acknowledgedPosition']}"
-        yield f"sent:        {link['sent']} events, {positions}"
-        yield f"received:    {link['received']} events, position {link['receivedPosition']}"
+    yield f"zone:        {link.zone}"
+    yield f"state:       {state}, for {age(link.since, now)}" if link.since else f"state:       {state}"
+    yield f"peer:        {link.peer or '-'} {link.peer_version}".rstrip()
+    yield f"replica:     {link.replica or '-'}"
+    if link.address:  # only Global knows it, and the permissions
+        yield f"address:     {link.address}"
+        yield from zone_permissions.lines(link.permissions)
+    if link.token_expires:
+        renewal = "the zone renews it" if link.token_renews else "replace it before that"
+        yield f"token:       expires {datetime.fromtimestamp(link.token_expires, UTC):%Y-%m-%d %H:%M} UTC; {renewal}"
+    if link.language == "events":
+        positions = f"position {link.sent_position}, acknowledged {link.acknowledged_position}"
+        yield f"sent:        {link.sent} events, {positions}"
+        yield f"received:    {link.received} events, position {link.received_position}"
     else:
-        yield f"sent:        {link['sent']} resources"
-        yield f"received:    {link['received']} resources"
-    yield f"behind:      {link['lagEvents']} events, {link['lagSeconds']:.1f} s"
-    yield f"not copied:  {link['withheld']} withheld, {link['refused']} refused"
-    for problem in link["problems"]:
-        side = "the peer: " if problem["side"] == "peer" else ""
-        yield f"  {_named(problem)}: {side}{problem['reason']}"
+        yield f"sent:        {link.sent} resources"
+        yield f"received:    {link.received} resources"
+    yield f"behind:      {link.lag_events} events, {link.lag_seconds:.1f} s"
+    yield f"not copied:  {link.withheld} withheld, {link.refused} refused"
+    for problem in link.problems:
+        side = "the peer: " if problem.side == "peer" else ""
+        yield f"  {_named(problem)}: {side}{problem.reason}"
     yield f"held:        {pluralize(_held_count(link), 'difference')}"
     yield from _held_lines(link)
 
 
-def warnings(link: Document) -> Iterator[str]:
+def warnings(link: ZoneLink) -> Iterator[str]:
     """Yield what the operator should do, if anything."""
-    if link.get("awaitsTakeover"):
-        yield str(link["awaitsTakeover"])
-    elif not link["connected"] and link["lastError"]:
-        yield str(link["lastError"])
-    elif link["connected"] and link.get("notice"):
-        yield str(link["notice"])
-    if link["refused"]:
-        yield f"{link['refused']} resources were refused; `raftmesh zone status {link['zone']}` has the reasons"
-    if kinds := sorted({each["kind"] for _, held in _held_sides(link) for each in held}):
+    if link.awaits_takeover:
+        yield link.awaits_takeover
+    elif not link.connected and link.last_error:
+        yield link.last_error
+    elif link.connected and link.notice:
+        yield link.notice
+    if link.refused:
+        yield f"{link.refused} resources were refused; `raftmesh zone status {link.zone}` has the reasons"
+    if kinds := sorted({each.kind for _, held in _held_sides(link) for each in held}):
         yield (
             f"differences of {', '.join(kinds)} are held; if they are intended, run "
-            f"`raftmesh confirm zone/{link['zone']}`"
+            f"`raftmesh confirm zone/{link.zone}`"
         )
 
 
-def _named(problem: Document) -> str:
-    name = f"{problem['mesh']}/{problem['name']}" if problem["mesh"] else problem["name"]
-    return f"{problem['kind']} {name}"
+def _named(problem: UncopiedResource) -> str:
+    name = f"{problem.mesh}/{problem.name}" if problem.mesh else problem.name
+    return f"{problem.kind} {name}"
 
 
 # --- changing --------------------------------------------------------------------------------
@@ -248,42 +252,40 @@ def remove(zone: str, output: str, connection: Connection) -> None:
 def allow(zone: str, flags: PermissionFlags, output: str, connection: Connection) -> None:
     """Change how a zone may connect, and what it gets and may send."""
     body = zone_permissions.changes(flags)
-    permissions = _global(connection).call("PUT", _path(zone, "/permissions"), body=body).body
-    if permissions["withoutToken"]:
+    permissions = _global(connection).request(CHANGE_PERMISSIONS, body, zone=zone)
+    if permissions.without_token:
         print(f"Warning: {zone_permissions.describe_exposure(zone, permissions)}", file=sys.stderr)
     text = "\n".join([f"zone:        {zone}", *zone_permissions.lines(permissions)])
-    show(output, {"zone": zone, **permissions}, text)
+    show(output, {"zone": zone, **msgspec.to_builtins(permissions)}, text)
 
 
 def _unknown(zone: str, client: Client) -> CommandError:
-    known = ", ".join(str(each["name"]) for each in client.items("/zones"))
+    known = ", ".join(str(document["name"]) for document in client.items("/zones"))
     return CommandError(f"there is no zone {zone}; known: {known or 'none'}")
 
 
-def _held_sides(link: Document) -> Iterator[tuple[str, list[Document]]]:
+def _held_sides(link: ZoneLink) -> Iterator[tuple[str, Sequence[HeldDifferences]]]:
     """Where differences are held, and which; without deletions that are confirmed and about to be done."""
-    allowed = link["allowedDeletions"]
-    own = [
-        each for each in link["held"] if each.get("changed") or each["deleted"] > allowed.get(each["kind"], 0)
-    ]
-    for side, held in (("here", own), ("by the peer", link.get("heldByPeer", []))):
+    allowed = link.allowed_deletions
+    own = [each for each in link.held if each.changed or each.deleted > allowed.get(each.kind, 0)]
+    for side, held in (("here", own), ("by the peer", link.held_by_peer)):
         if held:
             yield side, held
 
 
-def _held_count(link: Document) -> int:
+def _held_count(link: ZoneLink) -> int:
     """Return the number of differences that both sides hold."""
-    return sum(each["deleted"] + each.get("changed", 0) for _, held in _held_sides(link) for each in held)
+    return sum(each.deleted + each.changed for _, held in _held_sides(link) for each in held)
 
 
-def _held_lines(link: Document) -> Iterator[str]:
+def _held_lines(link: ZoneLink) -> Iterator[str]:
     """Yield what a confirmation would do. It names fields but no values, so it has no secrets."""
     for side, held in _held_sides(link):
         yield f"  held {side} (- delete, ~ change, + create):"
         for hold in held:
-            lines = [*(f"- {name}" for name in hold["names"]), *hold.get("changes", ())]
-            yield from (f"    {line[:2]}{hold['kind']} {line[2:]}" for line in lines)
-            if (more := hold["deleted"] + hold.get("changed", 0) - len(lines)) > 0:
-                yield f"      and {more} more of the kind {hold['kind']}"
+            lines = [*(f"- {name}" for name in hold.names), *hold.changes]
+            yield from (f"    {line[:2]}{hold.kind} {line[2:]}" for line in lines)
+            if (more := hold.deleted + hold.changed - len(lines)) > 0:
+                yield f"      and {more} more of the kind {hold.kind}"
             if any("-token-revocations" in line for line in lines):
                 yield "      tokens that were revoked would be valid again; revoke them again first"

@@ -11,6 +11,7 @@ an interrupted command is continued by running it again:
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -25,7 +26,15 @@ import msgspec
 from mesh.documents.federation import KINDS_TO_COPY, KINDS_TO_RETURN, kept_from
 from mesh.registry import KINDS
 from mesh.signing_secrets import TOKEN_KEY
-from raftmesh.api.zones import CHECK_GLOBAL_LINK, GET_GLOBAL_LINK, JOIN_GLOBAL, LEAVE_GLOBAL, JoinRequest
+from raftmesh.api.zones import (
+    CHECK_GLOBAL_LINK,
+    GET_GLOBAL_LINK,
+    GET_ZONE_LINK,
+    JOIN_GLOBAL,
+    LEAVE_GLOBAL,
+    TAKE_OVER_ZONE,
+    JoinRequest,
+)
 from raftmesh.cli.command import command
 from raftmesh.cli.common import (
     Connection,
@@ -44,6 +53,7 @@ from raftmesh.cli.resources.export import read
 from raftmesh.cli.resources.prune import key_of
 from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane, address_of
+from raftmesh.client.errors import NotFound
 
 TOKEN_VALID_FOR = "87600h"
 CERTIFICATE_BYTES_MAX = 1 << 20
@@ -247,8 +257,8 @@ def _connect(flags: JoinFlags, sides: Sides, comparison: Comparison) -> int:
     documents = [*comparison.missing, *(comparison.replacing if flags.prefer == "zone" else ())]
     _copy(sides, documents)
     print(f"copied {pluralize(len(documents), 'resource')} to Global")
-    if not sides.is_kuma:  # an earlier release has no such path, and needs no confirmation
-        sides.global_.call("PUT", f"/zone-links/{sides.name}/takeover", body={}, missing_ok=True)
+    if not sides.is_kuma:
+        sides.global_.request(TAKE_OVER_ZONE, zone=sides.name)
     sides.zone.request(JOIN_GLOBAL, body)
     return len(documents)
 
@@ -303,11 +313,11 @@ def _wait(sides: Sides, timeout_s: float) -> None:
     deadline, reason = time.monotonic() + timeout_s, "no attempt has been made yet"
     with Progress() as progress:
         while time.monotonic() < deadline:
-            response = sides.zone.call("GET", f"/zone-links/{sides.name}", missing_ok=True)
-            if response.status == 200:
-                if response.body["connected"]:
+            with contextlib.suppress(NotFound):  # this replica has not applied the join yet
+                link = sides.zone.request(GET_ZONE_LINK, zone=sides.name)
+                if link.connected:
                     return
-                reason = response.body["lastError"] or reason
+                reason = link.last_error or reason
             progress.show(f"waiting for the connection: {reason}")
             time.sleep(POLL_S)
     raise CommandError(f"{sides.name} has joined, but is not connected after {timeout_s:g} s: {reason}")

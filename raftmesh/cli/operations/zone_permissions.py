@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from raftmesh.api.zones import ZonePermissions
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names
 from raftmesh.cli.parameters import exclusive, flag
-
-_SWITCHES = {
-    "--producer-policies": "producerPolicies",
-    "--signing-keys": "signingKeys",
-    "--separate-calls": "separateCalls",
-    "--local-addresses": "localAddresses",
-}
 
 
 def _switch(name: str, text: str) -> Any:
@@ -102,20 +96,26 @@ def changes(flags: PermissionFlags) -> dict[str, Any]:
     return changed
 
 
-def lines(permissions: Mapping[str, Any]) -> Iterator[str]:
+def lines(permissions: ZonePermissions) -> Iterator[str]:
     """Yield the permissions, one fact a line."""
-    networks = ", ".join(permissions["from"]) or "any address"
-    yield f"connects:    {'without' if permissions['withoutToken'] else 'with'} a token, from {networks}"
-    yield f"meshes:      {', '.join(permissions['meshes']) or 'all'}"
-    yield f"budget:      {permissions['maxResources']} resources, {permissions['maxBytes']} bytes"
-    if allowed := [switch for switch, name in _SWITCHES.items() if permissions[name]]:
+    networks = ", ".join(permissions.networks) or "any address"
+    yield f"connects:    {'without' if permissions.without_token else 'with'} a token, from {networks}"
+    yield f"meshes:      {', '.join(permissions.meshes) or 'all'}"
+    yield f"budget:      {permissions.max_resources} resources, {permissions.max_bytes} bytes"
+    switches = {
+        "--producer-policies": permissions.producer_policies,
+        "--signing-keys": permissions.signing_keys,
+        "--separate-calls": permissions.separate_calls,
+        "--local-addresses": permissions.local_addresses,
+    }
+    if allowed := [switch for switch, is_on in switches.items() if is_on]:
         yield f"allowed:     {' '.join(allowed)}"
 
 
-def describe_exposure(zone: str, permissions: Mapping[str, Any]) -> str:
+def describe_exposure(zone: str, permissions: ZonePermissions) -> str:
     """Return what a client gets that connects in the name of a zone without a token."""
-    meshes = f"the meshes {', '.join(permissions['meshes'])}" if permissions["meshes"] else "all meshes"
+    meshes = f"the meshes {', '.join(permissions.meshes)}" if permissions.meshes else "all meshes"
     return (
-        f"every client in {', '.join(permissions['from'])} can connect as {zone}, and gets all Secrets of {meshes}, "
+        f"every client in {', '.join(permissions.networks)} can connect as {zone}, and gets all Secrets of {meshes}, "
         "including the private keys of their CAs and of dataplane tokens"
     )

@@ -64,6 +64,22 @@ def test_the_api_declarations_need_only_msgspec() -> None:
     assert packages - sys.stdlib_module_names == {"msgspec"}
 
 
+def test_commands_use_the_declared_endpoints() -> None:
+    """The response of `call` is untyped, so mypy would not notice a renamed field (ADR 176)."""
+    declared = {
+        route
+        for path in (ROOT / "raftmesh/api").glob("*.py")
+        for route in re.findall(r'Endpoint\(\s*"(\w+) ([^"]+)"', path.read_text())
+    }
+    called = {
+        route
+        for path in (ROOT / "raftmesh/cli").rglob("*.py")
+        for route in re.findall(r'\.call\(\s*"(\w+)",\s*"([^"]+)"', path.read_text())
+    }
+    # The export of the history is not JSON, and migrations forward operations that they have already encoded.
+    assert declared & called == {("GET", "/history"), ("POST", "/transactions")}
+
+
 def test_commands_send_requests_only_through_the_client() -> None:
     clients = ("aiohttp", "urllib3", "urllib.request", "http.client", "cp.net.api_client")
     users = {
