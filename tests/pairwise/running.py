@@ -171,6 +171,8 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
         """The worlds share their zone proxies, and another one may still wait for its first call to get through."""
         if (problem["type"], problem["code"]) == ("Mesh", "cuts-streams"):
             return False  # these meshes skip the default policies
+        if problem["code"] == "rollout-paused":
+            return False  # some worlds stay in the middle of a rotation or a migration
         meshes = {each["callerMesh"] for each in problem.get("calls", ())}
         return (
             problem["severity"] != "unknown"
