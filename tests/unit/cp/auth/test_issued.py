@@ -64,3 +64,13 @@ def test_a_record_is_kept_while_its_token_may_have_been_renewed() -> None:
     assert obsolete(2000 + RETAINED_S) == ["u"]
     assert obsolete(2000 + RENEWABLE_RETAINED_S) == ["a", "u"]
     assert obsolete(2000 + RENEWABLE_RETAINED_S, is_global=True) == ["u"]
+
+
+def test_a_record_outlasts_one_unrecorded_renewal() -> None:
+    renewed_until_s = 1200
+    assert not obsolete_records(view_with(TOKEN), renewed_until_s + RENEWABLE_RETAINED_S, is_global=False)
+
+
+def test_a_token_for_many_proxies_is_not_reported_as_copied() -> None:
+    shared = IssuedToken("a", "dataplane", 1000, 1100, "default", renewed_twice_s=1050)
+    assert not copied_tokens(view_with(shared), 1300)

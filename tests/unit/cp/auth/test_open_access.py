@@ -55,3 +55,9 @@ def test_global_says_that_its_zones_share_a_ca() -> None:
     config = load(None, {"RAFTMESH_MODE": "global"}).config
     assert "every zone may issue any identity" in summary(list(grants(config, view_of([mesh(mtls=MTLS)]))))
     assert "every zone" not in summary(list(grants(config, view_of([mesh()]))))
+
+
+def test_open_writes_are_reported_without_claiming_that_secrets_are_open() -> None:
+    said = summary(grants(load(None, OPEN).config, view_of([])))
+    assert "users without a role may write" in said
+    assert "access.static" not in said

@@ -14,7 +14,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from chaos.memory.store import MemoryStore
-from cp.auth.pod_tokens import PAUSE_S, PROXY_WAIT_S, UNSIGNED_REVIEWS_PER_S, PodTokens
+from cp.auth.pod_tokens import PAUSE_S, PROXY_WAIT_S, UNSIGNED_REVIEWS_PER_S, PodToken, PodTokens, refusal_in
 from cp.auth.token_watch import TokenWatch
 from cp.auth.tokens import key_document
 from cp.enrollment.problems import admission_problems, current_refusals
@@ -259,3 +259,36 @@ def test_a_refused_pod_is_a_problem_until_it_is_deleted() -> None:
         assert not list(current_refusals(world.live.view, refusal.at_s))
 
     run(scenario())
+
+
+def test_without_the_clusters_keys_no_token_counts_as_signed() -> None:
+    async def scenario() -> None:
+        world = World()
+        world.put(None, SERVICE_ACCOUNT_KEYS.key())
+        world.is_away = True
+        assert await world.verdict(of_pod(key=OTHER_KEY)) == "UNAVAILABLE"
+
+    run(scenario())
+
+
+def test_an_insight_vouches_for_no_other_token_than_its_own() -> None:
+    async def scenario() -> None:
+        world = World()
+        world.put(decode({"type": "DataplaneInsight", "mesh": "default", "name": OF_WEB.name}))
+        assert await world.verdict(of_pod(key=OTHER_KEY)) == "UNAUTHENTICATED"
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("uid", "audience", "is_refused"),
+    [("1", "raftmesh", False), ("2", "raftmesh", True), ("1", "vault", True)],
+)
+def test_a_review_must_confirm_both_the_pod_and_the_audience(
+    uid: str, audience: str, is_refused: bool
+) -> None:
+    claimed = PodToken("id", "shop", "web", "1", "default", ("raftmesh",), 0.0)
+    extra = {"authentication.kubernetes.io/pod-name": ["web"], "authentication.kubernetes.io/pod-uid": [uid]}
+    user = {"username": "system:serviceaccount:shop:default", "extra": extra}
+    status = {"authenticated": True, "user": user, "audiences": [audience]}
+    assert bool(refusal_in(status, claimed, claimed.audiences)) is is_refused

@@ -13,7 +13,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from cp.auth.private_keys import load_private_key
+from cp.auth.private_keys import _is_consistent, load_private_key
 
 E = 65537
 
@@ -61,3 +61,22 @@ def test_elliptic_curves_are_keys_too() -> None:
 def test_what_is_refused(given, reason: str | None) -> None:  # type: ignore[no-untyped-def]
     with pytest.raises(ValueError, match=reason):
         load_private_key(given())
+
+
+@pytest.mark.parametrize(
+    ("p", "n", "e", "d", "expected"),
+    [
+        (5, 55, 3, 7, True),
+        (4, 44, 7, 13, False),
+        (5, 57, 3, 7, False),
+        (5, 55, 3, 67, False),
+        (5, 55, 3, 3, False),
+    ],
+    ids=["valid", "even factor", "other modulus", "large exponent", "inverse for one factor"],
+)
+def test_each_relation_between_the_numbers_is_checked(p: int, n: int, e: int, d: int, expected: bool) -> None:
+    q = 11
+    numbers = rsa.RSAPrivateNumbers(
+        p, q, d, d % (p - 1), d % (q - 1), pow(q, -1, p), rsa.RSAPublicNumbers(e, n)
+    )
+    assert _is_consistent(numbers) is expected

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -163,3 +164,40 @@ def test_a_bound_token_is_limited_for_kuma_zones_too() -> None:
     assert bound_claims(EGRESS)["Type"] == "egress"
     assert bound_claims(GATEWAY)["Type"] == SIDECAR
     assert names_something(claims_for(proxy_type="egress"))
+
+
+@pytest.mark.parametrize(
+    ("claims", "registered", "expected"),
+    [
+        (claims_for(proxy_type="egress"), EGRESS, True),
+        (claims_for(proxy_type="egress"), WEB, False),
+        (claims_for(proxy_type="egress"), GATEWAY, False),
+        (claims_for(proxy_type="gateway"), WEB, False),
+        (claims_for(), EGRESS, True),
+        (claims_for(workload="web"), EGRESS, False),
+        (claims_for("web-1", workload="web"), EGRESS, True),
+    ],
+)
+def test_even_an_unbound_token_limits_the_type_of_its_proxy(
+    claims: Json, registered: Resource, expected: bool
+) -> None:
+    labelled = replace(registered, labels={WORKLOAD: "web"})
+    assert admits(check_own, claims | {"Binding": "none"}, labelled) is expected
+
+
+def test_a_token_covers_its_own_tags_and_the_labels_that_follow_from_its_service() -> None:
+    claims = claims_for() | {"Tags": {SERVICE_TAG: ["web"], "tier": ["gold"]}}
+    assert services_of(claims) == {"web"}
+    assert not check_own(claims, "claims", proxy(labels={WORKLOAD: "web", "tier": "gold"}), VIEW)
+
+
+def test_an_ignored_inbound_cannot_carry_another_service() -> None:
+    inbounds = [
+        {"port": 80, "tags": {SERVICE_TAG: "web"}},
+        {"port": 81, "state": "Ignored", "tags": {SERVICE_TAG: "pay"}},
+    ]
+    assert not admits(check_own, claims_for("web-1"), proxy(networking={"inbound": inbounds}))
+
+
+def test_a_token_for_a_dataplane_is_bound_to_its_name_by_default() -> None:
+    assert bound_claims(WEB)["Name"] == "web-1"

@@ -6,11 +6,14 @@ Each row is tried against the real check of a stream (`TokenAdmission`), with si
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from cp.auth.tokens import dataplane_claims, sign, user_claims, zone_claims
+from cp.auth.proxy_claims import check_zone_proxy
+from cp.auth.tokens import InvalidToken, dataplane_claims, sign, user_claims, zone_claims
+from mesh.documents.codec import decode
 from tests.support.cp.proxies.server.stream_authorization import NOW, PEM, admission
 from xds.config_source import NodeInfo, StreamRefused
 
@@ -125,3 +128,11 @@ def test_a_proxy_cannot_claim_another_zone() -> None:
     node = NodeInfo("default.p", metadata={"dataplane.resource": json.dumps(document)})
     with pytest.raises(StreamRefused, match="is 'global'"):
         admission().check(node, {"authorization": sign(PEM, "1", of_mesh(), NOW, 60)})
+
+
+def test_a_proxy_cannot_connect_as_the_synced_ingress_of_another_zone() -> None:
+    synced = decode(
+        {"type": "ZoneIngress", "name": "i", "zone": "west", "labels": {"kuma.io/origin": "global"}}
+    )
+    with pytest.raises(InvalidToken, match="belongs to zone 'west'"):
+        check_zone_proxy("east", replace(synced, version=5))

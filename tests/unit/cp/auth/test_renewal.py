@@ -11,12 +11,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chaos.stored_resources import view_of
-from cp.auth.renewal import NotRenewable, lifetime_s, renew
+from cp.auth.renewal import NotRenewable, lifetime_s, refusal_reason, renew
 from cp.auth.revocations import Revocations
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import (
     SKEW_S,
     USER,
+    ZONE,
     InvalidToken,
     issue,
     key_document,
@@ -114,3 +115,11 @@ def test_what_cannot_be_renewed_is_said_from_the_start() -> None:
             renew(at, keys, token, NOW, offline, is_issuer=is_issuer)
     with pytest.raises(NotRenewable, match="enableRenewal"):
         renew(view(), KEYS, FIRST, NOW, stream_verifier(ProxyToken(enable_renewal=False), ""), is_issuer=True)
+
+
+@pytest.mark.parametrize("claims", [{"jti": "id"}, {"iat": 100}])
+def test_a_token_that_could_not_be_revoked_in_every_way_is_not_renewed(claims: dict[str, object]) -> None:
+    token = jwt.encode(claims, None, "none")
+    assert "jti or iat" in refusal_reason(
+        View.empty(), ZONE, token, claims, Verifier(True, {}), is_issuer=True
+    )

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chaos.builders import secret
 from chaos.stored_resources import view_of
 from cp.auth import roles
 from cp.auth.roles import Edit, Rules, rules_of
@@ -336,3 +337,88 @@ def test_a_qualifier_covers_only_the_sections_that_it_names() -> None:
     assert not created(only_from, timeout(MESH, [MESH], []))
     assert created(rules({"access": WRITES, "when": [to, sources]}), timeout(MESH, [backend], [backend]))
     assert not created(only_to, timeout(MESH, [backend | {"labels": {"app": "payments"}}], []))
+
+
+@pytest.mark.parametrize("limit", [{"types": ["MeshTimeout"]}, {"names": ["p"]}, {"mesh": "default"}])
+def test_a_rule_with_any_limit_makes_no_administrator(limit: Json) -> None:
+    assert not roles.may_everything(rules({"access": WRITES, **limit}))
+
+
+@pytest.mark.parametrize(
+    ("destination", "source", "expected"),
+    [
+        ("a", "b", True),
+        ("c", "d", True),
+        ("x", "y", True),
+        ("a", "d", False),
+        ("a", "y", False),
+        ("x", "b", False),
+    ],
+)
+def test_the_halves_of_different_pairs_cannot_be_combined(
+    destination: str, source: str, expected: bool
+) -> None:
+    pairs = [{"to": "a", "from": "b"}, {"to": "c", "from": "d"}, {"to": "x"}, {"from": "y"}]
+    when = [{side: {"targetRef": service(name)} for side, name in pair.items()} for pair in pairs]
+    policy = timeout(MESH, [service(destination)], [service(source)])
+    assert created(rules({"access": WRITES, "when": when}), policy) is expected
+
+
+def test_a_qualifier_grants_no_kind_that_lacks_its_fields() -> None:
+    assert not created(rules({"access": WRITES, "when": [{"targetRef": MESH}]}), decode(secret("s", b"x")))
+    pair = {"to": {"targetRef": MESH}, "from": {"targetRef": MESH}}
+    assert not created(rules({"access": WRITES, "when": [pair]}), permission(MESH, MESH))
+    assert not roles.may_generate(
+        rules({"access": ["GENERATE_DATAPLANE_TOKEN"], "when": [pair]}), "GENERATE_DATAPLANE_TOKEN"
+    )
+
+
+WEB_SUBSET = {"kind": "MeshServiceSubset", "name": "web"}
+WEB_BY_LABEL = {"kind": "MeshService", "labels": {"app": "web"}}
+OTHER_MESH = {"tags": {"kuma.io/mesh": "other"}}
+
+
+@pytest.mark.parametrize(
+    ("allowed", "added", "expected"),
+    [
+        (WEB_SUBSET, {"tags": {"version": "1"}}, True),
+        (WEB_SUBSET, {"tags": {"kuma.io/service": "pay"}}, False),
+        (WEB_SUBSET, OTHER_MESH, False),
+        (WEB_SUBSET | OTHER_MESH, {}, True),
+        (WEB_BY_LABEL, {"name": "pay"}, False),
+    ],
+)
+def test_an_added_field_may_narrow_a_target_but_not_replace_it(
+    allowed: Json, added: Json, expected: bool
+) -> None:
+    assert (
+        created(rules({"access": WRITES, "when": [{"targetRef": allowed}]}), permission(allowed | added))
+        is expected
+    )
+
+
+@pytest.mark.parametrize(
+    ("backend", "expected"),
+    [
+        (WEB_SUBSET, True),
+        ({"kind": "MeshExternalService", "name": "web"}, False),
+        (service("web") | {"namespace": "shop"}, False),
+    ],
+)
+def test_a_route_does_not_lead_to_a_namesake_of_the_allowed_service(backend: Json, expected: bool) -> None:
+    when = [{"to": {"targetRef": service("web") | {"namespace": ""}}}]
+    to = [{"targetRef": service("web"), "rules": [{"default": {"backendRefs": [backend]}}]}]
+    route = decode({"type": "MeshTCPRoute", "mesh": "default", "name": "r", "spec": {"to": to}})
+    assert created(rules({"access": WRITES, "when": when}), route) is expected
+
+
+@pytest.mark.parametrize(
+    ("pattern", "name", "expected"), [("a*a", "aa", True), ("a*a", "a", False), ("a*b*b", "ab", False)]
+)
+def test_a_token_pattern_limits_the_workload_too_and_uses_no_character_twice(
+    pattern: str, name: str, expected: bool
+) -> None:
+    when = [{"dpToken": {"tags": [{"name": "kuma.io/service", "value": pattern}]}}]
+    granted = rules({"access": ["GENERATE_DATAPLANE_TOKEN"], "when": when})
+    tags = {"kuma.io/service": [name], "kuma.io/workload": [name]}
+    assert roles.may_generate(granted, "GENERATE_DATAPLANE_TOKEN", "default", tags) is expected

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import time
+from typing import Any
 
 import jwt
 import pytest
 from cryptography.hazmat.primitives import serialization
 
 from chaos.stored_resources import view_of
-from cp.auth.token_keys import verifier
-from cp.auth.tokens import USER, InvalidToken, key_document, new_key
+from cp.auth.private_keys import load_private_key
+from cp.auth.token_keys import Verifier, verifier
+from cp.auth.tokens import SKEW_S, USER, ZONE, InvalidToken, Keys, key_document, new_key, of_dataplanes
 from cp.runtime.settings.api_server import PublicKey, Validator
 from cp.runtime.settings.ports import Unusable
+from mesh.records import READMITTED_TOKENS
+from mesh.resource import Resource
 from mesh.view import View
 
 PEM = new_key()
@@ -59,3 +63,40 @@ def test_keys_of_the_log_can_be_switched_off() -> None:
 def test_keys_that_are_none(key: PublicKey, reason: str) -> None:
     with pytest.raises(Unusable, match=reason):
         verifier(Validator(public_keys=(key,)), "v")
+
+
+def is_valid(
+    claims: dict[str, Any], now_s: int, *records: Resource, keys: Keys = USER, **options: bool
+) -> bool:
+    """Verify a token with settings that let an open stream outlive its token."""
+    lenient = Verifier(use_secrets=False, public={"": {"1": PUBLIC}}, closes_on_expiry=False)
+    token = jwt.encode(claims, load_private_key(PEM), "RS256", headers={"kid": "1"})
+    try:
+        lenient.verify(View.of(records), keys, token, now_s, **options)
+    except InvalidToken:
+        return False
+    return True
+
+
+def test_a_token_is_valid_between_its_times_with_some_clock_skew() -> None:
+    claims = {"nbf": 100, "exp": 200}
+    times = (99 - SKEW_S, 100 - SKEW_S, 200 + SKEW_S, 201 + SKEW_S)
+    assert [is_valid(claims, now_s) for now_s in times] == [False, True, True, False]
+    assert is_valid(claims, 1000, is_open=True)
+    assert not is_valid({}, 0)
+
+
+def test_a_waiver_of_the_expiry_covers_one_token_for_a_limited_time() -> None:
+    waiver = READMITTED_TOKENS.resource({"waived": 1000}, USER.revocations)
+    assert is_valid({"jti": "waived", "exp": 100}, 999, waiver)
+    assert not is_valid({"jti": "waived", "exp": 100}, 1000, waiver)
+    assert not is_valid({"jti": "another", "exp": 100}, 999, waiver)
+
+
+@pytest.mark.parametrize(
+    ("claim", "expected"),
+    [("Groups", [USER]), ("Zone", [ZONE]), ("Mesh", [of_dataplanes("m")]), ("Join", [])],
+)
+def test_a_shared_key_does_not_make_a_token_valid_as_another_type(claim: str, expected: list[Keys]) -> None:
+    all_keys = (USER, ZONE, of_dataplanes("m"))
+    assert [keys for keys in all_keys if is_valid({claim: "x", "exp": 100}, 0, keys=keys)] == expected

@@ -11,6 +11,7 @@ import pytest
 from chaos.stored_resources import view_of
 from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import (
+    ZONE,
     InvalidToken,
     NoSigningKey,
     issue,
@@ -22,6 +23,7 @@ from cp.auth.tokens import (
     user_claims,
     verify,
 )
+from mesh.signing_secrets import KNOWN_TO_ZONE
 from mesh.view import View
 
 
@@ -95,3 +97,17 @@ def test_a_token_cannot_move_the_time_of_its_check_beyond_the_clocks_bounds(
     begins_s: object, expected_s: int
 ) -> None:
     assert time_for(jwt.encode({"nbf": begins_s}, None, "none"), (100, 200)) == expected_s
+
+
+def test_the_error_for_a_token_of_the_wrong_type_names_both_types() -> None:
+    token = jwt.encode({"Zone": "east"}, None, "none")
+    with pytest.raises(InvalidToken, match="this is a zone token, but a dataplane token is required"):
+        verify(View.empty(), of_dataplanes("default"), token, NOW)
+    with pytest.raises(InvalidToken, match=r"key id '0'$"):
+        verify(View.empty(), ZONE, token, NOW)
+
+
+def test_a_key_that_a_zone_also_has_is_recognized() -> None:
+    shared = view_of([key_document(ZONE, PEM) | {"labels": {KNOWN_TO_ZONE: "east"}}])
+    assert ZONE.known_to_zone(shared, "1") == "east"
+    assert not ZONE.known_to_zone(shared, "2")

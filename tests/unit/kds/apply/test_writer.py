@@ -133,8 +133,6 @@ async def test_a_hold_ends_if_the_sender_no_longer_lists_its_kind(zone: Destinat
 
 
 async def test_a_deleted_mesh_stays_if_a_proxy_registers_at_the_same_time(zone: Destination) -> None:
-    unused = from_global(mesh("unused"))
-    await put(zone, unused)
     writer = connect(zone)
     await writer.settle()
     await asyncio.gather(
@@ -173,3 +171,39 @@ async def test_a_removed_link_writes_nothing(zone: Destination) -> None:
     with pytest.raises(CallRefused, match="removed or replaced"):
         await writer.write(full_list(NEW))
     assert not has(zone, NEW)
+
+
+async def test_all_transactions_of_a_large_message_are_committed(
+    zone: Destination, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(writer_module, "WRITES_PER_TXN", 1)
+    await connect(zone).write(full_list(NEW, OTHER))
+    assert has(zone, NEW)
+    assert has(zone, OTHER)
+
+
+async def test_a_write_conflict_is_not_mistaken_for_a_removed_link(zone: Destination) -> None:
+    sent = from_global(mesh("shop", skipCreatingInitialPolicies=["*"]))
+    await asyncio.gather(
+        zone.store.submit(transaction_of(from_global(mesh("shop")))),
+        connect(zone).write(Message("Mesh", [sent])),
+    )
+    assert has(zone, sent)
+
+
+async def test_an_explicit_deletion_needs_no_confirmation(zone: Destination) -> None:
+    strict = from_global(policy("MeshTLS", "strict"))
+    await put(zone, strict)
+    await connect(zone).write(Message("MeshTLS", [], [strict.key]))
+    assert not has(zone, strict)
+
+
+async def test_another_global_control_plane_replaces_a_policy_only_by_a_later_edit(zone: Destination) -> None:
+    await put(zone, OLD)
+    hold = LinkHold(from_global=True)
+    hold.meet_other_global()
+    writer = CopyWriter("east", FromGlobal(), zone, (), hold)
+    await writer.write(full_list(NEW))
+    assert has(zone, OLD)
+    await writer.write(Message(NEW.kind, [NEW]))
+    assert has(zone, NEW)

@@ -24,6 +24,7 @@ from kube.source.controller import CONTROLLER, FORBIDDEN_WAIT_S, Translators
 from kube.source.translation import Inputs, Lifecycle, Patch, Translation, Translator
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import decode
+from mesh.documents.ownership import SOURCE_KIND
 from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_COPIED, KUBERNETES_STATUS
 from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of
@@ -387,3 +388,53 @@ async def test_objects_that_arrive_together_share_a_budget_and_wait_for_room() -
         assert "access.ownerBudgetMib" in dict(world.cluster.patches)[waiting]
         await world.event(POLICIES, Ref("a", stored), None)
         assert world.names(kind) == {waiting}
+
+
+@virtual_time
+async def test_a_resource_from_a_kind_that_is_no_longer_translated_is_held() -> None:
+    async with running() as world:
+        await world.start()
+        await world.write(decode(policy("p").document | {"labels": {SOURCE_KIND: "Removed"}}))
+        assert world.names("MeshTimeout") == {"p"}
+        assert world.problems() == {"kubernetes-deletions-held"}
+
+
+@virtual_time
+async def test_nothing_is_deleted_by_a_list_whose_watch_has_failed_since() -> None:
+    async with running() as world:
+        await world.start(pods=(pod("web"),))
+        await world.lead()
+        world.cluster.caches[PODS].replace("a", {})
+        world.cluster.caches[PODS].set_problem("a", Failure("unreachable", "timeout"))
+        await world.settle()
+        assert world.names("Dataplane") == {"web"}
+
+
+@virtual_time
+async def test_a_new_log_gets_no_pods_before_it_has_a_mesh() -> None:
+    async with running() as world:
+        await world.lead()
+        await world.list(MESHES)
+        await world.list(POLICIES)
+        assert PODS not in world.cluster.caches
+
+
+@virtual_time
+async def test_the_first_stage_of_the_sync_ends_only_after_all_policies_are_stored() -> None:
+    async with running() as world:
+        await world.lead()
+        await world.list(MESHES, mesh())
+        await world.list(POLICIES, *(policy(name) for name in "pqr"))
+        view = world.live.view
+        assert KUBERNETES_COPIED.version(view) > max(stored.version for stored in view.list("MeshTimeout"))
+
+
+@virtual_time
+async def test_an_object_that_loses_its_name_to_another_is_not_reported_as_stored() -> None:
+    async with running() as world:
+        await world.start((policy("p"),))
+        await world.event(POLICIES, Ref("a", "same"), policy("p"))
+        await world.event(POLICIES, Ref("a", "rival"), policy("p", "9s"))
+        statuses = dict(world.cluster.patches)
+        assert statuses["same"] == "stored"
+        assert "the name belongs to" in statuses["rival"]

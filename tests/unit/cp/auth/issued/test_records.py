@@ -32,7 +32,7 @@ def is_revoked(record: IssuedToken, revocations: Revocations, keys: Keys = ZONE)
 
 def test_a_record_is_revoked_by_name_or_issuer_in_the_list_of_its_type() -> None:
     by_name = Revocations().with_name("east", 2000)
-    assert is_revoked(RECORD, by_name)
+    assert is_revoked(record_of(unverified_claims(TOKEN)), by_name)
     assert not is_revoked(RECORD, by_name, USER)
     assert is_revoked(RECORD, Revocations().with_issuer("global/ann", 2000))
 
