@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-import subprocess
 import tomllib
 from collections.abc import Iterator
+from pathlib import Path
 
 from tests.support.paths import ROOT
 
@@ -15,14 +15,25 @@ _PATH = re.compile(r"(?<![\w-])(?<!\w/)docs/([\w/.#-]*\w)")
 _COMMAND = re.compile(r"raftmesh docs ([a-z][\w/#-]*)")
 
 
+def files() -> Iterator[Path]:
+    """Yield the files of the repository, without build output. This does not ask git, which may not be installed."""
+    packages = {marker.parent.name for marker in ROOT.glob("*/__init__.py")}
+    others = {".ci", ".github", "changelog.d", "compose", "deploy", "docs", "findings", "scripts", "tests"}
+    for pattern in ("*.md", "*.toml", "*.yml", "*file", *(f"{folder}/**/*" for folder in packages | others)):
+        for path in ROOT.glob(pattern):
+            if path.is_file() and {"__pycache__", "results"}.isdisjoint(path.relative_to(ROOT).parts):
+                yield path
+
+
 def references() -> Iterator[tuple[str, str]]:
     """Yield the location and the target, relative to the documentation folder, of each reference in any file."""
-    command = ["git", "grep", "--no-index", "--exclude-standard", "-I", "--line-number", "docs"]
-    for line in subprocess.check_output(command, cwd=ROOT, text=True).splitlines():
-        file, number, text = line.split(":", 2)
-        text = text.replace('" / "', "/")  # Join the parts of a pathlib expression.
-        for target in _PATH.findall(text) + _COMMAND.findall(text):
-            yield f"{file}:{number}", target
+    for path in files():
+        for number, line in enumerate(path.read_bytes().splitlines(), 1):
+            if b"docs" not in line:
+                continue
+            text = line.decode(errors="replace").replace('" / "', "/")  # Join the parts of a pathlib path.
+            for target in _PATH.findall(text) + _COMMAND.findall(text):
+                yield f"{path.relative_to(ROOT)}:{number}", target
 
 
 def exists(target: str) -> bool:
