@@ -136,6 +136,9 @@ nav:
   - design/kubernetes.md
   - design/security.md
   - design/traffic.md
+  - design/analysis.md
+  - design/rollouts.md
+  - design/api.md
   - design/*
   - design/guarantees.md
   - Development:
