@@ -19,11 +19,11 @@ class Write(NamedTuple):
     """The transaction that is being analyzed.
 
     Attributes:
-        before: The state before it.
-        sent: The documents as the client sent them.
-        unidentified: The proxies that it leaves without an identity, by the written resource that causes this.
+        before: The stored resources before the transaction.
+        sent: The documents as the client sent them, before the control plane added any fields.
+        unidentified: For each written resource, the proxies that it would leave without a certificate, with the reason.
         is_single: Whether the client can write only one resource at a time, as with PUT and DELETE.
-        is_dry_run: Whether it is only planned.
+        is_dry_run: Whether the transaction is only previewed, and will not be stored.
     """
 
     before: Reader
@@ -40,7 +40,7 @@ class Write(NamedTuple):
 
 @dataclass
 class AnalysisContext:
-    """One state of the resources, with the intermediate results of its analysis. Not thread-safe.
+    """A snapshot of the resources, with a cache for results that several analyzers need. Not thread-safe.
 
     Attributes:
         view: The resources; during a write, the state after the whole transaction.

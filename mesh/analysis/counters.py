@@ -1,4 +1,4 @@
-"""The one table of Envoy's statistics that show why requests fail, and the diagnostics that follow from it (ADR 91).
+"""Turn the Envoy statistics that show why requests fail into diagnostics (ADR 91).
 
 https://www.envoyproxy.io/docs/envoy/latest/configuration/upstream/cluster_manager/cluster_stats
 """
@@ -21,14 +21,17 @@ MATCHED_MAX = 10_000
 
 
 class Symptom(NamedTuple):
-    """One kind of failure, and the statistics that show it.
+    """One kind of request failure, and the Envoy counters that show it.
 
     Attributes:
-        scope: The pattern of the beginning of a statistic's name. Its group is the cluster or listener.
-        names: The ends of the name.
-        message: Follows the count. `{}` stands for the cluster or listener.
-        reason: The same without names, for a reader who has chosen the cluster.
-        severity: "info" for what also happens in a healthy mesh.
+        code: The code of the resulting diagnostic.
+        scope: A regular expression for the prefix of the counter's name. It captures the cluster or listener name.
+        names: The possible suffixes of the counter's name, such as "upstream_rq_timeout".
+        message: The text shown after the count, such as "requests to {} timed out". `{}` is replaced with the captured
+            name.
+        reason: A description without the count and the name, for output that already shows the cluster.
+        remedy: The advice to the operator.
+        severity: "info" if the counter also grows in a healthy mesh.
     """
 
     code: str
@@ -168,13 +171,13 @@ def parse_statistics(text: str) -> Statistics:
 
 
 def application_addresses(clusters: str) -> Mapping[str, str]:
-    """Return the address of each application by the name in its statistics, from a response of Envoy's `/clusters`."""
+    """Map the stats name of each local application's cluster to its address, given Envoy's `/clusters` output."""
     pattern = r"^((?:localhost:|self_inbound_)[^:\s]{1,300})::(\S{1,300})::cx_total::"
     return {name.replace(":", "_"): address for name, address in re.findall(pattern, clusters, re.MULTILINE)}
 
 
 def diagnose_gauges(proxy: Subject, statistics: Statistics) -> Iterator[Diagnostic]:
-    """Yield what the gauges of an Envoy say about its present state."""
+    """Report a lost xDS stream, warming listeners, open circuit breakers and clusters without healthy endpoints."""
     if statistics.get("control_plane.connected_state") == 0:
         message = "Envoy has no stream to a control plane: it keeps its last configuration"
         yield Diagnostic("error", "connection", *proxy, message, "", "see the log of its runner")
@@ -201,10 +204,10 @@ def diagnose_gauges(proxy: Subject, statistics: Statistics) -> Iterator[Diagnost
 def diagnose_counters(
     proxy: Subject, statistics: Statistics, addresses: Mapping[str, str]
 ) -> Iterator[Diagnostic]:
-    """Yield the failures that an Envoy has counted since it started. They are no errors, because they may be old.
+    """Yield the failures that an Envoy has counted since it started. They may be old, so none is rated an error.
 
     Args:
-        addresses: The result of `application_addresses`; may be empty.
+        addresses: Application addresses by cluster name. Messages show the address instead of the name if it is known.
     """
     suspects = (name for name, count in statistics.items() if count and name.endswith(_ALL_NAMES))
     for name in islice(suspects, MATCHED_MAX):

@@ -13,7 +13,7 @@ from raftmesh.api.problems import Diagnostic, Severity
 __all__ = ["Diagnostic", "Subject", "about", "by_urgency", "diagnostic"]
 
 Subject = tuple[str, str, str, str]
-"""What a diagnostic is about: its type, mesh, name and zone."""
+"""The type, mesh, name and zone of the resource or service that a diagnostic is about."""
 
 
 def diagnostic(
@@ -24,7 +24,12 @@ def diagnostic(
     service: str = "",
     instances: tuple[str, ...] = (),
 ) -> Diagnostic:
-    """Return a diagnostic with the severity and remedy that CODES has for its code."""
+    """Create a diagnostic with the default severity and remedy of its code.
+
+    Args:
+        message: The text that follows the subject's name, such as "selects no proxy".
+        detail: Further information, such as Envoy's error message.
+    """
     severity, remedy = CODES[code]
     return Diagnostic(severity, code, *subject, message, detail, remedy, service, instances)
 
@@ -37,6 +42,6 @@ def about(resource: Resource, code: str, message: str, detail: str = "") -> Diag
 
 
 def by_urgency(diagnostics: Iterable[Diagnostic]) -> list[Diagnostic]:
-    """Return the diagnostics by severity, and then in the order of CODES."""
+    """Sort diagnostics with the most severe first. The order of the table CODES breaks ties."""
     ranks = {code: rank for rank, code in enumerate(CODES)}
     return sorted(diagnostics, key=lambda each: (get_args(Severity).index(each.severity), ranks[each.code]))

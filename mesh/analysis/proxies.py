@@ -1,6 +1,6 @@
-"""One proxy in one row: what its resource and its insight say together.
+"""Summarize a proxy from its resource and its insight, the status resource that records its xDS streams.
 
-Kuma's status (mesh/overview.py) calls a proxy online while it rejects its configuration. This one does not.
+Kuma's status (mesh/overview.py) is "online" even while a proxy rejects its configuration. Here it is "rejecting".
 """
 
 from __future__ import annotations
@@ -26,18 +26,23 @@ _NONE = ("", "0")
 
 
 class ProxySummary(ProxyState, frozen=True, kw_only=True):
-    """The state of a proxy, with the types of the parts that come from its insight."""
+    """The API's `ProxyState`, with precise types for the fields that are copied from the proxy's status resource."""
 
     rejections: tuple[RejectedResource, ...]
     duplicate: DuplicateProxy | None = None
 
     def serves(self, service: str) -> bool:
-        """Return whether it is connected, and ready for traffic to one of its services."""
+        """Return whether the proxy is connected and ready for traffic to `service`, which must be one of its own."""
         return self.status not in ("offline", "unready") and service not in self.unready_services
 
 
 def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> ProxySummary:
-    """Return the row of a proxy. own_zone: for proxies that name no zone."""
+    """Summarize a proxy's connection state, readiness, versions and certificate.
+
+    Args:
+        insight: The proxy's status resource, or None if it has none yet.
+        own_zone: The control plane's zone, which is assumed if the proxy names none.
+    """
     stream = _current_stream(insight)
     is_connected = bool(stream.connect_time and not stream.disconnect_time)
     rejections = rejections_of(stream.status) if stream.status and is_connected else ()
@@ -74,16 +79,17 @@ def zone_of(resource: Resource, own_zone: str) -> str:
 
 
 def _current_stream(insight: Resource | None) -> DiscoverySubscription:
-    """The newest open stream, else the newest one, else an empty one."""
+    """Return a proxy's newest open xDS stream, or else its newest closed one, or else an empty placeholder."""
     streams = insight.spec.subscriptions if insight is not None else ()
     candidates = [each for each in streams if each.connect_time and not each.disconnect_time] or streams
     return candidates[-1] if candidates else DiscoverySubscription()
 
 
 def rejections_of(status: DiscoverySubscriptionStatus) -> tuple[RejectedResource, ...]:
-    """Return what a proxy rejects on a stream.
+    """Return the xDS resources that a proxy currently rejects (NACKs) on a stream.
 
-    Kuma only counts responses. That proves a present rejection if none of a type was ever accepted.
+    A Kuma control plane records only counts of ACKs and NACKs. For its proxies, a resource type is reported if it has
+    been rejected and never accepted.
     """
     counted = {"Cluster": status.cds, "Endpoints": status.eds, "Listener": status.lds, "Routes": status.rds}
     return status.rejections or tuple(

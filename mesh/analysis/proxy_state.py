@@ -29,7 +29,7 @@ _HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies
 
 
 def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
-    """Yield the diagnostics of all services and proxies. now_s: Unix seconds."""
+    """Yield the health, certificate and token problems of all services and proxies at the Unix time `now_s`."""
     for service in topology.services:
         yield from _of_service(service)
     for key, proxy in topology.proxies.items():
@@ -38,7 +38,7 @@ def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
 
 
 def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -> Iterator[Diagnostic]:
-    """Yield the connected proxies without a certificate that will get none, in meshes with MeshIdentities."""
+    """In meshes that use MeshIdentities, report each connected proxy that has no certificate and cannot get one."""
     meshes = {mesh.name for mesh in reader.list("Mesh") if has_issuing_identity(reader, mesh.name)}
     for key, proxy in topology.proxies.items() if meshes else ():
         is_suspect = key.mesh in meshes and proxy.status != "offline" and not proxy.certificate_expires
@@ -47,7 +47,7 @@ def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -
 
 
 def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Diagnostic]:
-    """Yield the unreachable proxies of a zone that are kept beyond the retention time."""
+    """Report the unreachable proxies of a zone whose automatic deletion is overdue, but suspended for safety."""
     for mesh in sorted({key.mesh for key, proxy in topology.proxies.items() if proxy.status == "offline"}):
         for key, _, hold in unreachable_proxies(reader, mesh, zone):
             if hold is not None:
@@ -57,7 +57,11 @@ def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Dia
 
 
 def untrusted_zones(reader: Reader, zone: str) -> Iterator[Diagnostic]:
-    """Yield the zones whose certificates other zones refuse. zone: the own one; "" on Global."""
+    """Report the zones whose proxy certificates are rejected by other zones.
+
+    Args:
+        zone: The control plane's zone, or "" on Global.
+    """
     for mesh in reader.list("Mesh"):
         for other, domain in _untrusted_domains(reader, mesh.name, zone):
             message = (
@@ -67,7 +71,7 @@ def untrusted_zones(reader: Reader, zone: str) -> Iterator[Diagnostic]:
 
 
 def failed_resources(reader: Reader) -> Iterator[Diagnostic]:
-    """Yield the resources that are quarantined, or from which something cannot be derived."""
+    """Report the resources that are quarantined, or that caused an error when configuration was computed from them."""
     for key, failure in failures(reader).items():
         code = "quarantined" if failure.quarantined else "derivation-failed"
         yield diagnostic(code, (*key, ""), failure.message, failure.error)
@@ -149,9 +153,13 @@ def _seconds(time: str) -> float:
 
 
 def _untrusted_domains(reader: Reader, mesh: str, own_zone: str) -> Iterator[tuple[str, str]]:
-    """(zone, trust domain) of the proxies whose certificates another zone refuses. own_zone: "" on Global.
+    """Yield the zone and trust domain of the proxies whose certificates another zone rejects.
 
-    None during a rollout, which writes the MeshTrusts itself. See "Zones" in docs/security/identity.md.
+    Nothing is reported during a CA rollout, which writes the MeshTrusts itself. See "Zones" in
+    docs/security/identity.md.
+
+    Args:
+        own_zone: The control plane's zone, or "" on Global.
     """
     trusts = reader.list("MeshTrust", mesh)
     if trusts and rollout_of(reader, mesh) is None:
@@ -166,7 +174,10 @@ def _untrusted_domains(reader: Reader, mesh: str, own_zone: str) -> Iterator[tup
 def _untrusted_on_global(
     reader: Reader, mesh: str, trusts: Sequence[Resource[MeshTrust]]
 ) -> Iterator[tuple[str, str]]:
-    """A zone trusts the CAs of its own MeshTrusts, and those of Global's. It has a CA also without any proxy."""
+    """Yield the zone and trust domain of each zone CA that not all zones trust.
+
+    A zone trusts the CAs in its own MeshTrusts and in those written on Global.
+    """
     trusted: dict[str, set[tuple[str, bytes]]] = {}
     for trust in trusts:
         pems = (bundle.pem.value.encode() for bundle in trust.spec.ca_bundles if bundle.pem is not None)
@@ -175,6 +186,7 @@ def _untrusted_on_global(
     shared = trusted.pop("", set())
     by_all = shared | set.intersection(*trusted.values()) if trusted else shared
     for zone, own in trusted.items():
+        # A zone creates its CA even if it has no proxies, but then no request can fail.
         if own - by_all and any(each.zone == zone for each in reader.list("Dataplane", mesh)):
             yield from ((zone, domain) for domain, _ in own - by_all)
 
@@ -182,7 +194,10 @@ def _untrusted_on_global(
 def _untrusted_in_zone(
     reader: Reader, mesh: str, zone: str, trusts: Sequence[Resource[MeshTrust]]
 ) -> Iterator[tuple[str, str]]:
-    """A zone knows the other zones' trust domains from their services, but not their CAs."""
+    """Yield the zone and trust domain of each remote MeshService for whose SPIFFE IDs this zone has no MeshTrust.
+
+    Only trust domains are compared, because a zone does not know the CAs of other zones.
+    """
     known = {trust.spec.trust_domain for trust in trusts}
     for service in MESH_SERVICE.list(reader, mesh):
         ids = (each.value for each in service.spec.identities or () if each.type == "SpiffeID")

@@ -5,7 +5,7 @@
         '''Report an external service that no proxy can reach.'''
 
 `lint`, writes, statuses, `/problems` and `doctor` select analyzers by these declarations, so a new analyzer appears
-wherever its needs can be met.
+wherever the data that it reads is available.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ Wording = Callable[[Resource, Diagnostic], str]
 
 
 class Needs(IntEnum):
-    """The data that an analyzer reads. Up to PROXIES, it is called with one resource and an `AnalysisContext`."""
+    """The scope of the data that an analyzer reads, which decides where it can run.
+
+    An analyzer with the scope DOCUMENT, RELATED, VIEW or PROXIES is called with one resource and an `AnalysisContext`.
+    """
 
     DOCUMENT = auto()
     """The resource, its Mesh and the control plane's settings."""
@@ -36,7 +39,7 @@ class Needs(IntEnum):
     VIEW = auto()
     """All stored resources, because it draws conclusions from the absence of one."""
     PROXIES = auto()
-    """Policy matching against proxies. It has a work budget, and requires the right to read the proxies."""
+    """Policy matching against proxies. Its CPU cost is limited, and the user must be allowed to read the proxies."""
     CLUSTER = auto()
     """The state of a running cluster, such as insights and the time. It is called once, with a `ClusterState`."""
     HOST = auto()
@@ -58,7 +61,7 @@ class Category(Enum):
 
 @dataclass(frozen=True, eq=False)
 class Analyzer:
-    """A registered function with its declaration. See `analyzer` for the attributes."""
+    """A registered check: the function `run`, and the arguments of its `@analyzer` decorator."""
 
     run: Callable[..., Iterable[Diagnostic]]
     codes: tuple[str, ...]
@@ -76,12 +79,12 @@ class Analyzer:
 
 
 def with_name_and_remedy(resource: Resource, diagnostic: Diagnostic) -> str:
-    """Word a warning as the resource's name, the message and the remedy."""
+    """Format a diagnostic for the response to a write, as `KIND "NAME" MESSAGE; REMEDY`."""
     return f'{resource.kind} "{resource.display_name}" {diagnostic.message}; {diagnostic.remedy}'
 
 
 def verbatim(resource: Resource, diagnostic: Diagnostic) -> str:
-    """Word a warning as its detail alone. This keeps Kuma's wording, and the field path at its start."""
+    """Return only a diagnostic's `detail`, for warnings that must keep Kuma's wording or start with a field path."""
     return diagnostic.detail
 
 
@@ -97,19 +100,21 @@ def analyzer(
     on_delete: bool = False,
     wording: Wording = with_name_and_remedy,
 ) -> Callable[[Function], Function]:
-    """Return a decorator that registers a function. Its docstring's first line goes on the reference page.
+    """Return a decorator that registers a function as an analyzer.
+
+    The first line of the function's docstring appears in docs/reference/problem-codes.md.
 
     Args:
-        codes: The codes that it can report.
-        needs: The data that it reads.
-        inputs: The resource kinds with which it is called.
+        codes: The diagnostic codes that the analyzer can report.
+        needs: The scope of the data that it reads, from a single document to a running replica.
+        inputs: The kinds of the resources that it checks. It is called once for each such resource.
         category: How prominently its diagnostics are reported.
-        affected_by: After a write or deletion of one of these kinds, all inputs in that mesh are analyzed.
+        affected_by: Other resource kinds. Writing or deleting one runs the analyzer on all its inputs in that mesh.
         on_delete: Whether it is also called with a resource that is being deleted.
-        wording: Formats its diagnostics for the response to a write.
+        wording: The function that formats its diagnostics for the response to a write.
 
     Raises:
-        ValueError: The declaration is inconsistent.
+        ValueError: A code or kind is unknown, `inputs` does not fit `needs`, or the function's name is taken.
     """
 
     def register(function: Function) -> Function:
@@ -131,11 +136,12 @@ def analyzer(
 
 @cache
 def select(*needs: Needs, kind: str = "", category: Category | None = None) -> tuple[Analyzer, ...]:
-    """Return the analyzers with one of these needs, in an order that does not depend on imports.
+    """Return the registered analyzers that match all filters, in an order that does not depend on imports.
 
     Args:
-        kind: If set, only those that have it among their inputs, or are affected by it.
-        category: If set, only those of this category.
+        needs: The data scopes to include. `Needs.DOCUMENT`, for example, selects the analyzers that read one document.
+        kind: If set, include only the analyzers that run when a resource of this kind is written.
+        category: If set, include only the analyzers of this category.
     """
     selected = []
     for candidate in _ANALYZERS.values():

@@ -33,7 +33,11 @@ load_analyzers(analyzers)
 
 
 class Budget:
-    """The work that one request may spend on policy matching, or on compiling regular expressions (see mesh/work)."""
+    """A limit on the computation that one request or mesh may spend on matching policies or compiling regexes.
+
+    Args:
+        work_max: The total for all calls of `run`, in counted work units of about one CPU microsecond (mesh/work).
+    """
 
     def __init__(self, work_max: int = STATUSES_WORK_MAX) -> None:
         self._work_left = work_max
@@ -44,9 +48,10 @@ class Budget:
         return self._work_left <= 0
 
     def run(self, function: Callable[..., T], *arguments: Any) -> T | None:
-        """Call a function that analyzes one resource. Return None if it exceeds its share of the budget."""
+        """Return `function(*arguments)`, or None if it exceeds the limit for one resource or the remaining budget."""
         meter = Meter("computing a status", min(STATUS_WORK_MAX, self._work_left))
         try:
+            # If the budget is already used up, fail before the function starts.
             meter.spend(1)
             return run_metered(meter, function, *arguments)
         except Overrun:
@@ -56,7 +61,7 @@ class Budget:
 
 
 def _reported(analyzer: Analyzer, resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Yield an analyzer's diagnostics, except for the expected cases, which only statuses show."""
+    """Run an analyzer on a resource, and omit the problems that it rates "info". Only policy statuses show those."""
     for diagnostic in analyzer.run(resource, context):
         if not _is_expected(analyzer, diagnostic):
             yield diagnostic
@@ -70,7 +75,11 @@ def _is_expected(analyzer: Analyzer, diagnostic: Diagnostic) -> bool:
 
 
 def resource_warnings(resource: Resource, context: AnalysisContext, *needs: Needs) -> list[str]:
-    """Return the warnings about one written resource, from the analyzers with these needs."""
+    """Return the warnings that the API sends to the client about one written resource.
+
+    Args:
+        needs: The data scopes whose analyzers run, such as `Needs.DOCUMENT` for those that read only the document.
+    """
     warnings = []
     for analyzer in select(*needs, kind=resource.kind):
         if resource.kind in analyzer.inputs:
@@ -83,7 +92,12 @@ def resource_warnings(resource: Resource, context: AnalysisContext, *needs: Need
 def write_warnings(
     keys: Sequence[ResourceKey], context: AnalysisContext, *needs: Needs
 ) -> dict[ResourceKey, list[str]]:
-    """Return the warnings of a transaction, by the key of the written or deleted resource that causes them."""
+    """Return the warnings about a transaction, grouped by the written or deleted resource that causes them.
+
+    Args:
+        keys: The resources that the transaction writes or deletes.
+        needs: The data scopes whose analyzers run, such as `Needs.DOCUMENT` for those that read only the document.
+    """
     write = required(context.write)
     warnings: dict[ResourceKey, list[str]] = {key: [] for key in keys}
     analyzed_meshes: set[tuple[Analyzer, str]] = set()
@@ -122,7 +136,11 @@ def _inputs_in_mesh(analyzer: Analyzer, view: Reader, mesh: str) -> Iterator[Res
 
 
 def analyze_resource(resource: Resource, context: AnalysisContext, *needs: Needs) -> list[Diagnostic]:
-    """Return all diagnostics of one stored resource, from the analyzers with these needs."""
+    """Return the diagnostics of one stored resource, except notices that matter only during a write.
+
+    Args:
+        needs: The data scopes whose analyzers run, such as `Needs.DOCUMENT` for those that read only the document.
+    """
     diagnostics: list[Diagnostic] = []
     for analyzer in select(*needs, kind=resource.kind):
         if resource.kind in analyzer.inputs and analyzer.category is not Category.NOTICE:
@@ -136,9 +154,9 @@ class _Cached(NamedTuple):
 
 
 class ViewAnalysis:
-    """Analyzes all stored resources, and reuses the costly results of its previous run.
+    """Runs the analyzers of one category on all stored resources, and caches costly results between calls.
 
-    Threads may share it: a run never changes a cache, but replaces it as a whole.
+    Threads may share an instance, because each call replaces the caches instead of changing them.
     """
 
     def __init__(self, category: Category = Category.PROBLEM) -> None:
@@ -147,7 +165,7 @@ class ViewAnalysis:
         self._by_mesh: dict[str, _Cached] = {}
 
     def run(self, context: AnalysisContext) -> list[Diagnostic]:
-        """Return the diagnostics of this category."""
+        """Analyze all resources in `context.view`, and return their diagnostics without duplicates."""
         diagnostics = [*self._analyze_documents(context), *self._match_policies(context)]
         for analyzer in select(Needs.RELATED, Needs.VIEW, category=self._category):
             for kind in analyzer.inputs:
@@ -159,7 +177,7 @@ class ViewAnalysis:
         return list(dict.fromkeys(diagnostics))
 
     def _analyze_documents(self, context: AnalysisContext) -> Iterator[Diagnostic]:
-        """Analyze a document again only if it, or its Mesh, has changed."""
+        """Yield the diagnostics of single documents. They are cached until the resource or its Mesh changes."""
         cache = {}
         budgets: dict[str, Budget] = defaultdict(Budget)
         for kind in _input_kinds(Needs.DOCUMENT, self._category):
@@ -178,7 +196,7 @@ class ViewAnalysis:
         self._by_document = cache
 
     def _match_policies(self, context: AnalysisContext) -> Iterator[Diagnostic]:
-        """Match the policies of a mesh again only if the result can have changed."""
+        """Yield the diagnostics from matching policies against proxies. They are cached for each mesh."""
         cache = {}
         for mesh in context.view.list("Mesh"):
             inputs = _matching_inputs(context.view, mesh)
@@ -209,7 +227,10 @@ def _input_kinds(needs: Needs, category: Category | None = None) -> list[str]:
 
 
 def _matching_inputs(view: Reader, mesh: Resource) -> tuple[Any, ...]:
-    """Return all data that policy matching reads. Instances that come and go, and their health, do not change it."""
+    """Return the data that policy matching reads in a mesh, to tell whether a cached result is still valid.
+
+    The value does not depend on the health of proxies, or on the number of identical instances.
+    """
     referenced_kinds = ("MeshIdentity", "MeshTrust", "MeshExternalService", "MeshMultiZoneService")
     documents = [
         (kind, resource.name, resource.labels, resource.spec)

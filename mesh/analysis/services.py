@@ -22,7 +22,7 @@ _ROLES = {"MeshService": "service", "MeshExternalService": "external", "MeshMult
 
 
 class _Services:
-    """Services while their proxies are collected."""
+    """A builder that collects the proxies of each service, and then computes the service summaries."""
 
     def __init__(self) -> None:
         self._found: dict[tuple[str, str, str], tuple[ServiceSummary, dict[str, ProxySummary]]] = {}
@@ -46,7 +46,11 @@ class _Services:
 
 
 def services_of(reader: Reader, proxies: Proxies, own_zone: str) -> list[ServiceSummary]:
-    """Return the services of all meshes, sorted by mesh, name and zone. own_zone: "" on Global."""
+    """Summarize the services of all meshes, sorted by mesh, name and zone.
+
+    Args:
+        own_zone: The control plane's zone, or "" on Global.
+    """
     services = _Services()
     selected: set[ResourceKey] = set()
     for kind in _ROLES:
@@ -78,7 +82,7 @@ def service_name(resource: Resource) -> str:
 def _add_declared(
     services: _Services, reader: Reader, resource: Resource, proxies: Proxies, own_zone: str
 ) -> list[ResourceKey]:
-    """Add the service of a resource. Returns the keys of the Dataplanes that it selects."""
+    """Add a MeshService, MeshExternalService or MeshMultiZoneService, and return the keys of its Dataplanes."""
     has_proxies = MESH_SERVICE.owns(resource)
     zone = zone_of(resource, own_zone) if has_proxies else ""
     candidates = (each.key for each in dataplanes_of(reader, resource)) if has_proxies else ()
@@ -88,7 +92,7 @@ def _add_declared(
     service.type, service.resource = resource.kind, resource.name
     service.namespace = resource.namespace
     if has_proxies:
-        # Unless proxies are found. Of another zone's service, only the state that its zone wrote is known.
+        # `_count` replaces this status if proxies are found. For a remote service, only its zone's report is known.
         is_available_elsewhere = zone != own_zone and resource.spec.state == "Available"
         service.status = "online" if is_available_elsewhere else "empty"
     return keys

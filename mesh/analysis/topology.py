@@ -1,4 +1,4 @@
-"""The proxies and services of all meshes at one state."""
+"""Summarize the proxies and services of all meshes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ from raftmesh.api.topology import ServiceSummary
 
 
 class Topology(NamedTuple):
-    """sources: the resource and the insight from which each proxy's row was made."""
+    """A snapshot of the proxies and services of all meshes.
+
+    Attributes:
+        sources: For each proxy, the resource and the status resource (insight) from which it was summarized.
+    """
 
     proxies: Mapping[ResourceKey, ProxySummary] = {}
     services: Sequence[ServiceSummary] = ()
@@ -22,9 +26,13 @@ class Topology(NamedTuple):
 
 
 def topology_of(reader: Reader, own_zone: str, earlier: Topology = Topology()) -> Topology:
-    """The topology of a state. own_zone: "" on Global. earlier: of any state; rows that are still valid are reused.
+    """Summarize all stored proxies and services.
 
-    A zone knows the ingresses of other zones, but not their state, so they are left out.
+    A zone omits the ingresses of other zones, because it does not know whether they are connected.
+
+    Args:
+        own_zone: The control plane's zone, or "" on Global.
+        earlier: Any previous result. Its summaries of unchanged proxies are reused.
     """
     proxies, sources = {}, {}
     for kind, insight_kind in INSIGHT_OF_KIND.items():

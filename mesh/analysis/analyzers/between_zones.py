@@ -40,7 +40,7 @@ def check_external_service_names(service: Resource, context: AnalysisContext) ->
     wording=verbatim,
 )
 def check_subsets(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report a subset that a zone defines, and that the ingresses of other zones may not know."""
+    """Report a zone's route or outbound that selects instances by tags that other zones' ingresses may not know."""
     if context.control_plane.federated and resource.origin != "global":
         for path in _subsets(resource):
             yield about(resource, "subset-between-zones", "calls a subset", f"{path}: {_SUBSET}")
@@ -93,14 +93,14 @@ def check_assigned_zone(service: Resource, context: AnalysisContext) -> Iterator
 
 
 def _has_namesake(resource: Resource, reader: Reader) -> bool:
-    """Whether another stored resource has the same KRI."""
+    """Return whether another stored resource has the same Kuma resource identifier (KRI), by which xDS names it."""
     keys = reader.lookup("by_display_name", resource.kind, resource.mesh, resource.display_name)
     others = (reader.get(*key) for key in keys if key != resource.key)
     return any(other is not None and kri_of(other) == kri_of(resource) for other in others)
 
 
 def _subsets(resource: Resource) -> Iterator[str]:
-    """The fields that select some instances of a service known by tags."""
+    """Yield the paths of the outbounds and route entries that select a subset of a service's instances by tags."""
     if DATAPLANE.owns(resource) and resource.spec.networking is not None:
         for number, outbound in enumerate(resource.spec.networking.outbound):
             if (outbound.tags or {}).keys() - {SERVICE_TAG, MESH}:

@@ -27,7 +27,7 @@ _OWN_DOMAIN = "; if a MeshIdentity sets spiffeID.trustDomain, use that as the pr
     wording=verbatim,
 )
 def check_denied_traffic(mesh: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report a mesh whose proxies deny all requests, because nothing allows any."""
+    """Report a mesh whose proxies deny all requests, because it has mTLS but no MeshTrafficPermission."""
     view = context.view
     if not denies_everything(mesh.name, view):
         return
@@ -42,7 +42,7 @@ def check_denied_traffic(mesh: Resource, context: AnalysisContext) -> Iterator[D
 
 
 def format_warning(mesh: str) -> str:
-    """Return the consequence and the remedy, for the author of the write."""
+    """Return the warning that a mesh denies all requests, including a policy that would allow them."""
     return (
         f"mTLS is enabled in mesh {mesh!r}, and it has no {PERMISSION}: its proxies deny all requests with status 403. "
         f"To allow all traffic within the mesh, apply {allow_all(mesh)}"
@@ -50,14 +50,14 @@ def format_warning(mesh: str) -> str:
 
 
 def allow_all(mesh: str) -> str:
-    """Return a document that allows all traffic within a mesh, as one line of YAML.
+    """Return a MeshTrafficPermission that allows all traffic within a mesh, as one line of YAML.
 
-    Without a slash after the name, which kumactl refuses.
+    Its SPIFFE ID prefix has no trailing slash, because kumactl rejects one.
     """
     rule = f'{{default: {{allow: [{{spiffeID: {{type: Prefix, value: "spiffe://{mesh}"}}}}]}}}}'
     return f"{{type: {PERMISSION}, mesh: {mesh}, name: allow-all, spec: {{rules: [{rule}]}}}}"
 
 
 def denies_everything(mesh: str, view: Reader) -> bool:
-    """Return whether the mesh has mTLS, and nothing that allows traffic."""
+    """Return whether a mesh has mTLS but no MeshTrafficPermission."""
     return (has_mesh_ca(view, mesh) or has_issuing_identity(view, mesh)) and not view.list(PERMISSION, mesh)

@@ -21,7 +21,7 @@ _KINDS_WITH_PATTERNS = policies_with(lambda kind: kind.pattern_warnings is not n
 
 @analyzer("deprecated", inputs=KINDS, needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim)
 def check_deprecations(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report deprecated forms in Kuma's words, and the other notices that a kind declares."""
+    """Report deprecated fields and values with Kuma's messages, and other warnings specific to the resource kind."""
     for warning in validation.warnings(resource):
         yield about(resource, "deprecated", "uses a discouraged form", warning)
 
@@ -37,7 +37,7 @@ def check_unknown_fields(resource: Resource, context: AnalysisContext) -> Iterat
 
 @analyzer("deprecated", inputs=KINDS, needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim)
 def check_removed_forms(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report the forms that Kuma 3.0 has removed, in a mesh that is compatible with that version."""
+    """Report fields and values that Kuma 3.0 has removed, in a mesh that is compatible with that version."""
     if kuma_versions.kuma_version_of(resource, context.view, context.control_plane.compatibility) != "3.0":
         return
     # The stored resource also has fields that the control plane has added.
@@ -88,14 +88,17 @@ def check_role_rules(role: Resource[AccessRole], context: AnalysisContext) -> It
     wording=verbatim,
 )
 def check_access_type(role: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report a role or binding that is written while access control is static."""
+    """Report a role or role binding that has no effect, because the setting `access.type` is `static`."""
     if not context.uses_roles:
         warning = f"access.type is static: {role.kind} has no effect; set it to rbac"
         yield about(role, "ineffective-role", "has no effect", warning)
 
 
 def _role_warnings(role: AccessRole) -> Iterator[str]:
-    """Rules that grant nothing. An unknown kind is not an error: the role may come from another version."""
+    """Yield a warning for each part of a role's rules that grants nothing.
+
+    An unknown resource kind is not an error, because the role may have been written for another version.
+    """
     for number, rule in enumerate(role.rules):
         for at, name in enumerate(rule.types):
             if name not in KINDS:

@@ -114,7 +114,13 @@ def stored_without_effect(reader: Reader) -> Iterator[str]:
 
 
 def _places(value: Any, steps: list[str], path: str) -> Iterator[str]:
-    """The places in a document at which a path of the declaration leads to a value."""
+    """Yield the path of each field that is set in a document and matches a pattern, with list indexes filled in.
+
+    Args:
+        value: The part of the document to search.
+        steps: The remaining field names of the pattern. A name that ends in "[]" matches every item of a list.
+        path: The path of `value` in the document.
+    """
     if not steps:
         yield path
         return
@@ -131,7 +137,7 @@ def _places(value: Any, steps: list[str], path: str) -> Iterator[str]:
 
 
 def _field(value: Any, name: str) -> Any:
-    """The field of a struct or mapping that documents call `name`; None if it is absent."""
+    """Return a field of a struct or mapping by its JSON name, or None if it is absent or has its default value."""
     if isinstance(value, msgspec.Struct):
         field = _fields(type(value)).get(name)
         inner = getattr(value, field.name) if field else None
@@ -145,7 +151,7 @@ def _fields(struct: type[msgspec.Struct]) -> Mapping[str, msgspec.structs.FieldI
 
 
 def selecting_by_tags(resource: Resource, reader: Reader) -> Iterator[str]:
-    """Yield one sentence for each selector of Dataplanes by a label that is a tag of them, so that none is selected."""
+    """Yield a warning for each selector label that matches nothing, because Dataplanes have it only as a tag."""
     for path, labels in _dataplane_selectors(resource):
         for key, value in (labels or {}).items():
             if reader.lookup("by_label", "Dataplane", resource.mesh, key, value):

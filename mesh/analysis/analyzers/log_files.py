@@ -1,4 +1,4 @@
-"""The files that policies make proxies write, and the proxies that leave them out (ADR 61)."""
+"""Find the log files that a policy configures, but that proxies are not allowed to write (ADR 61)."""
 
 from __future__ import annotations
 
@@ -43,7 +43,11 @@ def check_log_paths(policy: Resource, context: AnalysisContext) -> Iterator[Diag
 def unwritten_logs(
     reader: Reader, topology: Topology, zone: str, default_dirs: Sequence[str]
 ) -> Iterator[Diagnostic]:
-    """Yield the policies with a file that a connected proxy of this zone does not write."""
+    """Report each policy with a log file that a selected, connected proxy of this zone is not allowed to write.
+
+    Args:
+        default_dirs: The allowed directories of proxies that report none: the setting `defaults.accessLogDirs`.
+    """
     for policy in (each for kind in _KINDS for each in reader.list(kind)):
         paths = [path for path in log_files(policy) if not may_write_log(path, ())]
         for key, proxy in topology.proxies.items() if paths else ():

@@ -46,7 +46,7 @@ _BY_NAME = (
 
 @analyzer("weakens-binding", "limited-by-binding", inputs=BINDABLE_KINDS, needs=Needs.PROXIES)
 def check_binding_conflicts(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report the settings that have no effect because they would weaken a binding policy."""
+    """Report the settings that have no effect because they would weaken a binding (mandatory) policy."""
     has_effect = bool(reach_of(policy, context).affected)
     code = "limited-by-binding" if has_effect else "weakens-binding"
     extent = " for some proxies or clients" if has_effect else ""
@@ -58,7 +58,7 @@ def check_binding_conflicts(policy: Resource, context: AnalysisContext) -> Itera
 
 @analyzer("limited-by-binding", inputs=[PERMISSION], needs=Needs.PROXIES, category=Category.ADVICE)
 def check_binding_limits(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Name the binding permissions that may deny some of the clients that a permission allows."""
+    """Report the binding (mandatory) permissions that may deny some of the clients that a permission allows."""
     conflicts, limits = context.shared(_compare_with_binding, policy.key)
     if conflicts or _is_reapplied(policy, context):
         return
@@ -153,12 +153,12 @@ def _is_from_global(resource: Resource, context: AnalysisContext) -> bool:
 
 
 def population_of(context: AnalysisContext, mesh: str) -> Population:
-    """Return the grouped proxies of a mesh. Call it through `context.shared`."""
+    """Return a mesh's proxies, grouped for policy matching. Call it through `context.shared` to cache the groups."""
     return Population(context.view, mesh)
 
 
 def hazards_of(context: AnalysisContext, mesh: str) -> Hazards:
-    """Return the finder of a mesh's harmful retries and timeouts."""
+    """Return an object that finds the retries and timeouts in a mesh that can harm applications."""
     return Hazards(context.view, mesh, partial(context.shared, _rivalry, mesh))
 
 
@@ -201,7 +201,10 @@ class Reach(NamedTuple):
 
 
 def reach_of(resource: Resource, context: AnalysisContext) -> Reach:
-    """Match a stored resource against proxies, once for each context."""
+    """Return how many proxies a policy or MeshGateway selects and affects, and which resources override it.
+
+    The result is cached in `context`. A policy's counts are only lower bounds unless `context.counts_proxies` is set.
+    """
     return context.shared(_gateway_reach if resource.kind == "MeshGateway" else _policy_reach, resource.key)
 
 
@@ -295,14 +298,17 @@ def _served_gateways(gateway: Resource, view: Reader) -> Iterator[str]:
 
 
 def _is_mistake(own: Element, winner: Element, setting: str) -> bool:
-    """Whether it is unexpected that one element overrides a setting of another."""
+    """Return whether the author of the policy entry `own` probably did not intend `winner` to override a setting.
+
+    It is normal that a policy for specific proxies overrides a mesh-wide one, and that a zone overrides Global.
+    """
     is_fallback = own.term is None and own.is_broad and winner.term is not None
     is_local = winner.policy.meta.origin > own.policy.meta.origin
     return _differs(own, winner, setting) and not is_fallback and not is_local
 
 
 def _differs(own: Element, winner: Element, setting: str) -> bool:
-    """Return whether an overridden setting would have another effect than the one in force."""
+    """Return whether a setting of the overridden policy entry `own` would behave differently from that of `winner`."""
     value = winner.settings[setting]
     if own.settings[setting] != value:
         return True
@@ -332,7 +338,10 @@ def _remedy(own: Element, winners: set[Element]) -> str:
 
 
 def _precedence_remedy(own: Element, winner: Element) -> str:
-    """Return the remedy for the first criterion of mesh/policy/precedence.py in which two policies differ."""
+    """Return advice for the author of the overridden entry `own`, naming the rule by which `winner` takes precedence.
+
+    The rules are checked in the same order as in mesh/policy/precedence.py.
+    """
     general = CODES["policy-overridden"].remedy
     losing = own.policy.meta
     winning = winner.policy.meta

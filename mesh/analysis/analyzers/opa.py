@@ -1,4 +1,4 @@
-"""The proxies at which a MeshOPA cannot decide: those without an agent, and the ports without requests (ADR 127)."""
+"""Find where a MeshOPA cannot be enforced: at proxies without an OPA agent, and at ports without HTTP (ADR 127)."""
 
 from __future__ import annotations
 
@@ -87,7 +87,10 @@ def _shared_gaps(context: AnalysisContext, key: ResourceKey) -> tuple[dict[Resou
 
 
 def open_ports(reader: Reader, policy: Resource[MeshOPA]) -> str:
-    """Return a predicate that names the ports that a MeshOPA selects and leaves open; "" if there are none."""
+    """Describe the non-HTTP ports that a MeshOPA selects but leaves unprotected, or return "" if there are none.
+
+    The text is meant to follow the policy's name: "does not check traffic that is not HTTP ...: db-1:5432".
+    """
     ports = [] if is_binding(policy.labels) else _with_port(_gaps(reader, policy)[1])
     return f"{_UNCHECKED}: {_some(ports)}" if ports else ""
 
@@ -101,7 +104,12 @@ def _without_http(policy: Resource[MeshOPA]) -> str:
 
 
 def _gaps(reader: Reader, policy: Resource[MeshOPA]) -> tuple[dict[ResourceKey, str], list[str]]:
-    """The proxies without an agent, with what they do to requests; and the ports that are not checked."""
+    """Find the selected proxies and ports at which a MeshOPA cannot be enforced.
+
+    Returns:
+        A mapping from each proxy without an OPA agent to its fallback for requests, "allow" or "deny".
+        A list of the non-HTTP ports as "DATAPLANE:PORT". A proxy without any port is listed by its name alone.
+    """
     item = item_of(policy)
     without_agent: dict[ResourceKey, str] = {}
     unchecked: list[str] = []
@@ -119,7 +127,7 @@ def _gaps(reader: Reader, policy: Resource[MeshOPA]) -> tuple[dict[ResourceKey, 
 
 
 def _ports(reader: Reader, dataplane: Resource, proxy: Proxy) -> Iterator[tuple[int, bool]]:
-    """The ports of a proxy's inbounds and listeners, and whether they serve requests."""
+    """Yield the port of each gateway listener and inbound of a proxy, and whether it serves HTTP or gRPC."""
     gateway = reader.get(*proxy.gateway_meta.key) if proxy.gateway_meta is not None else None
     for listener in gateway.spec.conf.listeners if gateway is not None and gateway.spec.conf else ():
         yield listener.port, listener.protocol.startswith("HTTP")
@@ -128,7 +136,7 @@ def _ports(reader: Reader, dataplane: Resource, proxy: Proxy) -> Iterator[tuple[
 
 
 def _lacks_agent(reader: Reader, dataplane: Resource) -> bool:
-    """Whether it is connected, and its runner has said what it can do."""
+    """Return whether a proxy is known to have no OPA agent: it is connected, and its metadata lacks that feature."""
     insight = reader.get("DataplaneInsight", dataplane.mesh, dataplane.name)
     if insight is None or not insight.spec.is_online or not insight.spec.metadata:
         return False

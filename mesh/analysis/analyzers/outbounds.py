@@ -23,7 +23,7 @@ _OTHER_ZONE = (
 
 @analyzer("outbound-without-mtls", inputs=["Dataplane"], needs=Needs.RELATED, wording=verbatim)
 def check_outbound_certificates(dataplane: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report an outbound to another mesh or zone for which the proxy lacks a suitable certificate."""
+    """Report an outbound to another zone without mTLS, or to another mesh without a certificate from `Mesh.mtls`."""
     view = context.view
     mesh = dataplane.mesh
     networking = dataplane.spec.networking

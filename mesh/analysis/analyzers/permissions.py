@@ -133,7 +133,10 @@ def _gateways(context: AnalysisContext, mesh: str) -> list[_Gateway]:
 
 
 def _in_permissive_mode(denial: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Compare the targets of the policies as they are written, without matching them against proxies."""
+    """Report a denying permission that plaintext clients bypass, because its proxies use permissive mTLS.
+
+    The policies' targetRefs are compared as they are written, without matching them against proxies.
+    """
     modes, is_open = context.shared(_tls_modes, denial.mesh)
     permissive = (policy for policy, mode in modes if mode == "Permissive")
     if is_binding(denial.labels):
@@ -187,7 +190,10 @@ def _has_open_egress(view: Reader, mesh: str) -> bool:
 
 
 def _by_labels(denial: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Find a denied client that has the tag only as a label. Certificates contain tags, but no labels."""
+    """Report a permission that denies clients by a tag that one of them has only as a label.
+
+    That client is not denied, because certificates contain tags but no labels.
+    """
     clients = (entry.target_ref for entry in denial.spec.from_ if entry.default.action == "Deny")
     for client in clients:
         for key, value in (client.tags or {}).items():

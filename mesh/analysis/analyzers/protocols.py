@@ -1,7 +1,7 @@
-"""Policies that select traffic to which their settings cannot apply (docs/adr/0074).
+"""Find settings that do not apply to the protocol of the selected ports, such as HTTP retries for TCP (ADR 74).
 
-Only a policy that names its target is examined, and only if the target exists: one for the whole mesh is meant for
-whatever it fits. A setting is reported if it fits none of the selected ports.
+Only a policy that names an existing target is examined, since a mesh-wide one is meant to apply wherever it can. A
+setting is reported if it applies to none of the selected ports.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS, policies_with
 from mesh.resource import SERVICE_TAG, Resource
 
-# Bounds of the work for one policy: further entries are not examined, and nothing is said of more proxies.
+# These limit the cost of one policy. Further entries are skipped, and so is a target with more proxies.
 ENTRIES_MAX = 32
 PROXIES_MAX = 100
 
@@ -109,8 +109,7 @@ def _depends_on_protocol(policy: Item) -> bool:
 
 
 def _gateway_calling(reader: Reader, policy: Item, target: TargetRef) -> str:
-    """The name of a MeshGateway that a policy for the whole mesh selects, and that has a route to the destination of
-    an entry; "" if there is none."""
+    """Return the name of a MeshGateway that a mesh-wide policy selects and that routes to `target`, or ""."""
     mesh, top = policy.meta.mesh, target_of(policy)
     if top["kind"] != "Mesh" or "Gateway" not in (top.get("proxyTypes") or ("Gateway",)):
         return ""
@@ -152,7 +151,10 @@ def _of_inbound(inbound: Inbound) -> str:
 
 
 def of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]:
-    """Return the protocols of the ports that an entry of `to` selects, as resources or by their service tag."""
+    """Return the protocols of the service ports that `target`, the targetRef of a policy's `to` entry, selects.
+
+    The set is empty if they are unknown, or if the target is a whole mesh or a route.
+    """
     if target["kind"] in ("Mesh", "MeshHTTPRoute"):
         return set()
     protocols: set[str] = set()
@@ -193,7 +195,10 @@ def _dataplanes(reader: Reader, keys: Sequence[Any]) -> list[Resource]:
 
 
 def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str], set[str]]:
-    """The protocols of the inbounds that a policy selects; and of the listeners, if it selects only gateways."""
+    """Return the protocols of the inbounds that a policy selects, and those of the gateway listeners that it selects.
+
+    The second set is empty unless the policy selects only gateways. Both are empty for a mesh-wide policy.
+    """
     mesh, target = stored.mesh, target_of(policy)
     if target["kind"] == "MeshGateway":
         return set(), {
@@ -227,7 +232,7 @@ def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str],
 
 
 def _listeners(reader: Reader, policy: Item, gateway: Resource[MeshGateway]) -> set[str]:
-    """The protocols of the listeners of a MeshGateway that a policy selects, whether or not it has a proxy."""
+    """Return the protocols of the MeshGateway's listeners that a policy selects, even if the gateway has no proxy."""
     ports = set()
     for selector in gateway.spec.selectors:
         proxy = gateway_proxy(

@@ -1,7 +1,7 @@
-"""References that do not work in their mesh, because it identifies services in the other way (ADR 92).
+"""Find the service references that do not work with their mesh's `meshServices.mode` (ADR 92).
 
-A service is either a value of the tag `kuma.io/service` or a MeshService, depending on `meshServices.mode` of the Mesh.
-Most references by tags also work in the mode Exclusive; this module finds the exceptions.
+Depending on that mode, a service is either a value of the tag `kuma.io/service` or a MeshService. Most references by
+tags also work in the mode Exclusive; this module finds the exceptions.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ def _without_mesh_services(reader: Reader, resource: Resource) -> Problems:
 
 
 def _mesh_service_refs(resource: Resource) -> Iterator[str]:
-    """The paths of the references that only a MeshService can satisfy."""
+    """Yield the field paths of the backendRefs that need a MeshService resource, and cannot mean a service tag."""
     if resource.kind == "Dataplane" and resource.spec.networking is not None:
         for number, outbound in enumerate(resource.spec.networking.outbound):
             if outbound.backend_ref is not None and outbound.backend_ref.kind == "MeshService":
@@ -159,14 +159,14 @@ def _tags_of_policy(reader: Reader, policy: Resource) -> Problems:
 
 
 def _backend_refs(resource: Resource) -> Iterator[tuple[str, BackendRef]]:
-    """(path, reference) of the destinations of a route; none for other kinds."""
+    """Yield each backendRef of a route, preceded by the path of its `to` entry. Other resource kinds yield nothing."""
     for number, entry in enumerate(resource.spec.to or () if resource.kind in ROUTE_KINDS else ()):
         for rule in entry.rules or ():
             yield from ((f"spec.to[{number}]", ref) for ref in rule.default.backend_refs or ())
 
 
 def _is_only_remote(reader: Reader, service: ServiceKey, zone: str) -> bool:
-    """Whether a service has MeshServices, but none in `zone` ("" for Global)."""
+    """Return whether a service has MeshServices only in zones other than `zone`, which is "" on Global."""
     zones = _zones_of(reader, service)
     return bool(zones) and zones.isdisjoint({"", zone})
 

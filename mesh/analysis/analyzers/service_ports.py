@@ -1,5 +1,7 @@
-"""Inbounds that no generated MeshService leads to: their service's name is no DNS label, or their port differs from
-those of its first instance (cp/services/services.py)."""
+"""Find the inbounds that cannot be reached through a generated MeshService (cp/services/services.py).
+
+Either the service's name is not a DNS label, or the inbound's port differs from those of the service's first instance.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ def _service_warning(dataplane: Resource, problem: Diagnostic) -> str:
     "invalid-service-name", "port-conflict", inputs=["Dataplane"], needs=Needs.VIEW, wording=_service_warning
 )
 def check_service_ports(dataplane: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report the inbounds to which no generated MeshService leads."""
+    """Report the inbounds that no generated MeshService covers, because of an invalid name or a conflicting port."""
     mesh = dataplane.mesh
     # The MeshServices of pods are generated from Kubernetes Services.
     if dataplane.labels.get(ENV) == "kubernetes" or context.shared(mesh_services_mode, mesh) in (

@@ -1,6 +1,9 @@
-"""The settings of a policy that have no effect because of binding policies, for its status and for refusing writes.
+"""Find the settings of a policy that have no effect because of binding policies, for statuses and write validation.
 
-Enforcement does not depend on this module. So when it is in doubt whether a client is denied, it reports nothing.
+A binding policy is a mandatory one, which other policies may tighten but not weaken. Its authority is the level at
+which it was made binding: Global ranks above a zone.
+
+Enforcement does not depend on this module, so it reports nothing unless it is certain that a client is denied.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ _ALLOWING = ("allow", "allowWithShadowDeny")
 
 
 class Encounter(NamedTuple):
-    """The result of comparing a policy with the binding policies at all proxies that it selects.
+    """The result of comparing a policy with the binding (mandatory) policies at all proxies that it selects.
 
     Attributes:
         conflicts: Its settings that have no effect at some of these proxies.
@@ -37,7 +40,10 @@ class Encounter(NamedTuple):
 
 
 def compare(population: Population, stored: Resource, binding: Sequence[Item]) -> Encounter:
-    """Compare a policy with some binding policies. If it selects no proxy yet, assume one that it would select."""
+    """Find where the policy `stored` is restricted by the mandatory policies in `binding`, at the proxies it selects.
+
+    If it selects no proxy yet, a hypothetical proxy that matches its targetRef is used.
+    """
     policy = item_of(stored)
     if stored.kind not in BINDABLE_KINDS or policy.meta.shadow:
         return Encounter()
@@ -58,7 +64,7 @@ def compare(population: Population, stored: Resource, binding: Sequence[Item]) -
 
 
 def assumed_bindings(reader: Reader, policy: Item, binding: Sequence[Item]) -> Bindings:
-    """Return the binding policies of a proxy that has only the labels and tags by which a policy selects."""
+    """Match mandatory policies against a hypothetical proxy with just the labels and tags that `policy` selects."""
     meta = policy.meta
     ref = target_of(policy)
     place = {ZONE: meta.zone, K8S_NAMESPACE: "" if meta.role is Role.SYSTEM else meta.namespace}
@@ -70,7 +76,11 @@ def assumed_bindings(reader: Reader, policy: Item, binding: Sequence[Item]) -> B
 
 
 def conflicts_at(policy: Item, bindings: Bindings, endpoint: Endpoint | None) -> list[Conflict]:
-    """Return the settings of a policy that would weaken the binding policies of one endpoint."""
+    """Return the settings of a policy that would weaken the binding (mandatory) policies of a proxy.
+
+    Args:
+        endpoint: The inbound or gateway listener to check, or None for the proxy as a whole.
+    """
     if policy.meta.kind != PERMISSION:
         conflict = bindings.conflict(policy, endpoint)
         return [conflict] if conflict else []
@@ -85,7 +95,7 @@ def conflicts_at(policy: Item, bindings: Bindings, endpoint: Endpoint | None) ->
 
 
 def covers(wider: Match, match: Match) -> bool:
-    """Return whether a match of a permission's `rules` is for all clients that another match is for."""
+    """Return whether the MeshTrafficPermission matcher `wider` matches every SPIFFE ID and SNI that `match` does."""
     wide = wider.get("spiffeID")
     narrow = match.get("spiffeID")
     if wider.get("sni") not in (None, match.get("sni")):
@@ -107,7 +117,7 @@ def _tags_of(ref: TargetRef) -> dict[str, str]:
 
 
 def _matches(policy: Item, *names: str) -> Iterator[tuple[str, Match]]:
-    """Yield the path and the value of each match in some lists of a permission's `rules`."""
+    """Yield the field path and value of each client matcher in the named lists, such as "deny", of a permission."""
     for index, rule in enumerate(elements(policy, "rules")):
         for name in names:
             for position, match in enumerate(rule["default"].get(name) or ()):
@@ -116,7 +126,10 @@ def _matches(policy: Item, *names: str) -> Iterator[tuple[str, Match]]:
 
 
 def _allowed_clients(policy: Item) -> Iterator[tuple[str, dict[str, str], Match]]:
-    """Yield the path of each entry that allows clients, and what is known of their tags and of their identity."""
+    """Yield the field path, client tags and SPIFFE ID matcher of each entry of a permission that allows clients.
+
+    The service tag and the SPIFFE ID are derived from each other where possible; whatever is unknown is left empty.
+    """
     mesh = policy.meta.mesh
     for entry in from_entries([policy]):
         if entry.config.get("action") != "Deny":
@@ -134,7 +147,13 @@ def _allowed_clients(policy: Item) -> Iterator[tuple[str, dict[str, str], Match]
 
 
 def _denying(binding: Sequence[Item], tags: Mapping[str, str], match: Match) -> Meta | None:
-    """Return the policy by which the binding permissions of one authority deny all these clients, if they do."""
+    """Return a mandatory permission that denies a whole set of clients, or None if some of them may be allowed.
+
+    Args:
+        binding: The mandatory permissions of one level, either Global's or the zone's.
+        tags: The tags that all these clients have.
+        match: The SPIFFE ID matcher that describes these clients.
+    """
     for policy in binding:
         if any(covers(denial, match) for _, denial in _matches(policy, "deny")):
             return policy.meta
@@ -156,6 +175,6 @@ def _denying(binding: Sequence[Item], tags: Mapping[str, str], match: Match) -> 
 
 
 def _overlaps(first: Match, second: Match) -> bool:
-    """Return whether some identity meets both matches."""
+    """Return whether some SPIFFE ID satisfies both client matchers."""
     first, second = ({"spiffeID": match.get("spiffeID")} for match in (first, second))
     return covers(first, second) or covers(second, first)

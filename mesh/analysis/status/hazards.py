@@ -1,7 +1,7 @@
-"""The retries and timeouts that can harm an application: they repeat executed requests, or cut responses (ADR 146).
+"""Find hazards: retries that repeat executed requests, and timeouts that cut responses short (ADR 146).
 
-Each element of a policy is judged after merging it with the elements that cover all of its traffic. No proxy is needed
-for that, so a policy is also judged before its proxies exist.
+Each entry of a policy's `to` or `rules` is checked after merging it with the entries that cover all of its traffic.
+That needs no proxy, so a policy can be checked before its proxies exist.
 """
 
 from __future__ import annotations
@@ -50,15 +50,15 @@ _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})
 _SAFE_CONDITIONS = frozenset({"ConnectFailure", "RefusedStream", "EnvoyRatelimited"})
 
 _Merged = Mapping[str, Element]
-"""The element that decides each setting, by the setting's path."""
+"""For each setting's path, such as "http.numRetries", the policy entry whose value is in force."""
 
 
 class Hazard(NamedTuple):
-    """A setting that can harm an application.
+    """A retry or timeout setting that can harm an application.
 
     Attributes:
         code: One of HAZARD_CODES.
-        message: A predicate of the policy, or of the mesh.
+        message: The text that follows the name of the policy or mesh, such as "cuts responses after 15s".
         is_chosen: Whether a user has written the setting. Otherwise, it is one of Kuma's defaults.
     """
 
@@ -69,10 +69,10 @@ class Hazard(NamedTuple):
 
 
 class Hazards:
-    """Finds the hazards of one mesh.
+    """Finds the retries in a mesh that repeat executed requests, and the timeouts that cut responses short.
 
     Args:
-        rivalry: Returns the mesh's policies of a kind.
+        rivalry: A function that takes a policy kind, and returns the precedence index of those policies in the mesh.
     """
 
     def __init__(self, reader: Reader, mesh: str, rivalry: Callable[[str], Rivalry]) -> None:
@@ -81,7 +81,7 @@ class Hazards:
         self._rivalry = rivalry
 
     def of_policy(self, policy: Resource) -> list[Hazard]:
-        """Return at most one hazard for each code, preferably one that nobody has chosen."""
+        """Return a policy's harmful settings, at most one per diagnostic code. Kuma's defaults go before a user's."""
         if policy.kind not in KINDS or item_of(policy).meta.shadow:
             return []
         check = self._of_retry if policy.kind == "MeshRetry" else self._of_timeout
@@ -97,7 +97,7 @@ class Hazards:
         return list(by_code.values())
 
     def of_mesh(self) -> Hazard | None:
-        """Return the hazard of a mesh with HTTP calls in which no policy replaces the implicit request timeout."""
+        """Report that Kuma's implicit request timeout cuts the mesh's HTTP responses, or return None if it does not."""
         for policy in self._reader.list("MeshTimeout", self._mesh):
             item = item_of(policy)
             if item.meta.shadow or not selects_all(item, "Sidecar"):
@@ -192,7 +192,7 @@ class Hazards:
             yield Hazard("repeats-requests", message, remedy, is_chosen=True)
 
     def _is_for_safe_routes(self, element: Element) -> bool:
-        """Return whether an element is for MeshHTTPRoutes that only match safe methods."""
+        """Return whether a policy entry targets only MeshHTTPRoutes that match safe HTTP methods, such as GET."""
         meta = element.policy.meta
         entry = element.entry
         if entry.top["kind"] == "MeshHTTPRoute":
@@ -249,6 +249,7 @@ class Hazards:
             yield _chosen("cuts-streams", message)
 
     def _undercut(self, timeout: Element, retry: Element, field: str) -> Iterator[Hazard]:
+        """Report a per-try timeout, the setting `field` of `retry`, that expires before the request timeout."""
         per_try = retry.settings[field]
         request = timeout.settings[_REQUEST_TIMEOUT]
         meta = retry.policy.meta
@@ -272,7 +273,7 @@ class Hazards:
         return element.is_broad and is_outdated(required(self._reader.get(*element.policy.meta.key)))
 
     def _is_from_kuma(self, element: Element, field: str) -> bool:
-        """Return whether a timeout is the unedited one of Kuma's initial policy."""
+        """Return whether a timeout belongs to a default policy that Kuma creates, and still has its original value."""
         if field not in _KUMA_TIMEOUTS:
             return False
         return parse_s(element.settings[field]) == parse_s(_KUMA_TIMEOUTS[field]) and self._is_outdated(
@@ -293,7 +294,12 @@ def _value(merged: _Merged, path: str) -> Any:
 
 
 def _enables_retries(element: Element, merged: _Merged, section: str) -> bool:
-    """Return whether a section, "http" or "grpc", retries, and the element is responsible for that."""
+    """Return whether retries are enabled, and a warning about them belongs to this MeshRetry entry.
+
+    Args:
+        merged: For each setting, the entry whose value is in force for the traffic of `element`.
+        section: "http" or "grpc".
+    """
     if section not in element.entry.config or _value(merged, f"{section}.numRetries") == 0:
         return False
     conditions = merged.get(f"{section}.retryOn")

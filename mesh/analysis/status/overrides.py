@@ -1,8 +1,9 @@
-"""Where the settings of a policy take effect, and which policies override them elsewhere.
+"""Find where the settings of a policy take effect, and which policies override them elsewhere.
 
-Each element of a policy competes for some traffic with the elements of higher precedence that cover the same traffic.
-Those do not depend on the proxy, so they are found once; at each group of proxies, it remains to see which of them
-select it. An element that covers only a part of the traffic does not compete: when in doubt, a setting has an effect.
+Each policy entry (`Element`) competes with its rivals: the entries of higher precedence that cover all of its traffic.
+Rivals do not depend on the proxy, so they are found once. For each group of proxies, it only remains to check which
+rivals select it. An entry that covers just a part of the traffic is no rival, so that a setting is never wrongly
+reported as overridden.
 """
 
 from __future__ import annotations
@@ -37,9 +38,14 @@ _ANY = ("to", "", "")
 
 @dataclass(frozen=True, eq=False)
 class Element:
-    """One element of a policy. field: "to", "from", "rules" or "default". term: the `target_term` of the policy.
+    """One entry of a policy's `to`, `from` or `rules` list, or the policy's top-level `default`.
 
-    settings: the values by their paths. scope: the traffic that it is for, beyond `field`; () for all.
+    Attributes:
+        term: A label or tag that all proxies selected by the policy have, to rule out others quickly. It is None for a
+            mesh-wide policy, and ANY_PROXY if there is no such label or tag.
+        field: "to", "from", "rules" or "default".
+        settings: The configured values by dotted path, such as "http.requestTimeout".
+        scope: The client tags or the match to which an inbound entry is limited; empty if it has no such limit.
     """
 
     policy: Item
@@ -58,19 +64,24 @@ class Element:
 
     @property
     def is_broad(self) -> bool:
-        """Whether it is for all traffic in its direction."""
+        """Whether the entry applies to all outbound or all inbound traffic, and not just to some peers."""
         return self.entry.target["kind"] == "Mesh" if self.field == "to" else not self.scope
 
     @property
     def proxy_type(self) -> str:
-        """The type "Gateway" if its policy only selects gateways, else "Sidecar"."""
+        """The type of the selected proxies: "Gateway" if the policy selects only gateways, otherwise "Sidecar"."""
         top = self.entry.top
         is_gateway = top["kind"] == "MeshGateway" or set(top.get("proxyTypes") or ()) == {"Gateway"}
         return "Gateway" if is_gateway else "Sidecar"
 
 
 class Contest(NamedTuple):
-    """An element, and those that take precedence over it, the highest first. callee: None for any destination."""
+    """A policy entry, together with the entries that can override it.
+
+    Attributes:
+        rivals: The entries of higher precedence that cover the same traffic, the highest first.
+        callee: The destination service of that traffic, or None if it is not limited to one.
+    """
 
     element: Element
     rivals: Sequence[Element]
@@ -79,21 +90,25 @@ class Contest(NamedTuple):
 
 @dataclass
 class Effect:
-    """What has become of the settings of a policy, each named by the path of its element and its own.
+    """Records which settings of a policy take effect and which are overridden, while proxies are examined.
 
-    lost: for each setting that was overridden somewhere, its element and those that override it.
+    A setting is identified by two paths, such as ("spec.to[0]", "http.requestTimeout").
+
+    Attributes:
+        won: The settings that take effect at one or more proxies.
+        lost: For each setting that is overridden at some proxy, its own policy entry and the overriding ones.
     """
 
     won: set[tuple[str, str]] = field(default_factory=set)
     lost: dict[tuple[str, str], tuple[Element, set[Element]]] = field(default_factory=dict)
 
     def has_won(self, element: Element) -> bool:
-        """Return whether each setting of an element has taken effect somewhere."""
+        """Return whether every setting of a policy entry takes effect at one or more of the proxies examined so far."""
         return all((element.path, setting) in self.won for setting in element.settings)
 
 
 class Rivalry:
-    """The policies of one kind in one mesh."""
+    """An index of a mesh's policies of one kind, which finds the entries that override a given policy entry."""
 
     def __init__(self, population: Population, kind: str) -> None:
         self._population, self._reader, self._kind = population, population.reader, POLICY_KINDS[kind]
@@ -104,14 +119,15 @@ class Rivalry:
                     self._index.setdefault(key, []).append(element)
 
     def contests(self, policy: Resource) -> list[Contest]:
-        """Return a contest for each element of a policy, and each destination of that element."""
+        """Pair each entry of a policy with the entries that can override it, separately for each destination."""
         return [contest for element in elements_of(policy) for contest in self._contests(element)]
 
     def merged(self, element: Element) -> dict[str, Element]:
-        """Return the element that decides each setting, among those that cover all traffic of `element`.
+        """Merge the policy entries that cover all traffic of `element`, and map each setting to the entry that wins.
 
         Args:
-            element: One of `to` or `rules`. It may belong to a policy of another kind.
+            element: An entry of `to` or `rules`. It may belong to another policy kind, for example to find the retries
+                for the traffic of a MeshTimeout entry.
         """
         keys = list(self._keys(element))
         order = _inbound_order
@@ -137,9 +153,13 @@ class Rivalry:
     def add_effect(
         self, contests: Iterable[Contest], group: Group, effect: Effect, *, as_caller: bool = False
     ) -> bool:
-        """Add what happens at a selected group to `effect`, and return whether a setting takes effect there.
+        """Record which settings of a policy are in force at a group of proxies, and return whether any is.
 
-        as_caller: assume that the group calls all destinations of the mesh.
+        Args:
+            contests: The policy's entries, each with the entries that can override it.
+            group: Equivalent proxies that the policy selects.
+            effect: The record to update.
+            as_caller: Whether to assume that these proxies call all destinations in the mesh.
         """
         has_effect, population = False, self._population
         for element, rivals, callee in contests:
@@ -166,7 +186,10 @@ class Rivalry:
         return has_effect
 
     def add_egress_effect(self, policy: Resource, effect: Effect) -> None:
-        """Add the circuit breakers of external services that take effect at a ZoneEgress, which is in no group."""
+        """Record in `effect` the circuit breaker settings for external services that are in force at a ZoneEgress.
+
+        A ZoneEgress is not a Dataplane, so `add_effect` never sees it.
+        """
         if policy.kind != "MeshCircuitBreaker" or not self._reader.list("ZoneEgress", ""):
             return
         for element in elements_of(policy):
@@ -179,7 +202,7 @@ class Rivalry:
                 )
 
     def _keys(self, element: Element) -> Iterator[tuple[Any, ...]]:
-        """The keys under which other elements look for this one."""
+        """Yield the index keys of a policy entry. Each names a traffic direction, and any destination or client."""
         target = element.entry.target
         if element.field != "to":
             yield element.field, *element.scope[:1]
@@ -210,7 +233,11 @@ class Rivalry:
             yield Contest(element, _above(element, self._under(*self._keys(element)), order))
 
     def _outbound(self, element: Element) -> Iterator[Contest]:
-        """Among resources, a narrower element takes precedence; among tags, only the order of the policies counts."""
+        """Pair a `to` entry with the entries that can override it, once for each destination and port.
+
+        If the destination is a resource such as a MeshService, precedence also depends on how specific the entries are.
+        If it is a service tag, only the order of the policies and their entries counts.
+        """
         for key in self._keys(element):
             _, what, detail = key
             if what == "tag":
@@ -226,7 +253,11 @@ class Rivalry:
                 yield Contest(element, _above(element, self._under(key), _outbound_order))
 
     def _http_routes(self, element: Element, *keys: tuple[Any, ...]) -> list[Element]:
-        """Of a MeshTCPRoute: the MeshHTTPRoutes for its destination. At a port for HTTP, any of them replaces it."""
+        """Return the MeshHTTPRoute entries that replace a MeshTCPRoute entry because its destination speaks HTTP.
+
+        Args:
+            keys: The index keys of the destination.
+        """
         if self._kind.name != "MeshTCPRoute" or not (routes := self._of_http._under(*keys)):
             return []
         protocols = of_destination(self._reader, element.policy, element.entry.target)
@@ -238,7 +269,10 @@ class Rivalry:
         return Rivalry(self._population, "MeshHTTPRoute")
 
     def _of_permission(self, element: Element) -> Iterator[Contest]:
-        """`rules` add up, and a denial takes precedence whatever the order."""
+        """For each client matcher that a MeshTrafficPermission rule allows, yield the rules that deny all its clients.
+
+        A denial wins whatever the order of the policies, so a rule with a `deny` list is never overridden.
+        """
         config = element.entry.config
         if config.get("deny"):
             yield Contest(element, ())
@@ -259,7 +293,7 @@ class Rivalry:
 
 
 def elements_of(stored: Resource) -> Iterator[Element]:
-    """Yield the elements of all lists of a policy."""
+    """Yield the entries of a policy's `to`, `rules` and `from` lists, or its single top-level `default`."""
     policy, kind, term = item_of(stored), stored.kind, target_term(stored)
     if POLICY_KINDS[kind].single:
         entry = Entry(Source(policy.meta), target_of(policy), MESH, policy.spec.get("default") or {})
@@ -277,7 +311,10 @@ def elements_of(stored: Resource) -> Iterator[Element]:
 
 
 def _settings(kind: str, entry: Entry) -> dict[str, Any]:
-    """The values that merging replaces as a whole, by their paths. An element without any has one for its presence."""
+    """Flatten a policy entry's configuration into values by dotted path, such as "http.requestTimeout".
+
+    A list counts as one value. So does an empty object, so that even an empty entry has one setting.
+    """
     config = entry.config
     if kind == "MeshHTTPRoute":
         config = {
@@ -309,7 +346,11 @@ def _inbound_order(element: Element) -> tuple[Any, ...]:
 
 
 def _above(element: Element, others: Iterable[Element], order: Callable[[Element], Any]) -> list[Element]:
-    """The elements of higher precedence that share a setting with one, the highest first."""
+    """Return the policy entries in `others` that outrank `element` and set one of its fields, the highest first.
+
+    Args:
+        order: The sort key. An entry with a greater key takes precedence.
+    """
     own = order(element)
     sharing = [each for each in others if not each.settings.keys().isdisjoint(element.settings)]
     spend(4 * len(sharing))
@@ -318,7 +359,7 @@ def _above(element: Element, others: Iterable[Element], order: Callable[[Element
 
 
 def selects_all(policy: Item, proxy_type: str) -> bool:
-    """Return whether a policy's targetRef is for all proxies of a type."""
+    """Return whether a policy's top-level targetRef selects all proxies of a type, "Sidecar" or "Gateway"."""
     ref = target_of(policy)
     if ref["kind"] == "Dataplane":
         return not any(ref.get(field) for field in ("name", "labels", "sectionName"))
@@ -326,7 +367,7 @@ def selects_all(policy: Item, proxy_type: str) -> bool:
 
 
 def _includes(policy: Item, element: Element) -> bool:
-    """Return whether a policy selects all proxies that the policy of an element can select."""
+    """Return whether `policy` is certain to select every proxy to which the policy entry `element` can apply."""
     meta = policy.meta
     own = element.policy.meta
     if meta.origin is Origin.ZONE and meta.role is not Role.PRODUCER and meta.zone != own.zone:
@@ -343,7 +384,7 @@ def _applies(rival: Element, group: Group, endpoint: Endpoint | None) -> bool:
 
 
 def _is_overruled(element: Element, group: Group, endpoint: Endpoint | None) -> bool:
-    """Return whether a binding policy leaves an element without any effect."""
+    """Return whether a binding (mandatory) policy cancels a whole policy entry at an inbound or listener."""
     conflicts = conflicts_at(element.policy, group.bindings, endpoint)
     if not conflicts or element.policy.meta.kind != PERMISSION:
         return bool(conflicts)
@@ -353,7 +394,11 @@ def _is_overruled(element: Element, group: Group, endpoint: Endpoint | None) -> 
 
 
 def _settle(element: Element, rivals: Sequence[Element], effect: Effect) -> bool:
-    """Record which settings of an element remain beside its rivals; return whether any does."""
+    """Record in `effect` which settings of a policy entry are overridden, and return whether any stays in force.
+
+    Args:
+        rivals: The entries of higher precedence that apply to the same proxy and traffic, the highest first.
+    """
     remains, path = False, element.path
     for setting in element.settings:
         spend(1 + len(rivals) // 8)

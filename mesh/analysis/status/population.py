@@ -27,11 +27,15 @@ from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, Resource
 
 Callee = str | tuple[str, str, str]
-"""A value of `kuma.io/service`, or the key of a MeshService or one of its siblings."""
+"""A value of `kuma.io/service`, or the key of a MeshService, MeshExternalService or MeshMultiZoneService."""
 
 
 class Group:
-    """Proxies with equal labels, tags and outbounds. size: how many have been read so far."""
+    """Proxies with equal labels, tags and outbounds, so that a policy needs to be matched against only one of them.
+
+    Attributes:
+        size: The number of proxies found so far. It grows while `Population.candidates` is iterated.
+    """
 
     def __init__(self, reader: Reader, dataplane: Resource) -> None:
         self._reader, self._dataplane = reader, dataplane
@@ -45,7 +49,7 @@ class Group:
         self.size = 0
 
     def selection(self, policy: Item) -> Selection:
-        """Return whether a policy selects these proxies, and which of their endpoints."""
+        """Return whether a policy selects these proxies, and which of their inbounds or gateway listeners."""
         if (known := self._selections.get(policy.meta.key)) is None:
             known = self._selections[policy.meta.key] = consider(
                 self._reader, policy, self.proxy, shadow=True
@@ -54,12 +58,12 @@ class Group:
 
     @cached_property
     def bindings(self) -> Bindings:
-        """The binding policies that select these proxies."""
+        """The binding (mandatory) policies that select these proxies."""
         return Bindings(self._reader, self.proxy, binding_policies(self._reader, self.proxy.meta.mesh))
 
     @cached_property
     def terms(self) -> frozenset[tuple[str, str] | None]:
-        """The values of `target_term` that a policy for these proxies can have."""
+        """The labels, tags and wildcards by which a policy can select these proxies, as `target_term` returns them."""
         proxy = self.proxy
         tags = (proxy.meta.labels, proxy.gateway_tags, *(each.tags for each in proxy.endpoints))
         pairs = (pair for each in tags for pair in each.items())
@@ -80,7 +84,7 @@ class Group:
 
 
 class Population:
-    """The proxies of one mesh in one view."""
+    """The proxies of one mesh, divided on demand into groups that no policy can tell apart."""
 
     def __init__(self, reader: Reader, mesh: str) -> None:
         self.reader, self.mesh = reader, mesh
@@ -89,7 +93,7 @@ class Population:
         self._groups: dict[object, Iterator[Group]] = {}
 
     def candidates(self, policy: Resource) -> Iterator[Group]:
-        """Yield the groups that a policy may select. Their sizes are final when the iterator is exhausted."""
+        """Yield the proxy groups that a policy may select. Their sizes are final once the iterator is exhausted."""
         term = target_term(policy)
         by_label = term is not None and policy.spec.target_ref.kind == "Dataplane"
         key = None if term in (None, ANY_PROXY) else (by_label, term)
@@ -98,7 +102,7 @@ class Population:
         return copy.copy(self._groups[key])
 
     def calls(self, group: Group, destination: Callee | None) -> bool:
-        """Return whether a group may have a listener or cluster for a destination; for None, for any destination."""
+        """Return whether these proxies may have a listener or cluster for a destination, or for any if it is None."""
         if destination is None or not group.is_caller:
             return group.is_caller
         if group.is_forwarding or (group.is_transparent and self.is_usual(destination)):
@@ -106,7 +110,10 @@ class Population:
         return destination in group.outbounds or destination in self._backends
 
     def is_usual(self, destination: Callee | None) -> bool:
-        """Return whether transparent proxies of this mesh address a destination in that way."""
+        """Return whether transparent proxies can address a destination without declaring an outbound for it.
+
+        This is false only for a service tag in a mesh whose `meshServices.mode` is Exclusive.
+        """
         return self._has_tag_hosts or not isinstance(destination, str)
 
     @cached_property
@@ -143,7 +150,10 @@ class Population:
 
 
 def shape_of(reader: Reader, dataplane: Resource) -> bytes:
-    """Return all facts of a Dataplane on which statuses depend. Its name counts only if something selects it."""
+    """Return a fingerprint that is equal for Dataplanes that policy matching cannot tell apart.
+
+    It includes the Dataplane's name only if some resource selects it by name.
+    """
     networking, name = dataplane.spec.networking, dataplane.display_name
     return msgspec.msgpack.encode(
         (
@@ -162,7 +172,7 @@ def shape_of(reader: Reader, dataplane: Resource) -> bytes:
 
 
 def backend_refs(route: Item) -> Iterator[tuple[str, TargetRef]]:
-    """Yield (path, reference) of each backend and mirror of a route that gets traffic."""
+    """Yield the field path and backendRef of each backend and request mirror of a route, except those with weight 0."""
     for at, entry in enumerate(elements(route, "to")):
         for number, rule in enumerate(entry.get("rules") or ()):
             path, config = f"spec.to[{at}].rules[{number}].default", rule.get("default") or {}

@@ -1,4 +1,4 @@
-"""The names in a policy, route or gateway that stand for nothing, each with the name that was probably meant."""
+"""Find the unresolved references in a policy, route or gateway, and suggest the names that were probably meant."""
 
 from __future__ import annotations
 
@@ -31,9 +31,15 @@ _IDS_SHOWN = 3
 
 
 class Missing(NamedTuple):
-    """A reference to nothing. what: a noun phrase with its fault. similar: the name that was probably meant, or "".
+    """An unresolved reference.
 
-    hint: what exists instead, if no name is similar.
+    Attributes:
+        path: The field that contains the reference.
+        what: The description for messages, such as "service 'web', which does not exist".
+        name: The name or value that was not found.
+        similar: An existing name that was probably meant, or "".
+        hint: Advice for when no name is similar, such as a list of the existing ports.
+        role: Whether it refers to a policy's target, a backend or certificate, a client, or a denied client.
     """
 
     path: str
@@ -45,13 +51,17 @@ class Missing(NamedTuple):
 
 
 class References:
-    """What the resources of one mesh can name. zone: the own one; "" on Global."""
+    """Checks references against the services, proxies, Secrets and SPIFFE IDs that exist in one mesh.
+
+    Args:
+        zone: The control plane's zone, or "" on Global.
+    """
 
     def __init__(self, reader: Reader, mesh: str, zone: str) -> None:
         self._reader, self._mesh, self._zone = reader, mesh, zone
 
     def missing(self, stored: Resource) -> Iterator[Missing]:
-        """Yield what the elements of a policy, or the listeners of a MeshGateway, name in vain."""
+        """Yield the unresolved references in a policy's `to`, `from` and `rules`, or in a MeshGateway's listeners."""
         item = item_of(stored)
         if stored.kind == "MeshGateway":
             yield from self._certificates(item)
@@ -67,7 +77,7 @@ class References:
         yield from self._identities(item)
 
     def target(self, stored: Resource) -> Missing | None:
-        """Return what the top-level targetRef of a policy, or a selector of a MeshGateway, names in vain."""
+        """Return the unresolved reference in a policy's top-level targetRef or a MeshGateway's selectors, or None."""
         item = item_of(stored)
         if stored.kind == "MeshGateway":
             selectors = (each.get("match") or {} for each in item.spec.get("selectors") or ())
@@ -119,7 +129,7 @@ class References:
             yield Missing(path, f"{describe_ref(ref)}, which has no instances", resolved[0].meta.display_name)
 
     def _is_pending(self, ref: TargetRef) -> bool:
-        """Whether it names a MeshService that is about to be generated, as when its Dataplanes are written with it."""
+        """Return whether a reference names a MeshService that is about to be generated from existing Dataplanes."""
         name = ref.get("name") or (ref.get("labels") or {}).get(DISPLAY_NAME, "")
         reader, mesh = self._reader, MESH.get(self._reader, "", self._mesh)
         if ref["kind"] != "MeshService" or mesh is None or mesh.spec.mesh_services_mode == "Disabled":
@@ -130,7 +140,7 @@ class References:
         return is_served and not ServiceKey(self._mesh, "", "", name).mesh_services(reader)
 
     def _is_empty(self, destination: Destination) -> bool:
-        """Whether it is a MeshService of this zone that selects no Dataplane."""
+        """Return whether a destination is a MeshService of this zone that selects no Dataplane."""
         service = self._reader.get(*destination.meta.key)
         if (
             service is None
@@ -181,7 +191,7 @@ class References:
             yield from self._tagged(tags, path)
 
     def _may_be_remote(self, tags: Mapping[str, str]) -> bool:
-        """Whether a client may be in another zone, of whose MeshServices only the names are known here."""
+        """Return whether a client with these tags may run in another zone, judging by that zone's MeshServices."""
         tag = tags.get(SERVICE_TAG)
         if tag is None:
             return bool(self._remote_services)
@@ -209,7 +219,7 @@ class References:
             yield _unmatched(path, what, others, own)
 
     def _has_tags(self, tags: Mapping[str, str]) -> bool:
-        """Whether an inbound or gateway of any zone has these tags, or an external service stands for them."""
+        """Return whether a proxy in any zone has these tags, or an external service has their service tag."""
         if service := tags.get(SERVICE_TAG):
             keys = self._reader.lookup("dataplane_by_service", self._mesh, service)
             dataplanes = (each for key in keys if (each := self._reader.get(*key)) is not None)
@@ -244,6 +254,7 @@ class References:
 
     def _identities(self, policy: Item) -> Iterator[Missing]:
         matches = list(_spiffe_matches(policy))
+        # During a rollout, policies must list both the old and the new IDs, although proxies have only one of them.
         if not matches or rollout_of(self._reader, self._mesh) is not None:
             return
         unknown = [(path, role, match) for path, role, match in matches if not self._has_id(match)]
@@ -269,7 +280,10 @@ class References:
         return any(each.startswith(match["value"]) for each in self._ids)
 
     def _is_ours(self, value: str) -> bool:
-        """Whether all holders of such an ID would be known here: its trust domain is not that of others."""
+        """Return whether this control plane would know every workload that has the SPIFFE ID or prefix `value`.
+
+        It would not if the mesh uses SPIRE, or if the ID is in a trusted domain that no known proxy belongs to.
+        """
         identities = self._reader.list("MeshIdentity", self._mesh)
         if any(each.spec.provider is not None and each.spec.provider.type == "Spire" for each in identities):
             return False
@@ -281,7 +295,7 @@ class References:
 
     @cached_property
     def _ids(self) -> set[str]:
-        """The IDs that the known proxies of all zones have, or will have once their MeshIdentity is ready."""
+        """The SPIFFE IDs that the known proxies of all zones have, or will have once their MeshIdentity is ready."""
         reader, mesh = self._reader, self._mesh
         ids, services = set(), {EGRESS_SERVICE, *(tags.get(SERVICE_TAG, "") for tags in self._tag_sets)}
         for dataplane in reader.list("Dataplane", mesh):
@@ -308,7 +322,7 @@ def _spiffe_matches(policy: Item) -> Iterator[tuple[str, Role, Mapping[str, str]
 
 
 def _workload(match: Mapping[str, str]) -> str:
-    """The last segment of an ID; "" for a whole trust domain."""
+    """Return the last path segment of a matcher's SPIFFE ID, or "" if it names only a trust domain."""
     return match["value"].removeprefix("spiffe://").partition("/")[2].rpartition("/")[2]
 
 
@@ -317,7 +331,14 @@ def _tags_of(ref: TargetRef) -> dict[str, str]:
 
 
 def _unmatched(path: str, what: str, wanted: Mapping[str, str], known: list[Mapping[str, str]]) -> Missing:
-    """Explain the first of some tags or labels that nothing has."""
+    """Describe a selector that matches nothing, and suggest a correction for its first unknown tag or label.
+
+    Args:
+        path: The selector's field path.
+        what: The description for the message.
+        wanted: The tags or labels that the selector requires.
+        known: The tags or labels of each existing candidate.
+    """
     for key, value in wanted.items():
         values = {each[key] for each in known if key in each}
         if value in values:

@@ -28,9 +28,13 @@ _STATES: dict[str, PolicyState] = {
 
 
 class Statuses:
-    """Computes statuses in one view, within one work budget. Not thread-safe.
+    """Computes the statuses of policies, routes and gateways from one snapshot of the resources. Not thread-safe.
 
     Unless `context.counts_proxies` is set, the numbers in a status only tell whether there are any proxies.
+
+    Args:
+        work_max: The limit on policy matching for all statuses together, in counted work units of about one CPU
+            microsecond (mesh/work).
     """
 
     def __init__(self, context: AnalysisContext, work_max: int = STATUSES_WORK_MAX) -> None:
@@ -40,7 +44,7 @@ class Statuses:
         self._document_budget = Budget(work_max)
 
     def status(self, resource: Resource) -> PolicyStatus:
-        """Return the status of a stored resource whose kind is in KINDS."""
+        """Return the status of a stored policy, route or MeshGateway. It is "Unknown" if matching is too costly."""
         diagnostics = self._budget.run(analyze_resource, resource, self._context, Needs.PROXIES)
         if diagnostics is None:
             return PolicyStatus(*resource.key, "Unknown", 0, 0, [])
