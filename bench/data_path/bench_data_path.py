@@ -25,8 +25,8 @@ from bench.data_path.meshes import ECHO_MODULE, BenchMesh, System
 from bench.harness import Figure, Report, digits, percentile
 from chaos.harness import kit
 from chaos.harness.isolation import isolated
-from chaos.harness.machines import THIS_BUILD
 from chaos.processes.namespaces import Network
+from raftmesh.demo.launcher import THIS_BUILD
 
 OURS = "raftmesh"
 KUMA = "Kuma"

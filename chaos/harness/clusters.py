@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import Any
 
 from chaos.commands import run
-from chaos.harness.machines import THIS_BUILD, Machine
+from chaos.harness.machines import Machine
 from chaos.processes.namespaces import RAFT_PORT
 from chaos.trials import RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
 from raftmesh.api.headers import REQUEST_ID_HEADER
 from raftmesh.api.transport.responses import ApiResponse
-from raftmesh.demo.launcher import replica_process
+from raftmesh.demo.launcher import THIS_BUILD, replica_process
 from raftstore.net.certificates import create_ca, issue
 
 API_PORT, PROXY_PORT, KDS_PORT, DIAGNOSTICS_PORT = 5681, 5678, 5685, 5680

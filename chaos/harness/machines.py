@@ -14,7 +14,7 @@ from chaos.commands import COMMAND_S, run
 from chaos.fault_proxy import FaultProxy
 from chaos.processes.namespaces import DEVICE, Network
 from chaos.trials import until
-from raftmesh.demo.launcher import THIS_BUILD as THIS_BUILD
+from raftmesh.demo.launcher import THIS_BUILD
 from raftmesh.demo.processes import Process
 
 CONNECT_S = 1.0

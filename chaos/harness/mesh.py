@@ -9,11 +9,12 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from chaos.harness.clusters import KDS_PORT, POLL_S, PROXY_PORT, START_S, Cluster, Replica
-from chaos.harness.machines import THIS_BUILD, LoadBalancer, Machine
+from chaos.harness.machines import LoadBalancer, Machine
 from chaos.harness.proxies import Proxy, border, dataplane
 from chaos.harness.traffic import Sender, Traffic, request
 from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, merged, until
+from raftmesh.demo.launcher import THIS_BUILD
 from raftstore.net.certificates import create_ca
 
 M = TypeVar("M", bound=Machine)

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from chaos.guarantees import Violation
 from chaos.harness.clusters import POLL_S
-from chaos.harness.machines import THIS_BUILD
 from chaos.harness.mesh import MeshHarness
 from chaos.processes.namespaces import Network
+from raftmesh.demo.launcher import THIS_BUILD
 
 
 class Rig(MeshHarness):

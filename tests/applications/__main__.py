@@ -16,11 +16,11 @@ from functools import partial
 from chaos.guarantees import Violation
 from chaos.harness.isolation import isolated, use_absent_resolver
 from chaos.harness.kit import former_build
-from chaos.harness.machines import THIS_BUILD
 from chaos.harness.mesh import MeshHarness
 from chaos.processes.namespaces import Network
 from chaos.trials import conduct
 from dp.control_plane import can_cap_rto
+from raftmesh.demo.launcher import THIS_BUILD
 from tests.applications.call import Call
 from tests.applications.deployment import Deployment
 from tests.applications.model import Observation, Path, Scenario, declared

@@ -9,9 +9,10 @@ from typing import Any
 
 import yaml
 
+from chaos.builders import mesh_service
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score
-from tests.support.xds.envoy.worlds import mesh_service, node, rendered, view_of
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import LISTENER
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh_service
 from tests.support.identity.documents import root
-from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh_service
 
 Json = dict[str, Any]
 

@@ -12,13 +12,13 @@ from pathlib import Path
 
 from chaos.harness import kit
 from chaos.harness.isolation import isolated, use_absent_resolver
-from chaos.harness.machines import THIS_BUILD
 from chaos.outages.rig import Rig
 from chaos.processes.namespaces import Network
 from chaos.trials import conduct, outcomes_of
 from chaos.workloads.covering import cases
 from chaos.workloads.dimensions import Case, Workload
 from chaos.workloads.features import FEATURES
+from raftmesh.demo.launcher import THIS_BUILD
 from tests.fault_matrix.faults import FAULTS
 from tests.fault_matrix.operations import OPERATIONS
 from tests.fault_matrix.scene import Scene

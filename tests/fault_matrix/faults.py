@@ -13,11 +13,11 @@ from dataclasses import dataclass
 
 from chaos.commands import run
 from chaos.guarantees import Violation
-from chaos.harness.machines import THIS_BUILD
 from chaos.outages.promises import CredentialsAreKept, NeverBackwards, UnreachableIsNotDead
 from chaos.outages.scenarios.restores import held, is_released, watch_until
 from chaos.outages.scenarios.unreachable import make_unreachable
 from chaos.workloads.dimensions import Credential
+from raftmesh.demo.launcher import THIS_BUILD
 from tests.fault_matrix.scene import DAY_S, Scene, state_disk
 
 Play = Callable[[Scene], Awaitable[None]]

@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 
 from chaos.harness.kit import former_build
-from chaos.harness.machines import THIS_BUILD
 from chaos.hostile.promises import NamespaceContained
 from chaos.hostile.tenants.attack import attack
 from chaos.hostile.tenants.attempts import Attempt
 from chaos.hostile.tenants.broken_builds import BROKEN, install
 from chaos.trials import at_start
+from raftmesh.demo.launcher import THIS_BUILD
 from tests.support.kubernetes.cluster import Kubernetes
 
 SHARES = 50

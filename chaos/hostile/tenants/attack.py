@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 
-from chaos.harness.machines import THIS_BUILD
 from chaos.harness.mesh import MeshHarness
 from chaos.hostile.promises import NamespaceContained
 from chaos.hostile.shop import Json
@@ -22,6 +21,7 @@ from chaos.hostile.tenants.zone import Zone
 from chaos.processes.namespaces import Network
 from chaos.trials import DEADLINE_S, RigFailed, path_of, until
 from kube.api.client import ApiFailure
+from raftmesh.demo.launcher import THIS_BUILD
 
 _UNUSED_ADDRESS = "10.244.9.9"
 _COPY_S = 3.0

@@ -14,7 +14,6 @@ from typing import Any
 from chaos.commands import CommandFailed
 from chaos.harness import kit
 from chaos.harness.clusters import START_S, Cluster
-from chaos.harness.machines import THIS_BUILD
 from chaos.harness.mesh import MESH, permission
 from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, REDIRECTION, TCP, Proxy, get
 from chaos.harness.supervision import Unit
@@ -29,6 +28,7 @@ from dp.envoy.draining import LAST_REQUESTS_S
 from dp.envoy.process import bundled_envoy
 from dp.http.client import Address
 from mesh.resource import ALLOW_UNENFORCED
+from raftmesh.demo.launcher import THIS_BUILD
 
 NEW_ENVOY = f"--binary-path={bundled_envoy()}"
 BEFORE_HANDOVERS = "d1564a98"

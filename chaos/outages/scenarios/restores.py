@@ -11,7 +11,6 @@ import time
 from collections.abc import Awaitable, Callable
 
 from chaos.harness.clusters import POLL_S, Cluster
-from chaos.harness.machines import THIS_BUILD
 from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS, permission
 from chaos.harness.proxies import Proxy
 from chaos.harness.traffic import request
@@ -19,6 +18,7 @@ from chaos.outages.promises import NeverBackwards
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import until
+from raftmesh.demo.launcher import THIS_BUILD
 
 RELEASE_S = 150.0
 NARROWED = permission("allow-all", {"*": "Allow", "backend": "Deny"})

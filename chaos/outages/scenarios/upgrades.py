@@ -12,7 +12,6 @@ from typing import Any
 from chaos.commands import CommandFailed, run
 from chaos.harness import kit
 from chaos.harness.clusters import POLL_S, START_S, Cluster, Replica
-from chaos.harness.machines import THIS_BUILD
 from chaos.harness.mesh import MESH, permission
 from chaos.harness.proxies import INBOUND_PORTS, Proxy
 from chaos.outages.promises import VersionsAgree
@@ -20,6 +19,7 @@ from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
 from cp.pki.encryption.master_keys import new_master_key
+from raftmesh.demo.launcher import THIS_BUILD
 from raftstore import build
 
 _NEW_FORM = b"next:"

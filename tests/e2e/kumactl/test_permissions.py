@@ -12,13 +12,13 @@ import aiohttp
 import grpc
 import pytest
 
+from chaos.builders import MTLS, mesh, policy
 from chaos.stored_resources import resource
 from chaos.trials import until
 from mesh.policy.inspection.documents import rules_document
 from mesh.view import View
 from tests.support.kumactl.control_planes import EMPTY, kuma_command, running
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, client
-from tests.support.xds.envoy.worlds import MTLS, mesh, policy
 from tests.support.xds.model.identity.permissions import KIND, MESH, admits, by_tags, old, subset
 from xds.envoy.draft import Fields, serialized
 from xds.types import CLUSTER, LISTENER

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import dataplane, mesh_service, policy
 from chaos.stored_resources import unvalidated
 from cp.diagnosis.analyzers.replica import _oversized
 from cp.http_errors import Problem
@@ -38,7 +39,7 @@ from tests.support.isolation.largest import (
     shapes,
 )
 from tests.support.isolation.steps import Loop, serve, written
-from tests.support.xds.envoy.worlds import dataplane, mesh_service, policy, view_of
+from tests.support.xds.envoy.worlds import view_of
 
 Json = dict[str, Any]
 ALL_SHAPES = bool(os.environ.get("ALL_SHAPES"))

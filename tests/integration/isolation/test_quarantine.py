@@ -12,6 +12,7 @@ from typing import Any
 import orjson
 import pytest
 
+from chaos.builders import MTLS, dataplane, mesh, policy
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of, unvalidated
 from cp.api.encoding.documents import with_failure
@@ -34,7 +35,7 @@ from raftstore.types import Outcome, Txn
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.isolation.permissions import Json, permission
 from tests.support.waiting import eventually
-from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, node, policy, rendered
+from tests.support.xds.envoy.worlds import node, rendered
 from xds.engine.incremental import _Recorder
 from xds.engine.turns import Breakers
 from xds.envoy import limits as envoy_limits

@@ -18,6 +18,7 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from chaos.builders import MTLS, mesh, policy
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
@@ -26,7 +27,7 @@ from raftmesh.demo.processes import python
 from raftmesh.demo.proxies import make_proxy
 from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import ready
-from tests.support.xds.envoy.worlds import MTLS, Json, mesh, policy
+from tests.support.xds.envoy.worlds import Json
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.slow]
 

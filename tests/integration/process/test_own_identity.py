@@ -11,13 +11,13 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from chaos.builders import MTLS
 from chaos.tagged_demo import Cluster, dataplane
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
 from raftmesh.demo.proxies import MESH, make_proxy
 from raftmesh.demo.scenario import until
-from tests.support.xds.envoy.worlds import MTLS
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 

@@ -16,6 +16,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from chaos.builders import MTLS, mesh, policy
 from chaos.tagged_demo import Cluster
 from cp.net.api_client import FAILURES
 from dp.envoy.process import find_envoy
@@ -27,7 +28,6 @@ from raftmesh.demo.proxies import Proxy, dataplane, make_proxy, mesh_service
 from raftmesh.demo.scenario import until
 from tests.support.cp.observability.taps import DEADLINE_S, tapping
 from tests.support.process.fixtures import _without_tokens, ready  # noqa: F401
-from tests.support.xds.envoy.worlds import MTLS, mesh, policy
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.slow]
 

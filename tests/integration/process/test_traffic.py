@@ -19,6 +19,7 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from chaos.builders import MTLS, mesh, policy
 from chaos.tagged_demo import Cluster
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
@@ -28,7 +29,6 @@ from raftmesh.demo.processes import python
 from raftmesh.demo.proxies import make_proxy
 from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import ready
-from tests.support.xds.envoy.worlds import MTLS, mesh, policy
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 

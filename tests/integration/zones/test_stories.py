@@ -22,9 +22,10 @@ from pathlib import Path
 
 import pytest
 
+from chaos.builders import secret
 from raftmesh.demo.client import ApiError
 from raftmesh.demo.scenario import until
-from tests.support.zones.changes import dataplane, mesh_document, secret, timeout
+from tests.support.zones.changes import dataplane, mesh_document, timeout
 from tests.support.zones.peers import STEP_S, ControlPlane, Linked, linked
 from tests.support.zones.stores import until_equal
 from tests.support.zones.stories import both_ends

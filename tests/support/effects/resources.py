@@ -6,7 +6,8 @@ import base64
 from typing import Any
 
 from chaos import builders
-from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, node, policy
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
+from tests.support.xds.envoy.worlds import node
 from xds.config_source import NodeInfo
 
 Json = dict[str, Any]

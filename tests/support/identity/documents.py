@@ -9,7 +9,6 @@ from typing import Any
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from chaos import builders
 from cp.pki.certificates.x509 import Pair, new_ca
 from raftstore.net.certificate_parts import (
     certificate_builder,
@@ -53,10 +52,6 @@ def inline(pair: Pair) -> Document:
 def trust(domain: str, pem: bytes, name: str = "") -> Document:
     bundles = [{"type": "Pem", "pem": {"value": pem.decode()}}]
     return of_mesh("MeshTrust", name or domain, trustDomain=domain, caBundles=bundles)
-
-
-def secret(name: str, data: bytes) -> Document:
-    return builders.secret(name, data)
 
 
 def sidecar(name: str, *outbound: Document, labelled: bool = True) -> Document:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.xds.envoy.worlds import policy
+from chaos.builders import policy
 
 Json = dict[str, Any]
 

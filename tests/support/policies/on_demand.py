@@ -14,6 +14,7 @@ from typing import Any
 
 import aiohttp
 
+from chaos.builders import MTLS
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from dp.ports import free_ports
@@ -22,7 +23,6 @@ from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, ENVIRON, HOST, MESH, App, World, serving
 from tests.support.policies.namespace import run
-from tests.support.xds.envoy.worlds import MTLS
 
 CLIENT, SECOND_CLIENT, OUTSIDE = "198.51.100.1", "198.51.100.2", "10.96.200.7"
 HTTP, LINES, GREETING = 80, 90, 91

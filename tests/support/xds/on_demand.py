@@ -10,6 +10,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
+from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service
 from cp.proxies.loading.learned_destinations import DestinationLearner
 from cp.runtime.reconciliation.reconciler import Writes
 from mesh.documents.codec import decode_value
@@ -17,7 +18,7 @@ from mesh.features import version_record
 from mesh.records.loading import Place, called_by, caller_of, places_in
 from mesh.resource import Resource, ResourceKey
 from raftstore.types import Put
-from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, node, resource, view_of
+from tests.support.xds.envoy.worlds import node, resource, view_of
 from xds import demand_requests
 from xds.envoy.proxies.audit import audit, copy_held
 from xds.envoy.proxies.demand import LoadingTimes

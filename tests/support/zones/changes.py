@@ -22,10 +22,6 @@ def dataplane(name: str, service: str = "backend") -> dict[str, Any]:
     )
 
 
-def secret(name: str, data: str) -> dict[str, Any]:
-    return builders.secret(name, data)
-
-
 def mesh_document(top: str) -> dict[str, Any]:
     """Meshes of Kuma 3.0 have no settings."""
     settings: Mapping[str, Any] = {"mtls": MTLS, "meshServices": {"mode": "Exclusive"}} if top != "3" else {}

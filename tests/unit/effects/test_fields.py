@@ -16,6 +16,7 @@ from typing import Any, get_args
 import msgspec
 import pytest
 
+from chaos.builders import policy
 from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
 from mesh.kinds.policy_structs import RefKind, TargetRef
@@ -26,7 +27,6 @@ from tests.support.effects.elsewhere import CHOICES, REFERENCES, TESTED
 from tests.support.effects.observed import ZONE, observed
 from tests.support.effects.resources import NODES, SAMPLES, WORLD, Json
 from tests.support.paths import ROOT
-from tests.support.xds.envoy.worlds import policy
 
 HEAD = frozenset({"type", "mesh", "name", "labels", "status"})
 POLICIES = {kind.name for kind in POLICY_KINDS.values()}

@@ -7,12 +7,13 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, dataplane, mesh, policy
 from cp.services.core import Generators
 from mesh.limits import WORK_MAX
 from mesh.view import Changes, View
 from mesh.work import spend
 from tests.support.effects.observed import CONFIG
-from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, node, policy, rendered, resource, view_of
+from tests.support.xds.envoy.worlds import node, rendered, resource, view_of
 from xds.engine import Context, DerivationFailed, Engine, derivation, limits
 from xds.engine.turns import Breakers
 from xds.envoy.plans import sidecar

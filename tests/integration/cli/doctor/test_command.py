@@ -12,8 +12,6 @@ from chaos.stored_resources import transaction_of
 from cp.diagnosis.analyzers.host import certificate_check
 from cp.diagnosis.analyzers.replica import check_members, check_quorum
 from cp.diagnosis.runner import snapshot_replica
-from raftmesh.api.cluster import ReplicaChecks
-from raftmesh.cli.doctor.replicas import clock_check
 from raftstore.net.certificates import create_ca
 from raftstore.port import Member, Status
 from tests.support.cli.running import Cli
@@ -128,15 +126,6 @@ async def test_the_number_of_voters(api: Api) -> None:
     assert faults(Member("d", "", "observer", True)) == []
     assert faults(Member("d", "", "follower", True)) == ["4 voters tolerate no more failures than 3"]
     assert faults(Member("d", "", "observer", True, wanted="voter")) == ["a change of d is pending"]
-
-
-def test_clocks_that_differ() -> None:
-    answer = ReplicaChecks(id="cp-1", time="2026-01-01T00:00:10Z", checks=[])
-    then = datetime.datetime(2026, 1, 1, 0, 0, 10, tzinfo=datetime.UTC).timestamp()
-    assert clock_check(answer, then - 5, then + 5).status == "ok"
-    for before, after in ((then + 60, then + 61), (then - 61, then - 60)):
-        found = clock_check(answer, before, after)
-        assert found.status == "warning" and "60 s" in found.message
 
 
 WEB = {

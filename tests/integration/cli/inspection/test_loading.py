@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+from chaos.builders import dataplane, mesh
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from mesh.features import version_record
@@ -12,7 +13,6 @@ from mesh.records.loading import Caller
 from mesh.records.values import Called
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.xds.envoy.worlds import dataplane, mesh
 from tests.support.xds.on_demand import caller, service, settings
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import aiohttp
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
 from cp.api.routing import PARAMETER, Route, all_routes
 from cp.auth.builtin_roles import MESH_OWNER, group_of
 from cp.auth.rights import Right, Scope
@@ -17,7 +18,6 @@ from mesh.registry import KINDS
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.observability.traffic.zone import load
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
 
 OTHER = "othermesh"
 MARKER = "classified"  # in the other mesh's resources, and in no request

@@ -12,7 +12,17 @@ from typing import NamedTuple
 
 import pytest
 
-from chaos.builders import MTLS, TRANSPARENT, Json, dataplane, mesh, mesh_service, mesh_timeout, policy
+from chaos.builders import (
+    MTLS,
+    TRANSPARENT,
+    Json,
+    dataplane,
+    mesh,
+    mesh_service,
+    mesh_timeout,
+    policy,
+    secret,
+)
 from chaos.stored_resources import transaction_of, unvalidated
 from cp.auth.users import ONLY_MESH
 from cp.pki.encryption.inventory import Report
@@ -38,7 +48,7 @@ from raftstore.port import Member, Status
 from tests.support.cli.running import Cli
 from tests.support.cp.auth import access
 from tests.support.cp.worker import OPEN, Api, ApiFactory
-from tests.support.identity.documents import identity, inline, permission, root, secret, trust
+from tests.support.identity.documents import identity, inline, permission, root, trust
 from tests.support.kubernetes.custom_resources import CONNECTED, GLOBAL
 from tests.support.mesh.analysis.documents import NOON, insight
 from tests.support.policies.binding import UNENFORCED, binding

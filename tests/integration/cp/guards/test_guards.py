@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import dataplane, policy
 from cp.guards import limits
 from cp.guards.changes import guard_of, later_change
 from cp.pki.encryption.envelope import is_sensitive
@@ -15,7 +16,6 @@ from mesh.transactions import put_of
 from raftstore.types import Key, Txn
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.worker import Answer, Api, ApiFactory
-from tests.support.xds.envoy.worlds import dataplane, policy
 
 Json = dict[str, Any]
 PATH = "/meshes/default/meshtimeouts/"

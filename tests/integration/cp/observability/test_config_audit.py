@@ -11,6 +11,7 @@ from typing import Any
 import grpc.aio
 import pytest
 
+from chaos.builders import TRANSPARENT, dataplane, mesh
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
@@ -19,13 +20,7 @@ from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
 from mesh.view import Changes
 from tests.support.xds.envoy.audit import API, changed, snapshot_of, world
-from tests.support.xds.envoy.worlds import (
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    node,
-    resource,
-)
+from tests.support.xds.envoy.worlds import node, resource
 from xds.envoy.proxies.audit import Difference, audit
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.server.ads_server import AdsServer

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 import raftmesh
+from chaos.builders import secret
 from chaos.stored_resources import transaction_of
 from cp.auth.builtin_roles import PREFIX
 from cp.auth.users import ONLY_MESH
@@ -17,7 +18,7 @@ from mesh.records import ROLLOUT_RUNS
 from raftmesh.api.headers import REQUEST_ID_HEADER
 from tests.support.cp.auth.access import until_there, user
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.identity.documents import MTLS, identity, mesh, secret, sidecar
+from tests.support.identity.documents import MTLS, identity, mesh, sidecar
 from tests.support.waiting import eventually
 
 ROLLOUTS = "/meshes/default/rollouts"

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from chaos.builders import dataplane
 from cp.observability.traffic.edges import INBOUND, TAGGED, Query, Reporting, Source, Target, Values
 from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
@@ -24,7 +25,6 @@ from mesh.resource import ResourceKey
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import Zone, allow, connected
 from tests.support.waiting import eventually
-from tests.support.xds.envoy.worlds import dataplane
 
 Json = dict[str, Any]
 Respond = Callable[[], Awaitable[bytes]]

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
+from chaos.builders import dataplane
 from chaos.stored_resources import value_of
 from cp.diagnosis import consequences
 from kube.api.client import ApiFailure
@@ -32,7 +33,6 @@ from tests.support.kubernetes.custom_resources import (
     timeout,
 )
 from tests.support.policies.binding import BOUND
-from tests.support.xds.envoy.worlds import dataplane
 
 
 @dataclass

@@ -4,17 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service, policy
 from mesh.view import Changes, View
-from tests.support.xds.envoy.worlds import (
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    policy,
-    resource,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, resource, view_of
 from xds.envoy.proxies.audit import copy_held
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 

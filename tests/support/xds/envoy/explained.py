@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service, policy
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.view import View
-from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, node, policy, view_of
+from tests.support.xds.envoy.worlds import node, view_of
 from xds.envoy.explain.causes import Probe
 from xds.envoy.explain.explanation import Why, why
 from xds.envoy.explain.json_paths import parse

@@ -4,12 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from chaos.builders import MTLS as MTLS
-from chaos.builders import TRANSPARENT as TRANSPARENT
-from chaos.builders import dataplane as dataplane
-from chaos.builders import mesh as mesh
-from chaos.builders import mesh_service as mesh_service
-from chaos.builders import policy as policy
 from chaos.stored_resources import resource as resource
 from chaos.stored_resources import view_of as view_of
 from tests.support.xds.envoy.collected import keep

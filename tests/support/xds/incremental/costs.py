@@ -6,8 +6,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
+from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service, policy
 from mesh.view import View
-from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, node, policy, resource
+from tests.support.xds.envoy.worlds import node, resource
 from xds.envoy.limits import SLICE
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 

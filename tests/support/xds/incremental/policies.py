@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.builders import policy
 from tests.support.policies.tokens import FIXED_JWKS
-from tests.support.xds.envoy.worlds import policy
 
 Json = dict[str, Any]
 

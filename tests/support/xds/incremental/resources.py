@@ -9,10 +9,10 @@ from __future__ import annotations
 import base64
 from typing import Any
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from mesh.kinds.proxies.pods import HEADLESS, INSTANCE_TAG, MANAGER, POD_UID
 from mesh.records import CLUSTER_IP
 from tests.support.identity.documents import root
-from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from xds.config_source import NodeInfo
 
 Json = dict[str, Any]

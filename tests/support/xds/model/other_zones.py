@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.xds.envoy.worlds import mesh_service
+from chaos.builders import mesh_service
 
 FAR = {"kuma.io/origin": "zone", "kuma.io/zone": "far", "kuma.io/display-name": "api"}
 ADDRESS = {

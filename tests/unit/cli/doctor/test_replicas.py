@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import datetime
+
 import msgspec
 
-from raftmesh.api.cluster import ClusterMember, ClusterStatus
-from raftmesh.cli.doctor.replicas import Replica, compare
+from raftmesh.api.cluster import ClusterMember, ClusterStatus, ReplicaChecks
+from raftmesh.cli.doctor.replicas import Replica, clock_check, compare
 
 
 def member(name: str, role: str = "follower", wanted: str = "") -> ClusterMember:
@@ -41,3 +43,12 @@ def test_two_clusters_in_one_context() -> None:
     a, b, _ = cluster(*VOTERS)
     other = b._replace(status=msgspec.structs.replace(b.status, cluster_id="d"))
     assert faults(a, other) == ["these are different clusters: a has c, b has d"]
+
+
+def test_clocks_that_differ() -> None:
+    answer = ReplicaChecks(id="cp-1", time="2026-01-01T00:00:10Z", checks=[])
+    then = datetime.datetime(2026, 1, 1, 0, 0, 10, tzinfo=datetime.UTC).timestamp()
+    assert clock_check(answer, then - 5, then + 5).status == "ok"
+    for before, after in ((then + 60, then + 61), (then - 61, then - 60)):
+        found = clock_check(answer, before, after)
+        assert found.status == "warning" and "60 s" in found.message

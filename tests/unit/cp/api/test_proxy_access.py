@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.builders import MTLS, mesh
 from cp.api.administration.proxy_access import enforcement_warnings
-from tests.support.xds.envoy.worlds import MTLS, mesh, view_of
+from tests.support.xds.envoy.worlds import view_of
 
 
 @pytest.mark.parametrize(("reason", "warns"), [("differs", True), ("endpoints", False)])

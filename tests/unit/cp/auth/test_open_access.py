@@ -6,13 +6,13 @@ import logging
 
 import pytest
 
+from chaos.builders import MTLS, mesh
 from chaos.minimal_settings import LOCALHOST_IS_ADMIN
 from chaos.stored_resources import view_of
 from cp.auth.open_access import grants, log_level, summary
 from cp.runtime.settings.loader import load
 from tests.support.cp.auth.access import binding, role
 from tests.support.cp.worker import OPEN
-from tests.support.xds.envoy.worlds import MTLS, mesh
 
 ADMINS_ARE_ALL = {"KUMA_ACCESS_STATIC_ADMIN_RESOURCES_GROUPS": "mesh-system:authenticated"}
 

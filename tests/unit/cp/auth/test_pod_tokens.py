@@ -13,6 +13,7 @@ import orjson
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from chaos.builders import dataplane, mesh
 from chaos.memory.store import MemoryStore
 from cp.auth.pod_tokens import PAUSE_S, PROXY_WAIT_S, UNSIGNED_REVIEWS_PER_S, PodToken, PodTokens, refusal_in
 from cp.auth.token_watch import TokenWatch
@@ -29,7 +30,6 @@ from mesh.resource import Resource, ResourceKey
 from tests.support.cp.proxies.server.stream_authorization import KEYS, NOW, PEM, token
 from tests.support.kubernetes.derived import namespace, pod, settings, zone_of
 from tests.support.virtualtime import run
-from tests.support.xds.envoy.worlds import dataplane, mesh
 from xds.config_source import NodeInfo, StreamRefused
 
 KEY, OTHER_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))

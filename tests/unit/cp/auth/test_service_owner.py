@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import policy
 from cp.auth import builtin_roles
 from cp.auth.roles import Edit, may_write
 from cp.auth.users import User
 from mesh.documents.codec import decode
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, WORKLOAD
-from tests.support.xds.envoy.worlds import policy
 
 Json = dict[str, Any]
 

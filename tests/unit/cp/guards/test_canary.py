@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import dataplane, mesh, mesh_service, policy
 from cp.guards.canary import CanaryPlan, plan_canary
 from cp.guards.changes import operations_for
 from cp.guards.versions import Versions
@@ -22,7 +23,7 @@ from mesh.records.guards import Content
 from mesh.view import View
 from tests.support.kubernetes import derived
 from tests.support.kubernetes.custom_resources import config_of, custom, service
-from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, node, policy, rendered, view_of
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 
 Json = dict[str, Any]

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import dataplane, mesh
 from cp.guards.measurement import Period, exact_window_s
 from cp.guards.verdict import Verdict
 from cp.observability.traffic.edges import INBOUND, TAGGED, Reporting, Source, Target, Values
@@ -13,7 +14,7 @@ from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.summary import Summary
 from mesh.records.guards import Call, GuardPlan
 from raftmesh.api.guards import Canary, Sample
-from tests.support.xds.envoy.worlds import dataplane, mesh, view_of
+from tests.support.xds.envoy.worlds import view_of
 
 NOW, WINDOW_S = 10_000.0, 60.0
 CALL = Call("default", "web", "backend")

@@ -6,11 +6,12 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, dataplane, mesh, mesh_service, policy
 from cp.guards.scope import is_within, overlaps, scope_of
 from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
 from mesh.records.guards import Call
-from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, mesh_service, policy, resource, view_of
+from tests.support.xds.envoy.worlds import resource, view_of
 
 Json = dict[str, Any]
 CALLS = [("web", "backend"), ("web", "db"), ("backend", "db")]

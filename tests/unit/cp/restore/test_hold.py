@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, dataplane, mesh, mesh_service, policy
 from chaos.fake_envoy import FakeEnvoy
 from cp.proxies.lifecycle.applied_steps import is_past
 from cp.restore.epoch import epoch_of, new_epoch
@@ -20,7 +21,7 @@ from mesh.proxies.types import PROXYLESS_FEATURE
 from mesh.resource import PROXYLESS, ResourceKey
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
-from tests.support.xds.envoy.worlds import MTLS, Json, dataplane, mesh, mesh_service, node, policy, view_of
+from tests.support.xds.envoy.worlds import Json, node, view_of
 from tests.support.xds.model.unreachable_endpoints import unreachable
 from xds.encode import encode
 from xds.envoy.messages.secrets import ca_secret, certificate_secret

@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from chaos.builders import secret
 from chaos.stored_resources import view_of
 from cp.http_errors import Problem
 from cp.rollouts.blockers import find_blockers
@@ -22,7 +23,6 @@ from tests.support.identity.documents import (
     of_mesh,
     permission,
     root,
-    secret,
     sidecar,
     trust,
 )

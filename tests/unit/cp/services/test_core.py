@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from chaos.builders import MTLS
 from chaos.stored_resources import value_of
 from cp.runtime.settings.loader import load
 from cp.services import ingresses
@@ -26,7 +27,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Delete, Key, Put, VersionIs
 from tests.support.cp.services.core import MESH, dataplane
-from tests.support.xds.envoy.worlds import MTLS, resource
+from tests.support.xds.envoy.worlds import resource
 from xds.engine import Engine
 from xds.model.inputs.other_zones import remote_services
 

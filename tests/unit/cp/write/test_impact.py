@@ -7,20 +7,12 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, dataplane, mesh, mesh_service, policy
 from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation, ProxyChange, meshes_of
 from mesh.resource import ResourceKey
 from mesh.view import Change, View
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    policy,
-    resource,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, resource, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 
 OUTBOUND = {"outbound": [{"port": 10001, "tags": {"kuma.io/service": "backend"}}]}

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from chaos.builders import secret
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of, view_of
 from cp.http_errors import Problem
@@ -17,16 +18,7 @@ from cp.write.writer import allow_everything
 from mesh.view import View
 from raftstore.types import Txn, VersionIs
 from tests.support.cp.write.lost_identities import planned, warned
-from tests.support.identity.documents import (
-    MTLS,
-    PERMISSIVE,
-    Document,
-    identity,
-    mesh,
-    secret,
-    sidecar,
-    trust,
-)
+from tests.support.identity.documents import MTLS, PERMISSIVE, Document, identity, mesh, sidecar, trust
 
 WEB, API = sidecar("web"), sidecar("api")
 

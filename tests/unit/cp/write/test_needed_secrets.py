@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import mesh
 from chaos.memory.store import MemoryStore
 from cp.auth.access import Access
 from cp.auth.roles import Edit
@@ -20,7 +21,7 @@ from mesh.documents.codec import decode
 from mesh.view import View
 from tests.support.kubernetes.custom_resources import config_of
 from tests.support.mesh.kinds.documents import faults
-from tests.support.xds.envoy.worlds import mesh, view_of
+from tests.support.xds.envoy.worlds import view_of
 
 LOCAL_IPS = ("127.0.0.2", "0.0.0.0", "::", "::1", "::ffff:127.0.0.1", "169.254.0.1", "127.1", "0x7f000001")
 LOCAL_NAMES = ("localhost", "LocalHost.", "a.localhost", "localhost.localdomain", "ip6-loopback")

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import mesh
 from chaos.stored_resources import view_of
 from kube.api.reference_grants import GROUP
 from kube.gateway_api.objects import is_of_service
@@ -15,7 +16,7 @@ from mesh.policy.producers import confine_spec
 from tests.support.kubernetes.derived import Json, namespace, pod, service, zone_of
 from tests.support.kubernetes.routes import Translated, grant, parent, route, translated
 from tests.support.xds.envoy.envoy_check import validate
-from tests.support.xds.envoy.worlds import mesh, node, rendered
+from tests.support.xds.envoy.worlds import node, rendered
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import LISTENER
 

@@ -6,12 +6,13 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import mesh
 from cp.observability.traffic.names import Names
 from kube.pods.annotations import annotation_errors
 from mesh.proxies.identity import services_of, spiffe_id
 from tests.support.kubernetes.derived import Json, Zone, namespace, node, pod, service, zone_of
 from tests.support.mesh.analysis.documents import NOON, insight
-from tests.support.xds.envoy.worlds import mesh, resource
+from tests.support.xds.envoy.worlds import resource
 from xds.model.inputs.dataplanes import dataplane_facts
 
 EXCLUSIVE = mesh(meshServices={"mode": "Exclusive"})

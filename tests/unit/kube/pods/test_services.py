@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import TRANSPARENT, dataplane, mesh
 from kube.pods.translators import merged
 from mesh.admission.defaults import hostname_generators
 from mesh.naming import hashed_sni, identifier_of
@@ -15,7 +16,7 @@ from mesh.policy.matching.destination import resolve
 from mesh.policy.metadata import Meta
 from mesh.resource import ResourceKey
 from tests.support.kubernetes.derived import Json, Zone, generated, namespace, pod, service, settings, zone_of
-from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, node, rendered
+from tests.support.xds.envoy.worlds import node, rendered
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import ENDPOINT, LISTENER
 

@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 import yaml
 
+from chaos.builders import mesh, mesh_service
+from chaos.builders import policy as policy_document
 from cp.http_errors import Problem
 from cp.write.operations import PutOp
 from cp.write.planner import plan
@@ -38,8 +40,7 @@ from tests.support.kubernetes.custom_resources import (
     service,
     timeout,
 )
-from tests.support.xds.envoy.worlds import mesh, mesh_service, view_of
-from tests.support.xds.envoy.worlds import policy as policy_document
+from tests.support.xds.envoy.worlds import view_of
 
 MESHES = view_of([mesh(), mesh("new", compatibility="3.0"), to_document(version_record())])
 NEW = {"kuma.io/mesh": "new"}

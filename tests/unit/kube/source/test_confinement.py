@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from chaos.builders import mesh, mesh_service
 from chaos.stored_resources import unvalidated
 from kube.api.cache import Objects
 from kube.api.objects import Ref
@@ -23,7 +24,7 @@ from mesh.view import View
 from tests.support.kubernetes.custom_resources import SYSTEM, Json, config_of, custom, service
 from tests.support.kubernetes.routes import grant
 from tests.support.policies.opa import modules
-from tests.support.xds.envoy.worlds import mesh, mesh_service, view_of
+from tests.support.xds.envoy.worlds import view_of
 from xds.envoy.resources.opa import _document
 
 TRUSTED = {"RAFTMESH_RUNTIME_KUBERNETES_TRUSTED_NAMESPACES": "guest"}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 
+from chaos.builders import mesh
 from cp.write.checks import control_plane_of
 from kube.webhooks.defaults import patch_for
 from kube.webhooks.reviews import Request
@@ -16,7 +17,7 @@ from tests.support.kubernetes.custom_resources import (
     service,
     timeout,
 )
-from tests.support.xds.envoy.worlds import mesh, view_of
+from tests.support.xds.envoy.worlds import view_of
 
 VIEW = view_of([mesh()])
 AUTHOR, ROLE = "raftmesh.io/changed-by", "kuma.io/policy-role"

@@ -6,13 +6,14 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import dataplane, mesh, policy
 from mesh.admission.labels import ControlPlane
 from mesh.analysis.analyzers.ignored_fields import stored_without_effect
 from mesh.view import View
 from tests.support.mesh.analysis.running import (
     planner_warnings,
 )
-from tests.support.xds.envoy.worlds import dataplane, mesh, policy, view_of
+from tests.support.xds.envoy.worlds import view_of
 
 TLS = {"mode": "TERMINATE", "certificates": [{"secret": "tls"}], "options": {}}
 HTTPS = {"port": 443, "protocol": "HTTPS", "tls": TLS}

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import dataplane, mesh, mesh_service, policy
 from cp.diagnosis.analyzers.mesh_defaults import check_implicit_timeout
 from cp.diagnosis.inputs import ClusterState
 from cp.runtime.settings.schema import Config
@@ -19,7 +20,7 @@ from tests.support.mesh.analysis.running import (
     context_of,
     matching_problems,
 )
-from tests.support.xds.envoy.worlds import Json, dataplane, mesh, mesh_service, policy, resource
+from tests.support.xds.envoy.worlds import Json, resource
 
 NEW = default_documents("default", is_3_0=False)
 KUMA = kuma_default_policies("default")

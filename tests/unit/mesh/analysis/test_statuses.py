@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
 from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
 from mesh.admission.defaults import default_policies
@@ -19,16 +20,7 @@ from tests.support.mesh.analysis.running import (
     context_of,
     matching_problems,
 )
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    Json,
-    dataplane,
-    mesh,
-    mesh_service,
-    policy,
-    resource,
-)
+from tests.support.xds.envoy.worlds import Json, resource
 
 HTTP = {"kuma.io/protocol": "http"}
 ALL: Json = {"kind": "Mesh"}

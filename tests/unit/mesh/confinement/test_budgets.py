@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import dataplane, mesh, policy
 from chaos.memory.store import MemoryStore
 from cp.auth import builtin_roles
 from cp.auth.access import Access
@@ -25,7 +26,7 @@ from mesh.resource import K8S_NAMESPACE, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Key
 from tests.support.kubernetes.custom_resources import ALL, SYSTEM, Json, config_of, custom, service
-from tests.support.xds.envoy.worlds import dataplane, mesh, policy, view_of
+from tests.support.xds.envoy.worlds import view_of
 
 EMPTY = view_of([mesh()])
 BALANCING = "MeshLoadBalancingStrategy"

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import dataplane, mesh, mesh_service, policy
 from chaos.stored_resources import unvalidated
 from cp.api.resources.crud import find_by_kri
 from cp.diagnosis.calls import destinations
@@ -19,7 +20,6 @@ from mesh.policy.matching.targetref import find_route
 from mesh.policy.metadata import Meta
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, POLICY_ROLE, ZONE, Resource
 from mesh.view import View
-from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, policy
 from xds.model.identity.permissions import _of_service
 from xds.model.identity.server_identities import service_ids
 

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chaos.builders import secret
 from chaos.stored_resources import view_of
 from cp.auth.roles import Edit
 from cp.http_errors import Problem
@@ -24,16 +25,7 @@ from mesh.quarantine.substitutes import substitutes
 from mesh.registry import Kind
 from mesh.resource import BINDING, ResourceKey
 from tests.support.cp.write.unenforced_denials import BANK
-from tests.support.identity.documents import (
-    MTLS,
-    Document,
-    identity,
-    mesh,
-    of_mesh,
-    permission,
-    secret,
-    sidecar,
-)
+from tests.support.identity.documents import MTLS, Document, identity, mesh, of_mesh, permission, sidecar
 from tests.support.mesh.analysis.running import (
     context_of,
 )

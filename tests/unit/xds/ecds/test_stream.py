@@ -8,13 +8,14 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import policy
 from chaos.fake_envoy import FakeEnvoy
 from chaos.harness.mesh import permission
 from mesh.registry import policies_with
 from tests.applications.policy_changes import ROWS
 from tests.support.policies.tokens import FIXED_JWKS
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar
-from tests.support.xds.envoy.worlds import node, policy
+from tests.support.xds.envoy.worlds import node
 from xds.ecds.access import HTTP_RBAC, WITH_MATCHER
 from xds.ecds.split import listener_of
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE

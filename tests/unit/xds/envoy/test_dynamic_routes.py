@@ -5,7 +5,8 @@ from __future__ import annotations
 import copy
 from typing import Any
 
-from tests.support.xds.envoy.worlds import dataplane, mesh, node, policy, rendered, view_of
+from chaos.builders import dataplane, mesh, policy
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import LISTENER, ROUTE, Snapshot
 

@@ -7,19 +7,11 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from tests.support.xds import second_opinion
 from tests.support.xds.envoy.collected import keep
 from tests.support.xds.envoy.envoy_check import validate
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    rendered,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds import proto
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import LISTENER, Snapshot

@@ -7,18 +7,9 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
 from cp.pki.certificates.x509 import new_ca
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    policy,
-    rendered,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, LISTENER
 

@@ -6,12 +6,13 @@ from dataclasses import replace
 
 import pytest
 
+from chaos.builders import dataplane, policy
 from cp.proxies.loading.learned_destinations import DESTINATIONS_MAX
 from cp.proxies.loading.orphans import CONTROLLER as ORPHANS
 from cp.proxies.loading.orphans import outdated
 from mesh.records import CLUSTER_IP
 from mesh.resource import ResourceKey
-from tests.support.xds.envoy.worlds import dataplane, policy, resource
+from tests.support.xds.envoy.worlds import resource
 from tests.support.xds.on_demand import (
     DAY_S,
     FEATURES,

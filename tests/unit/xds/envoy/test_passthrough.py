@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, policy
 from tests.support.xds.envoy.envoy_check import validate
-from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.policies.passthrough import Allowed, allowed_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.transparent_proxy import Match

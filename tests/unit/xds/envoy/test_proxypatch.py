@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, policy
 from chaos.stored_resources import resource
-from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.engine import Derivation
 from xds.envoy import observability, resources
 from xds.envoy.messages.json_patch import PatchError, apply, merge_messages

@@ -14,6 +14,7 @@ import pytest
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorSet
 
 import xds
+from chaos.builders import policy
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import decode
 from mesh.errors import Invalid
@@ -26,7 +27,7 @@ from tests.support.mesh.analysis.running import (
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.policies.samples import SAMPLES, WORLD
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, HTTP_OUT, Json, Sidecar, route, to
-from tests.support.xds.envoy.worlds import node, policy, resource, view_of
+from tests.support.xds.envoy.worlds import node, resource, view_of
 from xds import proto
 from xds.constraints import REGEX_MATCHERS, regex_matchers, violations
 from xds.envoy.policies import proxypatch_values

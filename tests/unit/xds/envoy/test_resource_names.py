@@ -7,17 +7,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
 from tests.support.xds.envoy.policies.sidecar import to
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    policy,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, view_of
 from tests.support.xds.envoy.worlds import rendered as rendered_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.identity.provider import NoIdentities

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import base64
 
+from chaos.builders import MTLS, dataplane, mesh, policy
 from mesh.kinds.security.revoked_instances import Instance, RevokedInstance, instance_of, revocation_list_name
-from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, policy, view_of
+from tests.support.xds.envoy.worlds import view_of
 from xds.engine import Engine
 from xds.envoy.plans.fallback import current_permissions, with_permissions
 from xds.envoy.plans.sidecar import sidecar_plan

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
+from chaos.builders import MTLS, dataplane, mesh, mesh_service, policy
 from mesh.analysis.status.statuses import Statuses
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.proxyless import unfollowed
@@ -16,7 +17,7 @@ from tests.support.identity.documents import root
 from tests.support.mesh.analysis.running import (
     context_of,
 )
-from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, mesh_service, node, policy, view_of
+from tests.support.xds.envoy.worlds import node, view_of
 from xds import proto
 from xds.encode import LocalityEndpoints, encode_assignment, endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, Engine, derivation

@@ -6,8 +6,9 @@ import gc
 
 import pytest
 
+from chaos.builders import MTLS, mesh_service, policy
 from mesh.view import View
-from tests.support.xds.envoy.worlds import MTLS, mesh_service, node, policy
+from tests.support.xds.envoy.worlds import node
 from tests.support.xds.incremental.costs import (
     PROXIES,
     SERVICES,

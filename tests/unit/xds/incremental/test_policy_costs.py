@@ -8,11 +8,12 @@ from functools import partial
 
 import pytest
 
+from chaos.builders import mesh_service, policy
 from mesh.admission.defaults import default_policies
 from mesh.view import View
 from tests.support.peers import documents
 from tests.support.peers.documents import INSTANCES, MESH, PORT, Change, Json
-from tests.support.xds.envoy.worlds import mesh_service, node, policy, resource
+from tests.support.xds.envoy.worlds import node, resource
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import Delta
 

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, resource, view_of
+from chaos.builders import dataplane, mesh, mesh_service
+from tests.support.xds.envoy.worlds import resource, view_of
 from xds.engine import Engine
 from xds.model.inputs.endpoints import Selector, selected_endpoints, service_endpoints
 

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import policy
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, rules
-from tests.support.xds.envoy.worlds import policy, resource, view_of
+from tests.support.xds.envoy.worlds import resource, view_of
 from xds.engine import Engine
 from xds.model.inputs.otel_backends import endpoint_of
 from xds.model.inputs.policy_config import policy_of

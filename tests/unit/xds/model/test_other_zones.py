@@ -5,17 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from mesh.documents.codec import decode
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    rendered,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from tests.support.xds.model.other_zones import ADDRESS, FAR, everywhere, far_service, ingress
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT

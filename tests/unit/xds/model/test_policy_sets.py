@@ -6,9 +6,10 @@ import itertools
 
 import pytest
 
+from chaos.builders import dataplane, mesh, mesh_service, policy
 from mesh.documents.codec import decode
 from mesh.records import HOST_ADDRESS
-from tests.support.xds.envoy.worlds import Json, dataplane, mesh, mesh_service, node, policy, view_of
+from tests.support.xds.envoy.worlds import Json, node, view_of
 from xds.engine import Engine
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.inputs.policy_config import matched_policies

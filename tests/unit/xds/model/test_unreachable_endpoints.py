@@ -8,22 +8,11 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
 from mesh.kinds.observability.insights import DataplaneInsight, DiscoverySubscription, ZoneProxyInsight
 from mesh.proxies.unreachable import LAST_RESORT, UNREACHABLE_LABEL
 from mesh.resource import Resource
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    Json,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    policy,
-    rendered,
-    resource,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import Json, node, rendered, resource, view_of
 from tests.support.xds.model.other_zones import everywhere, far_service, ingress
 from tests.support.xds.model.unreachable_endpoints import STREAMS, unreachable
 from xds.engine import Engine

@@ -8,16 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    rendered,
-    view_of,
-)
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from tests.support.xds.model.other_zones import ingress
 from xds.engine import Engine
 from xds.envoy.proxies.derived_config import DerivedConfigSource

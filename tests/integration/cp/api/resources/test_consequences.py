@@ -7,10 +7,11 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, dataplane, mesh, mesh_service
 from cp.diagnosis import consequences
 from tests.support.cp.observability.traffic.zone import API, DOCUMENTS, Zone, allowing, load, routed
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.xds.envoy.worlds import MTLS, Json, dataplane, mesh, mesh_service
+from tests.support.xds.envoy.worlds import Json
 
 PERMISSION = "/meshes/default/meshtrafficpermissions/all"
 DENIED = "calls from web to api:80 would be denied"

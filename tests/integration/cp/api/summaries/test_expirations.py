@@ -8,9 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.stored_resources import view_of
 from cp.auth.tokens import sign
-from cp.diagnosis.expirations import _of_proxies, diagnose_expirations
 from cp.pki.certificates.x509 import new_ca
 from raftmesh.demo.scenario import until
 from tests.support.cli.running import Cli, cli
@@ -50,28 +48,6 @@ async def test_a_token_that_nobody_renews(
         assert ("token-expiring" in (await api.get("/problems")).text) == (status == "warning")
         name = 'token_expiration_timestamp_seconds{mesh="default",type="Dataplane"}'
         assert metric((await api.get("/metrics")).text, name) == now_s + days * DAY_S + 3600
-
-
-@pytest.mark.parametrize(
-    ("expires", "renewed_for", "online", "codes"),
-    [
-        (31, 60, True, []),
-        (14, 60, True, ["token-expiring"]),
-        (31, 0, True, ["token-expiring"]),
-        (0, 0, True, ["token-expired"]),
-        (0, 0, False, ["token-expired"]),
-        (31, 60, False, []),
-        (14, 60, False, ["token-expiring"]),
-        (1e300, 0, True, []),
-        (-1e300, 0, True, ["token-expired"]),
-    ],
-)
-def test_when_a_token_is_announced(expires: float, renewed_for: int, online: bool, codes: list[str]) -> None:
-    stream = {"connectTime": "2026-01-01T00:00:00Z"} if online else {}
-    metadata = {"credential": {"expires": expires, "renewedFor": renewed_for}}
-    insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web", "subscriptions": [stream]}
-    view = view_of([{"type": "Mesh", "name": "default"}, insight | {"metadata": metadata}])
-    assert [each.code for each in diagnose_expirations(_of_proxies(view), 0)] == codes
 
 
 async def test_a_ca_in_a_file_that_no_proxy_uses(make_api: ApiFactory, tmp_path: Path) -> None:

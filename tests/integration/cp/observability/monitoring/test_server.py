@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+from chaos.builders import dataplane, policy
 from tests.support.cp.worker import Answer, Api
-from tests.support.xds.envoy.worlds import dataplane, policy
 
 METRICS = policy(
     "MeshMetric", "m", default={"backends": [{"type": "Prometheus", "prometheus": {"port": 5670}}]}

@@ -14,9 +14,9 @@ import pytest_asyncio
 from aiohttp import web
 
 from chaos import traffic_reports
+from chaos.builders import MTLS
 from dp.ports import free_ports
 from tests.support.policies.harness import DEADLINE_S, HOST, Seen, World, until
-from tests.support.xds.envoy.worlds import MTLS
 
 pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 

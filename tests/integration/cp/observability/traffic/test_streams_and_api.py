@@ -10,6 +10,7 @@ from typing import Any
 import grpc
 import pytest
 
+from chaos.builders import dataplane
 from chaos.traffic_reports import encode_report, sent
 from cp.auth import tokens
 from raftmesh.api.traffic import Traffic
@@ -20,7 +21,6 @@ from tests.support.cp.auth.rights_of_streams import PEM, token
 from tests.support.cp.auth.rights_of_streams import api as api
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.waiting import eventually
-from tests.support.xds.envoy.worlds import dataplane
 from xds import proto
 from xds.server.ads_server import LOAD_METHOD, LOAD_SERVICE
 from xds.server.load_reports import REQUEST, RESPONSE

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from cryptography import x509
 
+from chaos.builders import MTLS
 from cp.pki.certificates.ca_backends import backend_of
 from cp.pki.certificates.x509 import Ca, InvalidCa
 from mesh.resource import ResourceKey
 from raftmesh.demo.scenario import until
 from tests.support.cp.worker import Api
-from tests.support.xds.envoy.worlds import MTLS
 from xds.engine import Engine
 from xds.model.identity.admin_tls import ADMIN_CA, admin_tls
 

@@ -10,6 +10,7 @@ from typing import Any
 import grpc.aio
 import pytest
 
+from chaos.builders import MTLS
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
@@ -30,7 +31,6 @@ from mesh.documents.codec import to_document
 from raftstore.errors import Unavailable
 from tests.support.cp.proxies.world import node
 from tests.support.waiting import eventually
-from tests.support.xds.envoy.worlds import MTLS
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints
 from xds.server.ads_server import AdsServer
 from xds.server.stream import Observer

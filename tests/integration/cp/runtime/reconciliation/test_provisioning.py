@@ -8,6 +8,7 @@ from functools import partial
 
 import pytest
 
+from chaos.builders import MTLS
 from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
 from chaos.stored_resources import transaction_of
@@ -26,7 +27,7 @@ from raftstore.types import Delete, DeleteScope, Key, Scope, Txn
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.virtualtime import MEETINGS, AtOnce, run
-from tests.support.xds.envoy.worlds import MTLS, resource
+from tests.support.xds.envoy.worlds import resource
 
 WITH_KEYS = {"RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true"}
 

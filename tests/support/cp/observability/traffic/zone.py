@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
 from chaos.traffic_reports import encode_report
 from cp.observability.traffic.counting.collector import Collector
 from cp.observability.traffic.edges import Query, encode_part
@@ -14,16 +15,7 @@ from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
 from mesh.resource import ResourceKey
 from mesh.view import Change
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    Json,
-    dataplane,
-    mesh,
-    mesh_service,
-    policy,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import Json, view_of
 from xds.config_source import NodeInfo
 from xds.server.load_reports import Load, LoadHandle
 from xds.server.stat_reports import Report, decode_report

@@ -9,6 +9,7 @@ from typing import Any
 
 from cryptography import x509
 
+from chaos.builders import MTLS
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.pki.certificates.issuer import Issuer
@@ -16,7 +17,6 @@ from cp.pki.certificates.x509 import Pair
 from cp.runtime.view.clock import Clock
 from cp.runtime.view.live import LiveView
 from tests.support.virtualtime import AtOnce, run
-from tests.support.xds.envoy.worlds import MTLS
 from xds import proto
 from xds.model.identity.provider import Identity
 from xds.types import SECRET

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from tests.support.identity.documents import root
 from tests.support.policies.tokens import FIXED_JWKS
-from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 
 SPIFFE = {"type": "Exact", "value": "spiffe://default/a"}
 MATCHES = [{"spiffeID": SPIFFE, "sni": {"type": "Exact", "value": "a.test"}}]

@@ -6,19 +6,10 @@ import base64
 from pathlib import Path
 from typing import Any
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
 from tests.support.identity.documents import root
 from tests.support.xds.envoy.envoy_check import validate
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    policy,
-    rendered,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, LISTENER
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.builders import TRANSPARENT, dataplane, mesh
 from tests.support.identity.documents import root
-from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, node, rendered, view_of
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 
 ZONE = "z1"

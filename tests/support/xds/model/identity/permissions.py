@@ -7,8 +7,8 @@ from typing import Any
 
 from hypothesis import strategies as st
 
+from chaos.builders import policy
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, rules
-from tests.support.xds.envoy.worlds import policy
 from tests.support.xds.model.identity.rbac import passes
 
 Json = dict[str, Any]

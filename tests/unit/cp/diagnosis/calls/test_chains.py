@@ -7,13 +7,13 @@ from itertools import permutations
 
 import pytest
 
+from chaos.builders import TRANSPARENT, dataplane
 from chaos.traffic_reports import REFUSED, encode_report, received, report_of, sent
 from cp.diagnosis.calls.evidence import Evidence
 from cp.diagnosis.calls.problems import diagnose
 from cp.observability.traffic.edges import Query
 from mesh.analysis.topology import topology_of
 from tests.support.cp.observability.traffic.zone import API, HTTP, START, Zone
-from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane
 from xds.config_source import NodeInfo
 from xds.server.stat_reports import Report, decode_report
 

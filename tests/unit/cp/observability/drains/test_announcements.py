@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
+from chaos.builders import dataplane, policy
 from cp.guards.scope import longest_drain_s
 from cp.observability.drains.announcements import Announcement, announce_drains
 from cp.observability.drains.proxies import is_likely_to_drain, online_zone_proxies
@@ -14,7 +15,7 @@ from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation, Impact
 from mesh.resource import ResourceKey
 from tests.support.cp.observability.traffic.zone import DB, HTTP, Zone, allowing, load, routed
-from tests.support.xds.envoy.worlds import Json, dataplane, policy, view_of
+from tests.support.xds.envoy.worlds import Json, view_of
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 
 TIMEOUT = policy(

@@ -6,11 +6,12 @@ from typing import Any
 
 import orjson
 
+from chaos.builders import dataplane, mesh, policy
 from cp.observability.monitoring.discovery import Discovery
 from cp.observability.monitoring.targets import targets_of
 from mesh.resource import ResourceKey
 from mesh.view import View
-from tests.support.xds.envoy.worlds import dataplane, mesh, policy, resource, view_of
+from tests.support.xds.envoy.worlds import resource, view_of
 
 OLD = {
     "metrics": {

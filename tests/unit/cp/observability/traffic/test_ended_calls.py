@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import TRANSPARENT, dataplane, mesh, policy
 from tests.support.cp.observability.traffic.zone import (
     API,
     DB,
@@ -16,7 +17,7 @@ from tests.support.cp.observability.traffic.zone import (
     load,
     routed,
 )
-from tests.support.xds.envoy.worlds import TRANSPARENT, Json, dataplane, mesh, policy
+from tests.support.xds.envoy.worlds import Json
 
 PERMISSION = "MeshTrafficPermission"
 ALL_DENIED = {"web api denied", "web db denied", "job db denied"}

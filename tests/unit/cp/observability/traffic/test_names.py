@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.builders import mesh_service, policy
 from cp.observability.traffic.edges import Target
 from cp.observability.traffic.names import Names
 from tests.support.cp.observability.traffic.zone import API, Zone
-from tests.support.xds.envoy.worlds import mesh_service, policy
 
 HASH = "-0123456789abcdef"
 OF_API = Target("MeshService", "default", "api", "", 80, "east")

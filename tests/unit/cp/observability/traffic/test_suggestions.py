@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.builders import TRANSPARENT, dataplane, mesh_service
 from cp.observability.traffic.suggestions import permissions, reachable_backends
 from tests.support.cp.observability.traffic.zone import API, DB, Zone, allowing, identities, load, routed
-from tests.support.xds.envoy.worlds import TRANSPARENT, Json, dataplane, mesh_service
+from tests.support.xds.envoy.worlds import Json
 
 LABELS = {"kuma.io/workload": "api"}
 UNTAGGED = [

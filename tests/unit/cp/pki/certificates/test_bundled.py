@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.builders import secret
 from chaos.stored_resources import resource, view_of
 from cp.pki.certificates.bundled import bundled_backend
 from cp.pki.certificates.ca_backends import Backend
 from cp.pki.certificates.x509 import InvalidCa
-from tests.support.identity.documents import Document, identity, inline, root, secret
+from tests.support.identity.documents import Document, identity, inline, root
 
 ROOT = root()
 PARTS = {"certificate": ROOT.certificate, "privateKey": ROOT.key}

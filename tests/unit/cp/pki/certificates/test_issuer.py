@@ -13,12 +13,13 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from chaos.builders import MTLS, policy
 from chaos.stored_resources import transaction_of
 from cp.pki.certificates.issuer import WALL_CLOCK_LOOK_S, Issued, key_type
 from cp.pki.certificates.x509 import Ca, Leaf, Pair, new_ca
 from tests.support.cp.pki.certificates.issuer import IDENTITY, Opened, World, authority, in_virtual_time
 from tests.support.virtualtime import MEETINGS
-from tests.support.xds.envoy.worlds import MTLS, policy, view_of
+from tests.support.xds.envoy.worlds import view_of
 from xds import proto
 from xds.model.identity.provider import Identity
 from xds.types import SECRET

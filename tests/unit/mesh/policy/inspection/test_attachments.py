@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.builders import dataplane, mesh
 from mesh.policy.inspection.attachments import attached_dataplanes, attached_policies, flat_rules
 from mesh.resource import Resource
 from mesh.view import View
-from tests.support.xds.envoy.worlds import dataplane, mesh, view_of
+from tests.support.xds.envoy.worlds import view_of
 
 TARGET = {"kind": "Mesh"}
 TIMEOUT = {

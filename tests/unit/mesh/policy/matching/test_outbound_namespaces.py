@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.builders import dataplane, mesh_service
 from cp.proxies.server.bootstrap import BootstrapError, checked_dataplane
 from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
 from mesh.policy.matching.destination import resolve_outbound
 from mesh.policy.metadata import Meta
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE
-from tests.support.xds.envoy.worlds import dataplane, mesh_service, view_of
+from tests.support.xds.envoy.worlds import view_of
 
 HERE = {ORIGIN: "zone", ZONE: "east"}
 OTHER_ZONE = {ORIGIN: "global", ZONE: "west"}

@@ -8,9 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chaos.builders import mesh, policy
 from mesh.policy.matching.proxy import item_of
 from tests.support.xds.envoy.explained import API, TO_API, TO_MESH, probe, timeout, world
-from tests.support.xds.envoy.worlds import mesh, policy, resource
+from tests.support.xds.envoy.worlds import resource
 from xds.envoy.explain.causes import find_needed, ordered_parts, parts_of
 from xds.envoy.limits import CAUSES_MAX
 from xds.types import CLUSTER

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, policy, view_of
+from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service, policy
+from tests.support.xds.envoy.worlds import view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT, LISTENER
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from chaos.builders import mesh_service, policy
 from mesh.resource import ResourceKey
 from tests.support.xds.envoy.explained import API, TO_API, TO_MESH, causes, explained, reasons, timeout, world
-from tests.support.xds.envoy.worlds import mesh_service, policy, resource
+from tests.support.xds.envoy.worlds import resource
 from xds.envoy.explain.explanation import Undone
 from xds.envoy.explain.json_paths import ABSENT
 from xds.types import CLUSTER, ENDPOINT, LISTENER

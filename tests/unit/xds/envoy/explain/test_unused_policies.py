@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import TRANSPARENT, dataplane, policy
 from mesh.policy.matching.proxy import item_of, proxy_of
 from tests.support.xds.envoy.explained import API, TO_API, TO_MESH, causes, explained, reasons, timeout, world
-from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, policy, resource
+from tests.support.xds.envoy.worlds import resource
 from xds.envoy.explain.unused_policies import NOT_SET, verdicts
 from xds.types import CLUSTER, LISTENER
 

@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import dataplane, mesh, mesh_service, policy
 from tests.support.xds.envoy.policies.sidecar import HTTP_OUT, TCP_OUT, Sidecar, prefix, route
-from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, node, policy, rendered, view_of
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.routes import Rule, Split, merged_splits, routes_of

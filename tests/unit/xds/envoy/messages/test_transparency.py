@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import policy
 from tests.support.xds.envoy.policies.sidecar import (
     HTTP_APP,
     HTTP_CLUSTER,
@@ -17,7 +18,6 @@ from tests.support.xds.envoy.policies.sidecar import (
     Sidecar,
     rules,
 )
-from tests.support.xds.envoy.worlds import policy
 from xds.envoy.messages import transparency
 from xds.envoy.messages.cluster import HTTP_OPTIONS, UNLIMITED
 

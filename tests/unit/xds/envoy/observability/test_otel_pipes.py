@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import policy
 from tests.support.xds.envoy.observability.telemetry import ADMIN, DYNAMIC, document
 from tests.support.xds.envoy.policies.sidecar import Sidecar
-from tests.support.xds.envoy.worlds import policy
 from xds.types import CLUSTER
 
 LABELS = {"kuma.io/display-name": "main"}

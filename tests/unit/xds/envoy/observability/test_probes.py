@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, rendered, view_of
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import LISTENER
 

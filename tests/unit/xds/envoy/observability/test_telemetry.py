@@ -9,9 +9,10 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import dataplane, mesh, mesh_service, policy
 from tests.support.xds.envoy.observability.telemetry import ADMIN, DYNAMIC, document
 from tests.support.xds.envoy.policies.sidecar import Sidecar
-from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, policy, view_of
+from tests.support.xds.envoy.worlds import view_of
 from xds.engine import Engine
 from xds.envoy.resources.dynamic_config import metric_document
 from xds.model.inputs.dataplanes import dataplane_facts

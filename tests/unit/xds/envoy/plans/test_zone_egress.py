@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, policy
 from mesh.documents.codec import decode
 from tests.support.xds.envoy.envoy_check import validate
-from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from tests.support.xds.model.other_zones import ADDRESS, far_service, ingress
 from xds.config_source import NodeInfo
 from xds.envoy.messages.cluster import UNLIMITED

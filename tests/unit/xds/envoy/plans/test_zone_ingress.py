@@ -7,17 +7,9 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, dataplane, mesh, mesh_service, policy
 from tests.support.xds.envoy.envoy_check import validate
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    dataplane,
-    mesh,
-    mesh_service,
-    policy,
-    rendered,
-    resource,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import rendered, resource, view_of
 from xds.config_source import NodeInfo
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT, LISTENER, Delta

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import mesh_service, policy
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar
 from tests.support.xds.envoy.resources.zone_proxy import (
     DOMAIN,
@@ -18,7 +19,6 @@ from tests.support.xds.envoy.resources.zone_proxy import (
     config,
     external,
 )
-from tests.support.xds.envoy.worlds import mesh_service, policy
 from xds.envoy.policies import callers
 from xds.types import LISTENER
 

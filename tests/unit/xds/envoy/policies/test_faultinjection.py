@@ -7,19 +7,12 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service, policy
 from chaos.stored_resources import unvalidated
 from mesh.kinds.base import required
 from mesh.resource import K8S_NAMESPACE, POLICY_ROLE
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, HTTP_OUT, Sidecar, rules
-from tests.support.xds.envoy.worlds import (
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    policy,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, view_of
 from xds.envoy.policies.faultinjection import kilobits, tags_header
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import LISTENER

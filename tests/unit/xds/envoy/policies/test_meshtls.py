@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, policy
 from tests.support.xds.envoy.policies.sidecar import HTTP_CLUSTER, HTTP_IN, TCP_IN, Sidecar, identified, rules
-from tests.support.xds.envoy.worlds import MTLS, policy
 
 PERMISSIVE_MESH = {"mtls": {**MTLS, "backends": [{**MTLS["backends"][0], "mode": "PERMISSIVE"}]}}  # type: ignore[dict-item]
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.builders import policy
 from tests.support.policies.opa import modules
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, Json, Sidecar
-from tests.support.xds.envoy.worlds import policy
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,9 @@ from typing import Any, Literal
 
 import pytest
 
+from chaos.builders import policy
 from mesh.kinds.policy_structs import Match, SpiffeIDMatch
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar, rules
-from tests.support.xds.envoy.worlds import policy
 from xds.envoy.policies.permission import predicate
 
 KIND = "MeshTrafficPermission"

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import policy
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, HTTP_OUT, TCP_OUT, Sidecar
-from tests.support.xds.envoy.worlds import policy
 
 ZIPKIN = {
     "type": "Zipkin",

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, dataplane, mesh, policy
 from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
 from mesh.analysis.analyzers.protocols import check_protocols
@@ -17,7 +18,7 @@ from tests.support.mesh.analysis.running import (
 )
 from tests.support.policies.tokens import FIXED_JWKS, Issuer
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar, client, rules, to
-from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, policy, resource, view_of
+from tests.support.xds.envoy.worlds import resource, view_of
 
 Json = dict[str, Any]
 LIMIT = "MeshGlobalRateLimit"

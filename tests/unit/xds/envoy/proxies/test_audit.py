@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
+from chaos.builders import mesh
 from tests.support.xds.envoy.audit import API, changed, snapshot_of, world
-from tests.support.xds.envoy.worlds import (
-    mesh,
-    node,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, view_of
 from xds.envoy.proxies.audit import Difference, audit, copy_held
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER

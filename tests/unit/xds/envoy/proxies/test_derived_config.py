@@ -9,20 +9,10 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
 from mesh.view import View
 from tests.support.virtualtime import MEETINGS, run
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    policy,
-    rendered,
-    resource,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, rendered, resource, view_of
 from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.identity.provider import Identity

@@ -4,16 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.xds.envoy.worlds import (
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    policy,
-    rendered,
-    view_of,
-)
+from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service, policy
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import LISTENER, ROUTE
 

@@ -9,19 +9,11 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from mesh.kinds.base import required
 from mesh.kinds.security.revoked_instances import Instance, revocation_list_name
 from tests.support.xds.envoy.envoy_check import validate
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    rendered,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.ecds.access import is_revoked
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET

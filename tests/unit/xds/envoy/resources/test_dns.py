@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service
 from tests.support.xds.envoy.envoy_check import validate
-from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, node, rendered, view_of
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import LISTENER
 

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, policy
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, LISTENER
 

@@ -6,21 +6,13 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from mesh.analysis.analyzers.outbounds import check_egress
 from mesh.naming import hashed_sni, identify
 from tests.support.mesh.analysis.running import (
     diagnostics_of,
 )
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    TRANSPARENT,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    rendered,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.messages.cluster import UNLIMITED
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET

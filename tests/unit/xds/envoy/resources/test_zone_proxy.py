@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from chaos.builders import mesh_service, policy
 from tests.support.identity.documents import root
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.resources.zone_proxy import (
@@ -21,7 +22,6 @@ from tests.support.xds.envoy.resources.zone_proxy import (
     identity,
     trust,
 )
-from tests.support.xds.envoy.worlds import mesh_service, policy
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET
 
 EXTERNAL_KRI = f"kri_extsvc_default_{ZONE}__paypal_443"

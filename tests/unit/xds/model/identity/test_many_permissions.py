@@ -15,9 +15,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chaos.builders import dataplane, policy
 from mesh.policy.merging import last_match
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, identified, to
-from tests.support.xds.envoy.worlds import dataplane, policy, view_of
+from tests.support.xds.envoy.worlds import view_of
 from tests.support.xds.model.identity.permissions import (
     KIND,
     MESH,

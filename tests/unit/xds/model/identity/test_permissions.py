@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chaos.builders import dataplane, mesh_service, policy
 from chaos.stored_resources import unvalidated
 from tests.support.xds.envoy.policies.sidecar import Sidecar, identified
-from tests.support.xds.envoy.worlds import dataplane, mesh_service, policy
 from tests.support.xds.model.identity.permissions import (
     KIND,
     MESH,

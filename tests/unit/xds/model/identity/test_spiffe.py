@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.builders import secret
 from chaos.stored_resources import view_of
-from tests.support.identity.documents import MTLS, Document, identity, mesh, root, secret, sidecar, trust
+from tests.support.identity.documents import MTLS, Document, identity, mesh, root, sidecar, trust
 from tests.support.xds.envoy.worlds import rendered
 from xds.config_source import NodeInfo
 from xds.engine import Engine

@@ -10,6 +10,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
+from chaos.builders import dataplane, mesh, mesh_service
 from tests.support.xds.envoy.resources.gateway.cases import (
     CASES,
     GATEWAY_TAGS,
@@ -19,7 +20,7 @@ from tests.support.xds.envoy.resources.gateway.cases import (
     gateway,
     routes,
 )
-from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, node, rendered, view_of
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import ROUTE
 

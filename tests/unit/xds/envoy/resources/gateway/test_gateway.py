@@ -10,19 +10,11 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from chaos.builders import MTLS, dataplane, mesh, mesh_service, policy
 from tests.support.certificates import make_certificate
 from tests.support.policies.tokens import FIXED_JWKS
 from tests.support.xds.envoy.envoy_check import validate
-from tests.support.xds.envoy.worlds import (
-    MTLS,
-    dataplane,
-    mesh,
-    mesh_service,
-    node,
-    policy,
-    rendered,
-    view_of,
-)
+from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.engine import Engine
 from xds.envoy.messages.cluster import UNLIMITED
 from xds.envoy.messages.cluster_names import tagged_cluster_name
