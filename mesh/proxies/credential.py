@@ -22,6 +22,7 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     overruled: the proxy sent another resource than the one that an operator wrote.
     renewed_for: the lifetime in seconds of a token that the runner renews, otherwise 0. Each renewal moves `expires`.
     admits_zone: the token of a zone proxy also has the scope `cp`.
+    used_by: the name of the proxy, if the token has none. Global has no other source for it.
     """
 
     id: str = ""
@@ -34,6 +35,7 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     admits_zone: bool = False
     name: str = ""
     issued: float | None = None
+    used_by: str = ""
 
     @property
     def claims(self) -> dict[str, object]:

@@ -201,12 +201,13 @@ def _resolve(
         raise bad_request(f"zone: must be this control plane's zone, {own_zone!r}", TITLE)
     matches = []
     for dataplane in DATAPLANE.list(view, mesh):
-        name = name_in_zone(dataplane) if is_global else dataplane.name
-        if asked.name not in (name, dataplane.name):
-            continue
+        name = listed_name = name_in_zone(dataplane) if is_global else dataplane.name
         if is_global:
-            # A copy has only the display name, which a label can change. A token has the real one.
-            name = credential_in(view.get(*insight_key(dataplane.key))).name or name
+            # A copy has only the display name, which a label can change. Certificates depend on the real one.
+            token = credential_in(view.get(*insight_key(dataplane.key)))
+            name = token.name or token.used_by or listed_name
+        if asked.name not in (name, listed_name, dataplane.name):
+            continue
         instance = instance_of(mesh, dataplane.zone if is_global else own_zone, name, dataplane.labels)
         if asked.zone in ("", instance.zone) and asked.pod_uid in ("", instance.pod_uid):
             matches.append((instance, dataplane))

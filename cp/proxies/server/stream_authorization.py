@@ -171,6 +171,7 @@ class TokenAdmission:
             renewed_for=lifetime_s(claims) if self._renews(node, token_in(headers)) else 0,
             admits_zone="cp" in (claims.get("Scope") or ()),
             name=name_in(claims),
+            used_by="" if name_in(claims) else proxy.name,
             issued=claims["iat"] if isinstance(claims.get("iat"), int | float) else None,
         )
         if is_overruled:

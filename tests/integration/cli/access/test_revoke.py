@@ -9,7 +9,9 @@ from cp.auth.tokens import USER, read_revocations, unverified_claims
 from tests.support.cli.running import Cli
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.auth.token_life import ISSUER, admits, issued
+from tests.support.cp.proxies.server.stream_authorization import admission, token
 from tests.support.cp.worker import ApiFactory
+from xds.config_source import NodeInfo
 
 PATH = "/tokens/revocations"
 
@@ -70,3 +72,20 @@ async def test_a_revoked_instance_is_refused_with_any_token(cli: Cli, make_api: 
     assert (await cli("readmit", "dataplane", "dp-1", api=api)).status == 0
     assert await admits(api, "dataplane", later) == ""
     assert "the token is revoked" in await admits(api, "dataplane", own)
+
+
+async def test_global_revokes_the_real_name_of_an_instance_with_another_display_name(
+    make_api: ApiFactory,
+) -> None:
+    api = await make_api(RAFTMESH_MODE="global")
+    await api.mesh()
+    nameless_token = token()
+    metadata = admission().identify(NodeInfo("default.web-1"), nameless_token).recorded
+    labels = {"kuma.io/display-name": "alias", "kuma.io/origin": "zone", "kuma.io/zone": "east"}
+    copy = {"mesh": "default", "name": "alias-hash", "labels": labels}
+    networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
+    await store(api, {"type": "Dataplane", **copy, "networking": networking})
+    await store(api, {"type": "DataplaneInsight", **copy, "metadata": metadata})
+    for name in ("alias", "alias-hash", "web-1"):
+        response = await api.call("POST", "/meshes/default/revoked-instances", {"name": name})
+        assert response.json["instance"]["name"] == "web-1"
