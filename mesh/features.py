@@ -28,6 +28,8 @@ class Feature(Enum):
     FILTER_DISCOVERY = 3, "changing filters without closing connections"
     # An older replica ignores the label, and would let other policies override such a policy.
     BINDING_POLICIES = 3, "a binding policy"
+    # An older replica ignores the group, and would show all meshes to the token's holder.
+    HIDDEN_MESHES = 3, "hiding other meshes"
     # An older leader would never write the next step.
     ROLLOUTS = 3, "a CA rotation or an identity migration"
 

@@ -18,6 +18,7 @@ from chaos.outages.promises import VersionsAgree
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
+from cp.auth.users import ONLY_MESH
 from cp.pki.encryption.master_keys import new_master_key
 from raftmesh.demo.launcher import THIS_BUILD
 from raftstore import build
@@ -86,6 +87,9 @@ async def rolling_upgrade_and_back(rig: Rig) -> None:
     )
     refused = await first.ask("POST", "/cluster/finish-upgrade")
     rig.check(refused and refused.status == 409, "the upgrade was finished beside older replicas")
+    limited_user = {"name": "ann", "groups": [ONLY_MESH + MESH], "validFor": "1h"}
+    refused = await first.ask("POST", "/tokens/user", limited_user)
+    rig.check(refused and refused.status == 409, "a token has a limit that older replicas ignore")
     for replica in others:
         await _replace(rig, cluster, replica, THIS_BUILD)
     for replica in cluster.replicas:

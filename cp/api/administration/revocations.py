@@ -36,7 +36,7 @@ from cp.runtime.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.pods import is_pod
-from mesh.records import ISSUED_TOKEN
+from mesh.records import ISSUED_TOKEN, STRICT_PROFILE
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -201,6 +201,12 @@ def _warnings(request: web.Request, context: Context, asked: TokenRevocation, ke
         warnings.append(
             f'tokens that "{user}" issued are not revoked ({len(remaining)}); '
             "see `raftmesh get tokens --issued-by` and `raftmesh revoke token --issued-by`"
+        )
+    # A cluster that was upgraded or migrated lacks this record, whichever profile it uses now.
+    if (issuer := asked.issued_by or asked.user) and STRICT_PROFILE.stored(view) is None:
+        warnings.append(
+            f'any tokens that "{issuer}" generated under Kuma or an earlier release stay valid, because they '
+            "name no issuer; revoke them by name, or replace the signing keys"
         )
     if asked.user and _could_read_keys(view, asked.user):
         warnings.append(

@@ -36,7 +36,7 @@ from cp.auth.tokens import (
     user_claims,
     zone_claims,
 )
-from cp.auth.users import AUTHENTICATED, User
+from cp.auth.users import AUTHENTICATED, User, own_meshes
 from cp.enrollment.join_tokens import (
     NAME_PREFIX,
     TOKEN_VALID_S,
@@ -53,6 +53,7 @@ from cp.net.request_body import read_object
 from cp.runtime.settings.federation import is_federated
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
+from mesh.features import Feature
 from mesh.formats.durations import parse_lifetime_s
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, ZONE_PROXY_TYPES
 from mesh.resource import Resource
@@ -271,9 +272,15 @@ def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any
 
 
 async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], valid_s: float) -> str:
-    """Return a new token, which the caller must record. Raises Problem (404) without a signing key."""
+    """Return a new token, which the caller must record. Raises Problem (404) without a signing key.
+
+    Raises Problem (409) for a token whose limits an older replica would ignore.
+    """
+    hides_meshes = own_meshes(User("", tuple(claims.get("Groups", ())))) is not None
 
     def issued(view: View) -> str:
+        if hides_meshes and (refusal := Feature.HIDDEN_MESHES.refusal(view)):
+            raise Problem(409, TITLE, f"groups: {refusal}")
         try:
             return issue(view, keys, claims, int(context.live.clock.now()), valid_s)
         except NoSigningKey as error:

@@ -35,6 +35,7 @@ COVERED_BY: dict[str | Feature, str] = {
     "ZoneServices": "many-sets-of-tags",
     Feature.BINDING_POLICIES: BINDING_POLICY,
     Feature.FILTER_DISCOVERY: EVERY_CASE,
+    Feature.HIDDEN_MESHES: "rolling-upgrade-and-back",
     Feature.NAMED_QUERIES: "rolling-upgrade-and-back",
     Feature.REVOKED_INSTANCES: REVOKED_INSTANCE,
     Feature.ROLLOUTS: "rotation-outlives-command-and-leader",

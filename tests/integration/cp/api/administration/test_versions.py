@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
+import base64
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
+from chaos.builders import mesh, policy
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
+from cp.auth.tokens import new_key
+from cp.auth.users import ONLY_MESH
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.security_profile import is_strict
 from mesh.documents.codec import to_document
 from mesh.features import Feature, cluster_version, version_record
+from mesh.resource import BINDING
 from raftstore import build
 from raftstore.port import Member, Status
 from raftstore.state.cluster_version import version_of
 from raftstore.types import Key, Put, Txn
+from tests.support.cp.auth.token_life import ISSUER
 from tests.support.cp.worker import ENVIRON, Api, ApiFactory
 
 FINISH = "/cluster/finish-upgrade"
@@ -99,6 +105,36 @@ async def test_a_feature_that_the_former_build_lacks_waits_for_the_end_of_the_up
         assert "then run `raftmesh cluster finish-upgrade`" in feature.refusal(api.worker.live.view)
     await api.call("POST", FINISH)
     assert all(feature.is_enabled(api.worker.live.view) for feature in Feature)
+
+
+async def test_no_token_hides_meshes_while_an_older_replica_may_show_them(make_api: ApiFactory) -> None:
+    key = base64.b64encode(new_key()).decode()
+    api, _ = await upgraded(
+        make_api, {"type": "GlobalSecret", "name": "user-token-signing-key-1", "data": key}, **ISSUER
+    )
+    user = {"name": "ann", "groups": [ONLY_MESH + "shop"], "validFor": "1h"}
+    refused = await api.call("POST", "/tokens/user", user)
+    assert refused.status == 409 and "finish-upgrade" in refused.text
+    assert (await api.call("POST", "/tokens/user", user | {"groups": ["team"]})).status == 200
+    await api.call("POST", FINISH)
+    assert (await api.call("POST", "/tokens/user", user)).status == 200
+
+
+@pytest.mark.parametrize("revocation", [{"issuedBy": "eve"}, {"type": "user", "name": "eve"}])
+async def test_revoking_an_issuer_warns_of_the_tokens_from_before_the_upgrade(
+    make_api: ApiFactory, revocation: dict[str, str]
+) -> None:
+    api, _ = await upgraded(make_api)
+    assert "an earlier release stay valid" in (await api.call("POST", "/tokens/revocations", revocation)).text
+
+
+async def test_a_binding_label_from_before_the_upgrade_must_be_removed(make_api: ApiFactory) -> None:
+    exception = policy("MeshTLS", "plain", rules=[{"default": {"mode": "Permissive"}}])
+    api, _ = await upgraded(make_api, mesh(), exception | {"labels": {BINDING: "true"}})
+    refused = await api.call("POST", FINISH)
+    assert refused.status == 409 and "MeshTLS default/plain" in refused.text
+    assert (await api.call("PUT", "/meshes/default/meshtlses/plain", exception)).status == 200
+    assert (await api.call("POST", FINISH)).status == 200
 
 
 async def test_a_record_that_no_replica_can_read_is_reported_and_can_be_discarded(api: Api) -> None:
