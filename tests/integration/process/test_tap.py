@@ -43,6 +43,7 @@ class World:
     port: int
     reader: asyncio.StreamReader | None = None
     writer: asyncio.StreamWriter | None = None
+    bootstrap_keys: int = 0  # of a proxy's runtime, before any tap
 
     def api(self, replica: int) -> str:
         return self.cluster.replicas[replica].api
@@ -61,10 +62,11 @@ class World:
         return {name: int(value) for name, value in found}
 
     async def logs(self, proxy: str, *, is_on: bool) -> None:
-        """Wait until Envoy's runtime has the keys of a tap, beside the two of the bootstrap, or has not."""
+        """Wait until Envoy's runtime has the three keys of a tap, beside those of the bootstrap, or has not."""
 
         async def holds() -> bool:
-            return await self.stats(proxy, "runtime.num_keys") == {"runtime.num_keys": 5 if is_on else 2}
+            expected = self.bootstrap_keys + (3 if is_on else 0)
+            return await self.stats(proxy, "runtime.num_keys") == {"runtime.num_keys": expected}
 
         await until(f"the tap of {proxy} is {'on' if is_on else 'off'}", holds, DEADLINE_S)
 
@@ -196,6 +198,7 @@ async def a_lost_replica_ends_its_taps(world: World) -> None:
 async def test_tap_of_a_real_mesh_drains_no_connection(world: World) -> None:
     drains = r"listener_manager\.listener_(?:modified|in_place_updated|removed)"
     before = [await world.stats(each, drains) for each in ("web-1", "backend-1")]
+    world.bootstrap_keys = (await world.stats("web-1", "runtime.num_keys"))["runtime.num_keys"]
     await every_replica_shows_both_ends(world)
     await filters_apply(world)
     await a_lost_replica_ends_its_taps(world)
