@@ -26,6 +26,7 @@ from typing import Any
 
 from raftstore.build import OLDEST_VERSION, check_not_obsolete, check_supported
 from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
+from raftstore.log.inspect import verify
 from raftstore.private_files import sync_dir
 
 _LOCK, _META, _WAL, _SNAPSHOTS, _ADDRESSES = "LOCK", "meta.json", "wal", "snapshots", "addresses.json"
@@ -76,6 +77,10 @@ class DataDir:
                 meta = Meta(cluster_id, node_id)
                 _write_meta(path, meta)
             _check(path, meta, cluster_id, node_id)
+            if meta.format < OLDEST_VERSION:
+                # It has no log yet. With this format, it would be refused once it has received one.
+                meta = replace(meta, format=OLDEST_VERSION)
+                _write_meta(path, meta)
             for name in (_WAL, _SNAPSHOTS):
                 (path / name).mkdir(mode=0o700, exist_ok=True)
             sync_dir(path)
@@ -156,12 +161,25 @@ def read_meta(path: Path | str) -> Meta | None:
     try:
         data = json.loads(file.read_bytes())
         check_supported(data["format"], str(path))
-        check_not_obsolete(data["format"], str(path))
+        # The oldest supported build writes format 1 until its log tells it the cluster version.
+        if data["format"] < OLDEST_VERSION and _has_log(Path(path)):
+            check_not_obsolete(data["format"], str(path))
         return Meta(str(data["cluster_id"]), str(data["node_id"]), data["format"], bool(data["recovering"]))
     except FileNotFoundError:
         return None
     except (ValueError, KeyError, TypeError) as error:
         raise Corrupt(f"{file} cannot be read ({error!r}): restore it, or rebuild this replica") from error
+
+
+def _has_log(path: Path) -> bool:
+    """Return whether a directory has a snapshot or a log entry. A term and a vote do not depend on the version."""
+    if any((path / _SNAPSHOTS).glob("*.snap")):
+        return True
+    try:
+        # Every log begins with a placeholder entry of term 0.
+        return (path / _WAL).is_dir() and verify(path / _WAL).last_term > 0
+    except Corrupt:
+        return True
 
 
 def _make(path: Path, mode: int = 0o777) -> None:

@@ -127,6 +127,28 @@ def test_a_control_plane_writes_nothing_to_a_directory_that_it_refuses(tmp_path:
     assert content_of(path) == before
 
 
+@pytest.mark.parametrize("has_entry", [False, True])
+def test_a_directory_of_format_1_opens_only_if_it_never_received_a_log(
+    tmp_path: Path, has_entry: bool
+) -> None:
+    with open_dir(tmp_path) as directory:
+        wal = Wal.open(RealDisk(directory.wal_path), cluster_id="c1", node_id="n1")
+        wal.add(b"\x01", 1, 0)
+        wal.setCurrentTerm(3, "n2")
+        if has_entry:
+            wal.add(b"\x01", 2, 3)
+        wal.close()
+    meta_path = tmp_path / "meta.json"
+    meta_path.write_text(json.dumps(json.loads(meta_path.read_text()) | {"format": 1, "recovering": True}))
+    if has_entry:
+        with pytest.raises(WrongDataDir, match="cluster version 1"):
+            open_dir(tmp_path)
+    else:
+        open_dir(tmp_path).close()
+        assert read_meta(tmp_path) == Meta("c1", "n1", format=2, recovering=True)
+        assert verify(tmp_path / "wal").vote == "n2"
+
+
 def test_a_backup_of_cluster_version_1_is_refused(tmp_path: Path) -> None:
     (file,) = (FIXTURES / "datadir-v1" / "snapshots").iterdir()
     with pytest.raises(WrongDataDir, match=r"cluster version 1\b.*finish-upgrade"):
