@@ -12,6 +12,7 @@ from cp.rollouts.initial_steps import zones_with_another_ca
 from cp.rollouts.runs import digest_of, outline_of, secret_key
 from cp.rollouts.steps import MeshState, differences, drifted, next_step, reverse, wanted_resources
 from cp.write.checks import Allowed
+from cp.write.enforcement.rollouts import is_well_formed
 from cp.write.plan import Plan
 from kds.rules.held_changes import RETURN
 from mesh.documents.codec import decode
@@ -63,12 +64,15 @@ def check_control_plane(state: MeshState, rollout: Rollout) -> None:
 
 def check_well_formed(state: MeshState, rollout: Rollout) -> None:
     """Check that the steps of a stored rollout can be computed. Its Secret may have been written by hand."""
+    refusal = Problem(409, TITLE, f'the Secret "{RECORD}" holds no valid rollout; delete it')
+    # An earlier build stored the Secret without this check.
+    if not is_well_formed(state.view, state.mesh, rollout):
+        raise refusal
     try:
-        next_step(rollout)
         for step in rollout.steps:
             state.at(rollout, step)
     except (LookupError, TypeError, ValueError, AttributeError, BadRequest, Invalid):
-        raise Problem(409, TITLE, f'the Secret "{RECORD}" holds no valid rollout; delete it') from None
+        raise refusal from None
 
 
 def check_inputs_unchanged(plan: Plan, state: MeshState, rollout: Rollout) -> None:

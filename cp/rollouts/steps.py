@@ -21,7 +21,7 @@ from mesh.documents.codec import decode, to_document
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.security.meshidentity import MANAGER, origin_of
-from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, Step
+from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, Step, with_backend
 from mesh.naming import kri_of
 from mesh.proxies.identity import trust_domain
 from mesh.resource import MANAGED_BY, Resource, ResourceKey
@@ -108,7 +108,9 @@ def wanted_resources(state: MeshState, rollout: Rollout) -> Wanted:
     kept = Issuer() if rollout.has_dropped else idle
     wanted: Wanted = {}
     if old.backend != new.backend:
-        wanted[state.resource.key] = _with_backend(state.resource, issuing.backend or kept.backend)
+        wanted[state.resource.key] = with_backend(
+            document_of(state.resource), issuing.backend or kept.backend
+        )
     for identity in issuing.identities:
         wanted |= _identity_resources(state, identity, identity, is_announced=not rollout.has_dropped)
     for identity in idle.identities:
@@ -206,15 +208,6 @@ def _identity_resources(
 
 def _without(identity: Document, field: str) -> Document:
     return identity | {"spec": {name: value for name, value in identity["spec"].items() if name != field}}
-
-
-def _with_backend(mesh: Resource, backend: Document | None) -> Document:
-    """Return the Mesh with this backend enabled. For None, the former one stays listed, for migrating back."""
-    document = document_of(mesh)
-    enabled = (
-        {"enabledBackend": backend["name"], "backends": [backend]} if backend else {"enabledBackend": ""}
-    )
-    return document | {"mtls": document.get("mtls", {}) | enabled}
 
 
 def _secret(state: MeshState, name: str, data: str | None) -> tuple[ResourceKey, Document | None]:

@@ -21,7 +21,7 @@ from cp.runtime.settings.data_source_files import file_errors
 from cp.runtime.settings.external_services import unusable_ca_errors
 from cp.write import lost_identities
 from cp.write.checks import DELETE, PROCESS
-from cp.write.enforcement import binding, unenforced
+from cp.write.enforcement import binding, rollouts, unenforced
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from cp.write.provided_cas import ca_errors
 from dp.opa import find_opa, rego
@@ -201,6 +201,7 @@ VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]]
     ("MeshProxyPatch", _patch_errors),
     (POLICY_KINDS, _format_errors),
     ("Secret", _revocation_errors),
+    ("Secret", rollouts.secret_errors),
     (("Mesh", *POLICY_KINDS), binding.label_errors),
 )
 VALIDATE_DELETE: Hooks[Callable[[Resource, Reader], Iterable[FieldError]]] = Hooks(

@@ -35,7 +35,7 @@ from cp.write.checks import (
     expect_mesh,
     precondition_failed,
 )
-from cp.write.enforcement import binding, budgets, namespaces
+from cp.write.enforcement import binding, budgets, namespaces, rollouts
 from cp.write.needed_secrets import needed_secrets
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_order
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
@@ -145,6 +145,9 @@ class _Checker:
             raise not_valid(PROCESS, [FieldError(field, STILL_HIDDEN) for field in fields])
         update = RequestedUpdate(admitted.previous, resource, operation, admitted)
         self._validate(update)
+        if not self._own:
+            for edit in rollouts.implied_edits(view, update):
+                self._authorize_secrets(edit)
         if is_of_tenant:
             namespaces.check_namespace(resource, self._config)
         return update

@@ -88,6 +88,14 @@ def parse_rollout(value: bytes) -> Rollout | None:
         return None
 
 
+def with_backend(mesh: dict[str, Any], backend: dict[str, Any] | None) -> dict[str, Any]:
+    """Return a Mesh document with this backend enabled. For None, the former one stays listed, for migrating back."""
+    enabled: dict[str, Any] = {"enabledBackend": ""}
+    if backend:
+        enabled = {"enabledBackend": backend.get("name"), "backends": [backend]}
+    return mesh | {"mtls": (mesh.get("mtls") or {}) | enabled}
+
+
 def rotating_roots(reader: Reader, mesh: str) -> bytes:
     """Return the CAs (PEM) that proxies trust while that of `Mesh.mtls` is being replaced; b"" otherwise."""
     rollout = rollout_of(reader, mesh)

@@ -13,6 +13,7 @@ from chaos.builders import secret
 from chaos.stored_resources import transaction_of
 from cp.auth.builtin_roles import PREFIX
 from cp.auth.users import ONLY_MESH
+from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, rollout_of
 from mesh.records import ROLLOUT_RUNS
 from raftmesh.api.headers import REQUEST_ID_HEADER
@@ -137,8 +138,29 @@ async def test_a_secret_from_another_writer_does_not_get_the_rights_of_the_autho
     assert not api.worker.live.view.list("MeshIdentity")
 
 
+async def test_an_owner_cannot_leave_forbidden_writes_for_an_administrator_to_resume(api: Api) -> None:
+    headers = await user(api, "jane", OWNER)
+    files = {"cert": {"file": "/ca.pem"}, "key": {"file": "/ca.key"}}
+    variable = {"type": "EnvVar", "envVar": {"name": "CA"}}
+    from_replica = identity(bundled={"ca": {"certificate": variable, "privateKey": variable}})
+    for issuer, status in (
+        (Issuer(identities=(identity() | {"mesh": "other"},)), 400),
+        (Issuer(identities=(identity() | {"type": "MeshTrust"},)), 400),
+        (Issuer(identities=(from_replica,)), 403),
+        (Issuer(backend={"name": "ca-2", "type": "provided", "conf": files}), 403),
+        (Issuer(secrets={revocation_list_name("default"): ""}), 403),
+    ):
+        # Resuming writes the new issuer, and aborting the old one.
+        for rollout in (Rollout("rotate-ca", Issuer(), issuer), Rollout("rotate-ca", issuer, Issuer())):
+            document = secret(RECORD, msgspec.json.encode(rollout))
+            response = await api.call("PUT", f"/meshes/default/secrets/{RECORD}", document, headers=headers)
+            assert response.status == status, (issuer, response.text)
+
+
 async def test_a_rollout_that_an_earlier_build_left_is_paused_and_can_be_resumed(api: Api) -> None:
-    await write_secret(api, Rollout("rotate-ca", Issuer(), Issuer(identities=({},))))
+    foreign = Rollout("rotate-ca", Issuer(), Issuer(identities=(identity() | {"mesh": "other"},)))
+    await api.store.submit(transaction_of(secret(RECORD, msgspec.json.encode(foreign))))
+    await eventually(lambda: rollout_of(api.worker.live.view, "default"))
     resume = f"{ROLLOUTS}/{(await reaches(api, 'Paused'))['id']}/resume"
     assert "no valid rollout" in (await api.call("POST", resume, {})).text
     await write_secret(api, Rollout("rotate-ca", Issuer(), Issuer(), "drop"))
