@@ -115,8 +115,8 @@ def _destinations(mesh: str, service: str) -> Iterator[RefMatch]:
 
 
 def _service_owner_rules(mesh: str, service: str, reaches_pods: bool) -> Rules:
-    # A pod of any namespace may have a workload of the same name.
     """Return a service owner's RBAC rules: policies for its proxies and for calls to it, proxy tokens, and tapping."""
+    # A pod of any namespace may have a workload of the same name.
     workload = {WORKLOAD: service} | (_ON_MACHINES if reaches_pods else {})
     proxies = (
         RefMatch(kind="MeshService", name=service),

@@ -45,7 +45,7 @@ class Problems(NamedTuple):
     """The result of one diagnosis.
 
     Attributes:
-        listed: All problems, one for values root cause.
+        listed: All problems, one for each root cause.
         of_state: The analyzers' diagnostics, before they were merged with the evidence from traffic.
         failing: The number of edges of the service graph that have errors.
         calls: The number of edges that have calls.
