@@ -127,7 +127,10 @@ class Session:
             path: The value of each path variable.
         """
         query = {**(params or {}), **endpoint.query}
-        response = self.call(endpoint.method, endpoint.path(**path), body=body, params=query, headers=headers)
+        with _explaining_unknown_endpoint():
+            response = self.call(
+                endpoint.method, endpoint.path(**path), body=body, params=query, headers=headers
+            )
         return decode_response(response.body, endpoint.response)
 
     def read(
@@ -135,7 +138,8 @@ class Session:
     ) -> tuple[ResponseT, Any]:
         """Like `request`, but also return the JSON as the server sent it, for output."""
         query = {**(params or {}), **endpoint.query}
-        document = self.call(endpoint.method, endpoint.path(**path), params=query).body
+        with _explaining_unknown_endpoint():
+            document = self.call(endpoint.method, endpoint.path(**path), params=query).body
         return decode_response(document, endpoint.response), document
 
     def call(
@@ -321,6 +325,20 @@ class Session:
                 f"{error if response.status == 403 else 'Authentication required'}: {self._target.problem}",
             )
         return error
+
+
+@contextlib.contextmanager
+def _explaining_unknown_endpoint() -> Iterator[None]:
+    """Add the remedy to the error of a replica that lacks a declared endpoint, as it may during an upgrade."""
+    try:
+        yield
+    except ApiError as error:
+        # The same statuses also report a missing resource, or a read-only control plane.
+        marker = {404: "unknown path: ", 405: "is not allowed for this path"}.get(error.status)
+        if marker and marker in str(error):
+            remedy = "the control plane may be older than this client; upgrade it, or use the client of its release"
+            error.args = (f"{error}: {remedy}",)
+        raise
 
 
 def tls_context(control_plane: ControlPlane) -> ssl.SSLContext | None:

@@ -118,6 +118,8 @@ def _revoke(connection: Connection, body: TokenRevocation, output: str) -> None:
     issued = response.issued or ()
     if issued or body.issued_by:
         lines.append(f'revoked {pluralize(len(issued), "token")} that "{body.issued_by or body.name}" issued')
-    show(output, msgspec.to_builtins(body) | msgspec.to_builtins(response), *lines)
+    # Unlike the request, the output also has the fields with default values.
+    requested = {field.encode_name: getattr(body, field.name) for field in msgspec.structs.fields(body)}
+    show(output, requested | msgspec.to_builtins(response), *lines)
     for warning in response.warnings:
         print(f"Warning: {warning}", file=sys.stderr)

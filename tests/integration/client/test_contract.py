@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import asyncio
 
+import msgspec
+import pytest
+
 import raftmesh
+from raftmesh.api.endpoint import NO_BODY, Empty, Endpoint
 from raftmesh.api.history import GET_HISTORY, GET_HISTORY_DIFF, LIST_COMMITS
 from raftmesh.api.inspection import EXPLAIN_PROXY
+from raftmesh.api.tokens import TokenRevocation
 from raftmesh.api.transactions import Plan, Written
 from tests.support.cp.api.contract import undeclared_members
 from tests.support.cp.api.inspection.explain import CLUSTER, with_web
@@ -38,3 +43,20 @@ async def test_the_client_lists_problems(open_api: Api) -> None:
     await asyncio.to_thread(client.apply, {"type": "Mesh", "name": "shop", "mtls": mtls})
     diagnosis = await asyncio.to_thread(client.problems, mesh="shop")
     assert ("traffic-denied", "shop") in [(problem.code, problem.name) for problem in diagnosis.items]
+
+
+async def test_an_endpoint_that_the_server_lacks_is_reported_with_the_remedy(open_api: Api) -> None:
+    client = raftmesh.connect(open_api.base)
+
+    def error_of(route: str) -> str:
+        with pytest.raises(raftmesh.ApiError) as refused:
+            client.request(Endpoint(route, NO_BODY, Empty))
+        return str(refused.value)
+
+    for route in ("GET /novelties", "POST /meshes/default/novelties"):
+        assert "older than this client" in await asyncio.to_thread(error_of, route)
+    assert "older" not in await asyncio.to_thread(error_of, "GET /meshes/absent/rollouts")
+
+
+def test_a_plain_revocation_has_only_fields_that_cluster_version_2_accepts() -> None:
+    assert msgspec.to_builtins(TokenRevocation("user", name="eve")) == {"type": "user", "name": "eve"}
