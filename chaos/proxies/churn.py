@@ -53,7 +53,7 @@ _NAME = re.compile(r"preview(\d+)")
 
 
 def _scaled_limits(scale: int) -> Patches:
-    """Return the patches that divide the replica's limits. Calls are kept for hours, instead of days and weeks."""
+    """Return the patches that divide the replica's limits. Calls and token records last for hours, not weeks."""
     settings = {
         "raft": {"nodeId": "cp-0"},
         "workers": 1,
@@ -65,6 +65,7 @@ def _scaled_limits(scale: int) -> Patches:
     history = {"commits_max": HISTORY_COMMITS_MAX // scale, "bytes_max": HISTORY_BYTES_MAX // scale}
     feed = {"age_ms_max": limits.FEED_AGE_MS_MAX // scale, "replay_max": limits.FEED_REPLAY_MAX // scale}
     divided = (
+        "cp.enrollment.pruning:LOOK_S",
         "raftstore.limits:REQUESTS_REMEMBERED_MIN",
         "raftstore.limits:REQUESTS_REMEMBERED_MS",
         "cp.observability.traffic.limits:STEPS",
@@ -77,6 +78,9 @@ def _scaled_limits(scale: int) -> Patches:
         "cp.runtime.view.history:History": lambda create: functools.partial(create, **history),
         "raftstore.state.feed:Feed": lambda create: lambda state, **_: create(state, **feed),
         "cp.observability.traffic.limits:CALLS_KEPT_S": lambda _: 14_400 // scale,
+        "cp.auth.issued.retention:_retained_until_s": lambda _: (
+            lambda token: token.renewed_s + 14_400 // scale
+        ),
         # These are emptied in large steps, which would hide a slow growth.
         "cp.auth.tokens:_SIGNED_MAX": lambda _: 4,
         "xds.limits:CPU_ACCOUNTS_MAX": lambda _: 20,
