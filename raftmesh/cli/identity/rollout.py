@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import click
 from msgspec.structs import replace
 
-from raftmesh.api.rollouts import IgnoreProxies, PauseAfter, RolloutPlan, RolloutStatus, StartRollout
+from raftmesh.api.rollouts import IgnoreProxies, NewCA, PauseAfter, RolloutPlan, RolloutStatus, StartRollout
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -141,6 +142,13 @@ def start_or_continue(client: Client, mesh: str, request: StartRollout, flags: S
         if unfinished.type != request.type:
             raise CommandError(
                 f"a rollout {unfinished.summary} is under way; finish it first: {resume_hint(unfinished)}"
+            )
+        if not flags.abort and (request.to_identity or request.ca not in (None, NewCA())):
+            # Not an error, because repeating a command is the usual way to continue.
+            print(
+                "Warning: the unfinished rollout keeps the issuer with which it was started, and the given one is "
+                "not used; if they differ, run `raftmesh mesh rollout abort` first",
+                file=sys.stderr,
             )
         return _continue(client, unfinished, flags, aborts=flags.abort)
     if flags.abort:

@@ -67,6 +67,14 @@ async def test_a_step_that_somebody_undid_is_repeated(world: World) -> None:
         await apply(world, mesh(**MTLS, **SERVICES))
 
 
+async def test_a_ca_that_is_given_too_late_is_not_ignored_silently(world: World, capsys: Output) -> None:
+    await carry_out(world.api, "rotate-ca", "--until=trust")
+    await command(world.api, "rotate-ca")
+    assert "not used" not in capsys.readouterr().err
+    await command(world.api, "rotate-ca", *as_flags(root(), world.directory))
+    assert "not used" in capsys.readouterr().err
+
+
 async def test_to_another_trust_domain(world: World, capsys: Output) -> None:
     await carry_out(world.api, "migrate-identity", as_file(world, identity()))
     await carry_out(world.api, "migrate-identity")
