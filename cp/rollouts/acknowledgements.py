@@ -1,6 +1,7 @@
-"""Decides from its insight whether a proxy has acknowledged a step, for CA rollouts and for switching mTLS alike.
+"""Decide whether a proxy has applied the current step of a CA rollout, or of switching mTLS on or off.
 
-The worker that serves the proxy writes the step's token into the insight (cp/proxies/lifecycle/applied_steps.py).
+Each step is identified by a token. When a proxy has acknowledged the step's xDS configuration, the worker that serves
+it writes the token into the proxy's insight, its status resource (cp/proxies/lifecycle/applied_steps.py).
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from mesh.resource import Resource
 
 
 class Acknowledgement(Enum):
-    """Where a proxy stands with a step. The values are shown to operators."""
+    """Whether a proxy has applied the configuration of a rollout step, or why not. Operators see the values."""
 
     APPLIED = "applied"
     NOT_RUNNING = "not running"
@@ -24,12 +25,17 @@ class Acknowledgement(Enum):
 
     @property
     def is_awaited(self) -> bool:
-        """Whether the next step could make the proxy's requests fail."""
+        """Whether the rollout must wait for this proxy, because continuing could make its requests fail."""
         return self not in (Acknowledgement.APPLIED, Acknowledgement.NOT_RUNNING)
 
 
 def acknowledgement_of(insight: Resource, token: str) -> Acknowledgement:
-    """Return whether the proxy of an insight has applied the step with this token, or why it has not."""
+    """Return whether a proxy has applied the configuration of a rollout step, or why it has not.
+
+    Args:
+        insight: The proxy's status resource.
+        token: The identifier of the step, which is recorded in that status once the proxy has acknowledged it.
+    """
     stream = newest(insight)
     # A proxy that deregisters gracefully still serves until its stream closes.
     if stream is None or (has_deregistered(insight) and not is_open(stream)):

@@ -1,4 +1,4 @@
-"""The changes that users request: start, pause, resume and abort. Pure; refusals are raised as Problem."""
+"""Handle the requests to start, pause, resume and abort a rollout. There is no I/O; a refusal raises Problem."""
 
 from __future__ import annotations
 
@@ -29,14 +29,24 @@ TITLE = "Could not change a rollout"
 
 
 def authorize_secrets(state: MeshState, allowed: Allowed) -> None:
-    """Check that a user may read all Secrets of the mesh, and write that of the rollout, which has copies of keys."""
+    """Check that a user may read all Secrets of the mesh, and write the Secret that stores the rollout.
+
+    That Secret contains copies of private CA keys.
+
+    Args:
+        allowed: The user's access check, which raises Problem to deny access.
+    """
     allowed(KINDS["Secret"], ResourceKey("Secret", state.mesh, ""))
     if secret := state.view.get(*secret_key(state.mesh)):
         allowed(KINDS["Secret"], secret.key, Edit(secret, secret))
 
 
 def authorize_steps(state: MeshState, rollout: Rollout, allowed: Allowed) -> None:
-    """Check that a user may write the remaining steps, so that a rollout does not get stuck halfway."""
+    """Check that a user may make the writes of all remaining rollout steps, so that it cannot get stuck halfway.
+
+    Args:
+        allowed: The user's access check, which raises Problem to deny access.
+    """
     step: Rollout | None = rollout
     while step is not None:
         for key, document in kubernetes.changes_in_log(state, step).items():
@@ -45,9 +55,10 @@ def authorize_steps(state: MeshState, rollout: Rollout, allowed: Allowed) -> Non
 
 
 def check_control_plane(state: MeshState, rollout: Rollout) -> None:
-    """Check that this control plane sees all proxies that must acknowledge the steps.
+    """Raise Problem (409) if this control plane is a zone, and the rollout must be run on Global instead.
 
-    A zone only sees its own proxies, so it may only replace an identity that no other zone knows.
+    A zone sees only the acknowledgements of its own proxies, so it may replace only a MeshIdentity that no other zone
+    knows.
     """
     if not state.is_federated:
         return
@@ -63,7 +74,7 @@ def check_control_plane(state: MeshState, rollout: Rollout) -> None:
 
 
 def check_well_formed(state: MeshState, rollout: Rollout) -> None:
-    """Check that the steps of a stored rollout can be computed. Its Secret may have been written by hand."""
+    """Raise Problem (409) if a stored rollout is malformed, which can happen if its Secret was written by hand."""
     refusal = Problem(409, TITLE, f'the Secret "{RECORD}" holds no valid rollout; delete it')
     # An earlier build stored the Secret without this check.
     if not is_well_formed(state.view, state.mesh, rollout):
@@ -76,10 +87,16 @@ def check_well_formed(state: MeshState, rollout: Rollout) -> None:
 
 
 def check_inputs_unchanged(plan: Plan, state: MeshState, rollout: Rollout) -> None:
-    """Make a transaction fail unless the resources from which a new rollout was computed are still as in `state`.
+    """Make the transaction `plan` fail if the resources from which a new rollout was computed have changed.
 
-    The rollout has copies of the old issuer's documents and keys. Its Secret is checked too, so of two concurrent
-    starts only one succeeds.
+    The rollout contains copies of the old issuer's documents and keys, which must not be stale. Its Secret is checked
+    too, so of two concurrent starts only one succeeds.
+
+    Args:
+        state: The snapshot from which the rollout was computed.
+
+    Raises:
+        Problem: One of the resources has already changed (409).
     """
     for key in (state.resource.key, *wanted_resources(state, rollout)):
         before = state.view.get(*key)
@@ -92,7 +109,7 @@ def check_inputs_unchanged(plan: Plan, state: MeshState, rollout: Rollout) -> No
 def start(
     state: MeshState, rollout: Rollout, run_id: str, author: Author, options: RolloutOptions
 ) -> RolloutRun:
-    """Return the run that is written together with the initial step."""
+    """Return the control record of a new rollout, in the state Running. The caller stores it with the first step."""
     # The step is written again when its objects have arrived from Kubernetes.
     due_step = rollout.step if kubernetes.changes_in_kubernetes(state, rollout) else None
     run = RolloutRun(run_id, outline_of(state.mesh, rollout), due_step=due_step)
@@ -100,7 +117,7 @@ def start(
 
 
 def pause(run: RolloutRun, user: str) -> RolloutRun:
-    """Return a run for which no further step is written."""
+    """Return a rollout's control record with the state Paused, or unchanged if the rollout is not running."""
     if run.state != "Running":
         return run
     return replace(run, state="Paused", message=f"requested by {user}")
@@ -109,7 +126,10 @@ def pause(run: RolloutRun, user: str) -> RolloutRun:
 def resume(
     state: MeshState, rollout: Rollout, run: RolloutRun, author: Author, options: RolloutOptions
 ) -> RolloutRun:
-    """Return a run that continues with a new author. The current step is repeated if it no longer holds."""
+    """Return a rollout's control record with the state Running, so that it continues with the rights of `author`.
+
+    The current step will be written again if somebody has changed its resources, or if the cluster has been restored.
+    """
     due_step = run.due_step
     if due_step is None:
         due_step = _step_begun_in_kubernetes(state, rollout)
@@ -122,7 +142,11 @@ def resume(
 def abort(
     state: MeshState, rollout: Rollout, run: RolloutRun, author: Author, options: RolloutOptions
 ) -> RolloutRun:
-    """Return a run that leads back to the old issuer. Aborting it again only resumes it."""
+    """Return the control record that rolls the proxies back to the old issuer. A second abort resumes the rollback.
+
+    Raises:
+        Problem: The old issuer has already been removed, or a restored Global lacks its key (409).
+    """
     if run.outline.aborted:
         return resume(state, rollout, run, author, options)
     if rollout.command == RETURN:
@@ -139,7 +163,10 @@ def abort(
 
 
 def due_rollout(rollout: Rollout, run: RolloutRun) -> Rollout | None:
-    """Return the rollout at the step that is decided but not yet written, if there is one."""
+    """Return the rollout as it will be stored at `run.due_step`, or None if no step is waiting to be written.
+
+    A step waits to be written after an abort or a resume, or until the operator has applied its Kubernetes objects.
+    """
     if run.due_step is None:
         return None
     if run.outline.aborted and not rollout.aborted:
@@ -148,7 +175,7 @@ def due_rollout(rollout: Rollout, run: RolloutRun) -> Rollout | None:
 
 
 def _step_begun_in_kubernetes(state: MeshState, rollout: Rollout) -> Step | None:
-    """Return the next step if the operator has already applied some of its objects."""
+    """Return the name of the next rollout step if the operator has begun to apply its Kubernetes objects, or None."""
     following = next_step(rollout)
     differing = kubernetes.changes_in_kubernetes(state, rollout).keys()
     if following is None or not differing:

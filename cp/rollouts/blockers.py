@@ -1,7 +1,7 @@
 """Finds the policies and settings under which a rollout would break requests. Pure.
 
 They are checked before the first step, and again before proxies change their certificates. Policies are never
-rewritten: their owner would apply the old ones again.
+corrected automatically, because a tool that applies them from files would revert the correction.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def find_blockers(state: MeshState, rollout: Rollout) -> Iterator[str]:
 
 
 def id_changes(state: MeshState, rollout: Rollout) -> list[IdChange]:
-    """Return how the IDs of proxies change; sorted, each once."""
+    """Return the distinct changes that a rollout makes to the SPIFFE IDs of proxies, sorted."""
     before, after = state.at(rollout, "trust"), state.at(rollout, "drop")
     changes = set()
     for proxy in filter(needs_identity, state.all("Dataplane")):
@@ -81,6 +81,7 @@ def id_changes(state: MeshState, rollout: Rollout) -> list[IdChange]:
 
 
 def _ids(state: MeshState, proxy: Resource) -> tuple[tuple[str, ...], bool]:
+    """Return the SPIFFE IDs that a proxy should have, and whether they come from `Mesh.mtls`."""
     identity = intended_identity(state.view, proxy, on_global=state.on_global)
     if identity is None:
         return tuple(service_id(state.mesh, service) for service in services_of(proxy)), True
@@ -99,6 +100,7 @@ def _kuma_zones(state: MeshState) -> Iterator[str]:
 
 
 def _gaps(before: MeshState, after: MeshState) -> Iterator[str]:
+    """Yield messages that name the proxies that would be left without a certificate issuer."""
     gaps: dict[str, list[str]] = {}
     for proxy in before.all("Dataplane"):
         old, new = (gap_of(state.view, proxy, on_global=state.on_global) for state in (before, after))
@@ -108,7 +110,7 @@ def _gaps(before: MeshState, after: MeshState) -> Iterator[str]:
 
 
 def _unverifiable(rollout: Rollout, before: MeshState, after: MeshState) -> Iterator[str]:
-    """Name the CAs that cannot be in the trust bundle."""
+    """Yield a message for each CA of the rollout that cannot be added to the proxies' trust bundle."""
     for identity in map(decode, rollout.new.identities):
         if not creates_trust(identity):
             yield (
@@ -126,7 +128,10 @@ def _unverifiable(rollout: Rollout, before: MeshState, after: MeshState) -> Iter
 
 
 def _rules_by_client(state: MeshState, changes: list[IdChange]) -> Iterator[str]:
-    """Name the rules that match only one of a proxy's two IDs. Policies for the same target count together."""
+    """Yield a message for each policy rule that matches a client's old SPIFFE ID but not its new one, or vice versa.
+
+    Policies of one kind with the same targetRef are checked together, so the two IDs may be in different policies.
+    """
     lists: dict[tuple[str, str, str], dict[str, list[Any]]] = {}
     for policy in (stored for kind in _KINDS_BY_CLIENT for stored in state.all(kind)):
         spec = document_of(policy)["spec"]
@@ -160,7 +165,7 @@ def _matches(matchers: list[Any], ids: tuple[str, ...]) -> bool:
 
 
 def _tied_to_certificates(state: MeshState) -> Iterator[str]:
-    """Name the features that work only with `Mesh.mtls`, or only with a MeshIdentity."""
+    """Yield a message for each feature in use that breaks when proxies move between `Mesh.mtls` and MeshIdentity."""
     for policy in state.all(PERMISSION):
         if any(entry.target_ref.kind != "Mesh" for entry in policy.spec.from_ or ()):
             yield (
@@ -174,7 +179,7 @@ def _tied_to_certificates(state: MeshState) -> Iterator[str]:
 
 
 def _tied_to_mesh_ca(state: MeshState) -> Iterator[str]:
-    """Name the features that need `Mesh.mtls` even if no sidecar has a certificate from it."""
+    """Yield a message for each feature in use that breaks when `Mesh.mtls` is disabled at the end of a migration."""
     mesh = state.resource.spec
     if mesh.zone_egress:
         yield "routing.zoneEgress of the Mesh needs mtls; remove it, or use --keep-mtls"

@@ -5,8 +5,8 @@
             --> Blocked               a step is refused, would break requests, or was undone by another writer
             --> Superseded            somebody deleted the rollout's Secret
 
-All state is in the log, so a new leader continues at once. Each step goes through the planner with the present rights
-of the rollout's author, like a write through the API.
+All state is in the Raft log, so a new leader continues at once. Each step is validated and authorized like a write
+through the API, with the current rights of the rollout's author.
 """
 
 from __future__ import annotations
@@ -57,14 +57,22 @@ MESSAGE_CHARS_MAX = 4000
 
 
 class Decision(NamedTuple):
-    """The next transaction of a rollout: the new state of its run, and the step to write with it, if any."""
+    """The next write that the controller makes for a rollout.
+
+    Attributes:
+        run: The updated control record, which holds the state, such as Running or Blocked.
+        step: The rollout at the step whose resources must be written, or None if no step is written.
+    """
 
     run: RolloutRun
     step: Rollout | None = None
 
 
 def decide(state: MeshState, rollout: Rollout, run: RolloutRun) -> Decision | None:
-    """Return the next transaction of a running rollout, or None while it has to wait. Pure.
+    """Decide whether a running rollout advances, repeats its step, stops or ends. Return None if it must wait.
+
+    Args:
+        run: The rollout's control record, with its author and options.
 
     Raises:
         Problem: This zone has joined a Global, and can no longer see all proxies.
@@ -113,7 +121,7 @@ def _blocked(run: RolloutRun, message: str) -> RolloutRun:
 
 
 class Rollouts:
-    """The controller's state during one period of leadership."""
+    """The controller that advances CA rollouts. A replica creates a new instance whenever it becomes the leader."""
 
     def __init__(self, context: Context) -> None:
         self._access = context.get(Access)
@@ -124,7 +132,10 @@ class Rollouts:
         self._next_check: dict[str, float] = {}
 
     def running_meshes(self, view: View, changes: Changes) -> Iterable[str]:
-        """Return the meshes to check after any change: a step may wait for zones, and for proxies of other meshes."""
+        """Return the meshes with a running rollout.
+
+        They are checked after a change to any resource, because a rollout may wait for zones or for other meshes.
+        """
         return tuple(self._next_check)
 
     def reconcile(self, mesh: str, view: View, now: float) -> Result | Awaitable[Result]:
@@ -138,6 +149,7 @@ class Rollouts:
         if stored[0].has_ended:
             return None
         run = runs_of(view, mesh)[0]
+        # The rollout's Secret was changed or deleted, or the cluster was restored. Store the resulting state.
         if run.state != stored[0].state:
             return self._save_state(view, mesh, run)
         if run.state != "Running":
@@ -159,6 +171,7 @@ class Rollouts:
                 return self._save_state(state.view, state.mesh, decision.run)
             return await self._write_as_author(state, rollout, decision)
         except Problem as refusal:
+            # Overload and server errors are temporary, so they must not block the rollout until a user resumes it.
             if refusal.status == 429 or refusal.status >= 500:
                 raise RetryLater(refusal.detail) from None
             reasons = [refusal.detail, *(f"{error.field}: {error.reason}" for error in refusal.invalid)]
@@ -177,7 +190,14 @@ class Rollouts:
         return decision
 
     async def _write_as_author(self, state: MeshState, current: Rollout, decision: Decision) -> Writes:
-        """Plan a step, or the deletion of the Secret after the last one. Raises Problem."""
+        """Build the transaction that writes a rollout step, or that deletes the rollout's Secret after the last one.
+
+        Args:
+            current: The rollout as it is stored now.
+
+        Raises:
+            Problem: The transaction is invalid, or the rollout's author is not allowed to make it.
+        """
         run, step = decision
         if step is None:
             writes = operations({secret_key(state.mesh): None})

@@ -1,4 +1,4 @@
-"""Turns a request into the initial step of a rollout. Refusals are raised as Problem."""
+"""Validate a request for a rollout, and compute its old and new certificate issuer. A refusal raises Problem."""
 
 from __future__ import annotations
 
@@ -81,7 +81,11 @@ def _refusal(detail: str) -> Problem:
 
 
 def _check_none_under_way(state: MeshState, command: str) -> None:
-    """Check that a mesh has no unfinished rollout, before one is started by `command`."""
+    """Raise Problem (409) if the mesh has an unfinished rollout.
+
+    Args:
+        command: The type of the rollout that is about to start, such as "rotate-ca".
+    """
     run = unfinished_run(state.view, state.mesh)
     # A return to Global's CA starts over when further zones report their CAs.
     if run is None or run.outline.command == command == RETURN:
@@ -95,7 +99,7 @@ def _check_none_under_way(state: MeshState, command: str) -> None:
 
 
 def zones_with_another_ca(state: MeshState) -> dict[str, bytes]:
-    """On a restored Global, return the zones that hold another CA than it has, each with its certificates (PEM)."""
+    """On a restored Global, map each zone whose mesh CA differs from Global's to that CA's certificates (PEM)."""
     own = certificates_in(enabled_roots(state.view, state.mesh))
     if not state.on_global or not own:
         return {}
@@ -108,10 +112,10 @@ def zones_with_another_ca(state: MeshState) -> dict[str, bytes]:
 
 
 def _to_global_ca(state: MeshState) -> Rollout:
-    """Return the zones to the CA of a restored Global (ADR 69).
+    """Build the rollout that moves the zones back to the CA of a Global that was restored from a backup (ADR 69).
 
-    Only the rollout's Secret changes on Global. The zones get the CA itself when the operator confirms their held
-    changes, between the first two steps.
+    Only the rollout's Secret changes on Global. The zones get the CA itself between the steps "trust" and "issue", when
+    the operator confirms the changes that they have held back since the restore.
     """
     interrupted = rollout_of(state.view, state.mesh)
     roots = certificates_in(
@@ -153,7 +157,12 @@ def _requested_identity(state: MeshState, document: Document) -> Document:
 def to_identity(
     state: MeshState, identity: Document | None = None, *, keep_mtls: bool = False
 ) -> Rollout | None:
-    """Migrate from `Mesh.mtls` to an identity, by default a generated one. Returns None if that is already done."""
+    """Build the rollout from `Mesh.mtls` to a MeshIdentity, or return None if the mesh has already migrated.
+
+    Args:
+        identity: The new MeshIdentity. By default, it selects all proxies and has a generated CA.
+        keep_mtls: Whether `Mesh.mtls` stays enabled afterwards.
+    """
     backend = _backend(state)
     left = [
         proxy
@@ -181,7 +190,10 @@ def to_identity(
 
 
 def to_mesh_ca(state: MeshState) -> Rollout | None:
-    """Migrate all identities to the backend that `Mesh.mtls` lists, or a builtin one; None if there are none."""
+    """Build the rollout from all MeshIdentities back to `Mesh.mtls`, or return None if none issues certificates.
+
+    It uses the CA backend that the Mesh lists, or else a new builtin one.
+    """
     identities = tuple(_stored(state, identity) for identity in _issuing(state))
     if not identities:
         return None
@@ -194,13 +206,18 @@ def to_mesh_ca(state: MeshState) -> Rollout | None:
 
 
 def between_identities(state: MeshState, name: str, identity: Document) -> Rollout:
-    """Migrate from one identity to another, for example with other templates."""
+    """Build the rollout that replaces the MeshIdentity called `name` with `identity`, for example to change IDs."""
     old = Issuer(identities=(_stored(state, _identity(state, name, "fromIdentity")),))
     return Rollout(MIGRATE, old, Issuer(identities=(_new(state, identity),)))
 
 
 def rotation(state: MeshState, identity: str, ca: NewCA, now_s: float) -> Rollout:
-    """Replace the CA of the named identity; without a name, that of `Mesh.mtls`, or else of the only identity."""
+    """Build the rollout that replaces a CA with the new one described by `ca`.
+
+    Args:
+        identity: The name of the MeshIdentity whose CA is replaced. If it is empty, the CA of `Mesh.mtls` is replaced,
+            or else that of the mesh's only MeshIdentity.
+    """
     kind = ca.type or (PROVIDED if ca.certificate or ca.key else "")
     ca = replace(ca, type=kind)
     _validate_ca(ca, now_s)
@@ -244,7 +261,10 @@ def _validate_ca(ca: NewCA, now_s: float) -> None:
 
 
 def _rotate_mesh_ca(state: MeshState, backend: Document, ca: NewCA, now_s: float) -> Rollout:
-    """A builtin CA is replaced inside its Secrets, so that the Mesh stays as its owner has it."""
+    """Build the rollout that replaces the CA of `backend`, the enabled entry of `Mesh.mtls.backends`.
+
+    If both CAs are builtin, only their Secrets change, so the Mesh still matches the file from which it was applied.
+    """
     mesh = state.mesh
     kind = ca.type or BUILTIN
     old_name = backend["name"]
@@ -284,7 +304,10 @@ def _rotate_mesh_ca(state: MeshState, backend: Document, ca: NewCA, now_s: float
 
 
 def _check_distinct(current: list[bytes], chain: bytes) -> None:
-    """Envoy looks for an issuer by its name and its key identifier, and only tries the first that it finds."""
+    """Raise Problem (400) if Envoy could not tell the new CA in `chain` from one of the `current` CA certificates.
+
+    Envoy looks up an issuer by its subject and key identifier, and tries only the first match.
+    """
     new = x509.load_pem_x509_certificate(chain)
     for old in map(x509.load_pem_x509_certificate, current):
         if (
@@ -299,7 +322,10 @@ def _check_distinct(current: list[bytes], chain: bytes) -> None:
 
 
 def _rotate_identity(state: MeshState, identity: Resource, ca: NewCA) -> Rollout:
-    """The proxies move to a second identity with the same IDs: each zone generates its own CA for it."""
+    """Build the rollout that replaces a MeshIdentity with a copy that has the same SPIFFE IDs but a new CA.
+
+    Unless `ca` provides a certificate and key, each zone generates its own CA for the copy.
+    """
     bundled, old = bundled_of(identity), _stored(state, identity)
     if bundled is None or ca.type in EXTERNAL_TYPES or ca.current_certificate:
         raise _refusal(f"MeshIdentity {identity.name!r}: only a bundled CA with its key can be rotated")
@@ -327,6 +353,7 @@ def _rotate_identity(state: MeshState, identity: Resource, ca: NewCA) -> Rollout
         "name": name + suffix,
         "spec": old["spec"] | {"provider": {"type": "Bundled", "bundled": settings}},
     }
+    # Delete the old CA's Secrets only if they have the names that a rotation gives them. Others belong to the user.
     is_ours = bundled.ca is not None and ca_secret_names(identity) == generated_names(
         identity.name.removesuffix(suffix)
     )
@@ -389,7 +416,11 @@ def _identity(state: MeshState, name: str, field: str) -> Resource:
 
 
 def _stored(state: MeshState, identity: Resource) -> Document:
-    """Return an identity's document without its display name, so that its successor can be derived from it."""
+    """Return a MeshIdentity's document without the display name label, so that it can be copied under a new name.
+
+    Raises:
+        Problem: This is Global, and the MeshIdentity belongs to a zone (400).
+    """
     if state.on_global and identity.origin == "zone":
         raise _refusal(
             f"MeshIdentity {identity.display_name!r} belongs to zone {identity.zone}; change it there"
@@ -412,7 +443,10 @@ def _new(state: MeshState, identity: Document) -> Document:
 
 
 def _default_identity(state: MeshState, proxies: list[Resource]) -> Document:
-    """Return an identity whose IDs name workloads, as Kuma's do, or services if a proxy has no workload label."""
+    """Return a MeshIdentity with a generated CA that selects all proxies.
+
+    Its SPIFFE IDs name workloads, as in Kuma. If one of `proxies` has no workload label, they name services instead.
+    """
     spec: Document = {
         "selector": {"dataplane": {"matchLabels": {}}},
         "provider": {"type": "Bundled", "bundled": _GENERATED},

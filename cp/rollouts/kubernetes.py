@@ -1,4 +1,7 @@
-"""The part of a step that Kubernetes owns (ADR 107). The operator applies it there before the rest is written."""
+"""Find the changes of a rollout step that concern resources managed in Kubernetes (ADR 107).
+
+The operator must apply those in Kubernetes before the control plane writes the rest of the step.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +19,12 @@ from raftmesh.api.rollouts import KubernetesChange
 
 
 def is_owned(state: MeshState, resource: Resource | None) -> bool:
-    """Return whether a resource is a copy from the cluster of this control plane."""
+    """Return whether a resource is managed in this control plane's Kubernetes cluster, and must be changed there."""
     return resource is not None and is_from_kubernetes(resource, "global" if state.on_global else "zone")
 
 
 def changes_in_kubernetes(state: MeshState, step: Rollout) -> Wanted:
-    """Return the changes of a step that the operator still has to make in Kubernetes, in their order."""
+    """Return the resources that the operator must still apply or delete in Kubernetes for a rollout step, in order."""
     owned: Wanted = {}
     for key, document in wanted_resources(state, step).items():
         stored = state.view.get(*key)
@@ -33,7 +36,7 @@ def changes_in_kubernetes(state: MeshState, step: Rollout) -> Wanted:
 
 
 def changes_in_log(state: MeshState, step: Rollout) -> Wanted:
-    """Return the changes of a step that the control plane writes."""
+    """Return the changes of a rollout step that the control plane writes itself: those not managed in Kubernetes."""
     changes = differences(state, wanted_resources(state, step))
     for key in changes_in_kubernetes(state, step):
         del changes[key]
@@ -41,7 +44,10 @@ def changes_in_log(state: MeshState, step: Rollout) -> Wanted:
 
 
 def next_change(state: MeshState, step: Rollout) -> KubernetesChange | None:
-    """Return the first missing change. Their order makes sure that a new issuer exists before the old one goes."""
+    """Return the next Kubernetes object that the operator must apply or delete for a rollout step, or None.
+
+    Objects are requested one at a time, so that the new certificate issuer exists before the old one is removed.
+    """
     pending = changes_in_kubernetes(state, step)
     if not pending:
         return None
@@ -59,7 +65,10 @@ def next_change(state: MeshState, step: Rollout) -> KubernetesChange | None:
 
 
 def owned_secrets_refusal(state: MeshState, names: Iterable[str]) -> str:
-    """Return a refusal if Kubernetes owns one of these Secrets, or "". Certificate and key must change at once."""
+    """Return an error message if any of these CA Secrets is managed in Kubernetes, or "" if none is.
+
+    A CA's certificate and key must change atomically, which is impossible for two Kubernetes objects.
+    """
     stored = filter(None, (state.view.get("Secret", state.mesh, name) for name in names))
     owned = [secret for secret in stored if is_owned(state, secret)]
     if not owned:

@@ -1,8 +1,8 @@
-"""Moves the proxies of a mesh step by step when mTLS is switched on or off (mesh/proxies/mtls_rollout.py).
+"""Switch mTLS on or off in several steps, so that no request fails (mesh/proxies/mtls_rollout.py).
 
-A step ends when every proxy has its token in its insight, whichever replica serves it
-(cp/proxies/lifecycle/applied_steps.py), and never because time has passed. An unreachable proxy may still be serving,
-so it is waited for until it returns, is deleted, or an operator skips it. Meanwhile servers accept plain text.
+A step ends when the status of every proxy shows that it has applied the step (cp/proxies/lifecycle/applied_steps.py),
+and never because time has passed. An unreachable proxy may still be serving, so it is waited for until it reconnects,
+is deleted, or is skipped by an operator. Meanwhile, servers accept plaintext.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ CAUSE = "mTLS is switched on or off in steps"
 
 
 def step_writes(view: View, name: str) -> Writes | None:
-    """Return the next step of a mesh, or the end of its switch; None without a switch, or while proxies are awaited.
+    """Return the transaction that advances or finishes switching mTLS on or off in the mesh called `name`.
 
-    The preconditions require that neither the record nor the Mesh has changed. Otherwise a user who switches back when
-    the last step ends would switch all proxies at once.
+    The result is None if no switch is in progress, or if some proxies have not yet applied the current step.
     """
     record, mesh = MTLS_STEP.stored(view, name), MESH.get(view, "", name)
     if record is None or awaited_proxies(view, name):
         return None
+    # Without these, a user who reverts the Mesh just as the last step ends would switch all proxies at once.
     preconditions = (
         require_unchanged(view, record.key),
         require_unchanged(view, ResourceKey("Mesh", "", name)),
@@ -59,7 +59,7 @@ def step_writes(view: View, name: str) -> Writes | None:
 
 
 def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
-    """Return the proxies that the present step of a mesh waits for, each with the reason; none if there is no step."""
+    """Map the name of each proxy that delays switching mTLS on or off to the reason. Empty without such a switch."""
     token, awaited = token_of(view, mesh), {}
     skipped = set(_skipped(view, mesh))
     for insight in DATAPLANE_INSIGHT.list(view, mesh) if token else ():
@@ -72,7 +72,7 @@ def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
 
 
 def waiting_message(view: View, mesh: str) -> str:
-    """For whom the present step of a mesh waits, and the way out; "" if for nobody."""
+    """Return a warning that names the proxies that delay an mTLS switch and says how to skip them, or "" if none do."""
     by_reason: dict[str, list[str]] = {}
     for name, reason in awaited_proxies(view, mesh).items():
         by_reason.setdefault(reason, []).append(name)
@@ -82,7 +82,7 @@ def waiting_message(view: View, mesh: str) -> str:
 
 
 def skip_document(view: View, mesh: str, names: Iterable[str]) -> dict[str, Any]:
-    """Return the record with which the present switch of a mesh no longer waits for these proxies."""
+    """Return the internal record to store so that switching mTLS on or off no longer waits for the named proxies."""
     return MTLS_SKIPPED.document("\n".join([*_skipped(view, mesh), *names]), mesh)
 
 
@@ -91,26 +91,26 @@ def _skipped(view: View, mesh: str) -> list[str]:
 
 
 def waiting_messages(view: View) -> list[str]:
-    """Return the `waiting_message` of each mesh that has one."""
+    """Return a warning for each mesh in which switching mTLS on or off is waiting for proxies."""
     meshes = MTLS_STEP.suffixes(view)
     return [message for mesh in meshes if (message := waiting_message(view, mesh))]
 
 
 class Rollouts:
-    """The state of the controller: for each mesh with a switch, when to check it next, and when to warn."""
+    """The controller that switches mTLS on or off. It remembers when to check each mesh next, and when to warn."""
 
     def __init__(self, context: Context) -> None:
         self._next: dict[str, tuple[float, float]] = {}
 
     def affected_mesh(self, key: ResourceKey, view: View) -> Iterable[str]:
-        """Return the mesh whose step may be over, or may have begun, after the change of a resource."""
+        """Return the mesh, if any, whose mTLS switch must be checked again because the resource `key` has changed."""
         if key.kind == RECORD_KIND:
             return [record.suffix_of(key) for record in (MTLS_STEP, MTLS_SKIPPED) if record.matches(key)]
         mesh = key.mesh or key.name
         return (mesh,) if mesh in self._next else ()
 
     def reconcile(self, mesh: str, view: View, now: float) -> Result:
-        """Take the next step of a mesh, or wait for its proxies."""
+        """Return the writes that advance a mesh's mTLS switch, the time to check again, or None without a switch."""
         if MTLS_STEP.stored(view, mesh) is None:
             self._next.pop(mesh, None)
             return None

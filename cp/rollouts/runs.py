@@ -1,7 +1,8 @@
-"""Reads and writes the runs of a mesh (mesh/records/rollouts.py). Pure.
+"""Read and write the control records of a mesh's rollouts (`RolloutRun` in mesh/records/rollouts.py), without I/O.
 
-Users can write the rollout's Secret, and Global sends it to the zones, but the run is an internal record of one
-cluster. So nobody can forge an author, and only the cluster that started a rollout drives it.
+A control record holds a rollout's author, options and state. Users can write the rollout's Secret, and Global sends it
+to the zones, but the control record is internal to one cluster. So nobody can forge an author, and only the cluster
+that started a rollout drives it.
 """
 
 from __future__ import annotations
@@ -30,12 +31,16 @@ def secret_key(mesh: str) -> ResourceKey:
 
 
 def stored_runs(view: View, mesh: str) -> tuple[RolloutRun, ...]:
-    """Return the runs as they were written, newest first."""
+    """Return the control records of a mesh's recent rollouts exactly as they are stored, newest first."""
     return (ROLLOUT_RUNS.get(view, mesh) or RolloutRuns()).runs
 
 
 def runs_of(view: View, mesh: str) -> tuple[RolloutRun, ...]:
-    """Return the runs, newest first, taking into account what has happened to the Secret and to the cluster."""
+    """Return the control records of a mesh's recent rollouts, newest first, with their states brought up to date.
+
+    An unfinished rollout is Superseded if its Secret was deleted, Blocked if another writer changed the Secret, and
+    Paused after a restore from a backup. A Secret without a control record appears as a paused rollout.
+    """
     runs = stored_runs(view, mesh)
     rollout = rollout_of(view, mesh)
     if runs and not runs[0].has_ended:
@@ -71,18 +76,21 @@ def _verified(view: View, mesh: str, run: RolloutRun, rollout: Rollout | None) -
 
 
 def unfinished_run(view: View, mesh: str) -> RolloutRun | None:
-    """Return the run of the rollout that is under way in a mesh."""
+    """Return the control record of the mesh's running, paused or blocked rollout, or None if it has none."""
     runs = runs_of(view, mesh)
     return runs[0] if runs and not runs[0].has_ended else None
 
 
 def is_stalled(run: RolloutRun, now_s: float) -> bool:
-    """Return whether a run has exceeded the progress deadline at a time in Unix seconds."""
+    """Return whether a running rollout has made no progress for PROGRESS_DEADLINE_S at the Unix time `now_s`."""
     return run.state == "Running" and now_s - run.updated_s > PROGRESS_DEADLINE_S
 
 
 def save_run(plan: Plan, mesh: str, run: RolloutRun, now_s: float) -> None:
-    """Add a run to a transaction, which then fails if the runs or the Secret have changed since they were read."""
+    """Add the write of a rollout's control record to the transaction `plan`, keeping the newest RUNS_KEPT records.
+
+    The transaction fails if these records or the rollout's Secret have changed since they were read.
+    """
     plan.depend_on(ROLLOUT_RUNS.key(mesh))
     plan.depend_on(secret_key(mesh))
     earlier = [other for other in runs_of(plan.base, mesh) if other.has_ended and other.id != run.id]
@@ -91,12 +99,12 @@ def save_run(plan: Plan, mesh: str, run: RolloutRun, now_s: float) -> None:
 
 
 def digest_of(rollout: Rollout) -> str:
-    """Return a hash of a rollout at one step."""
+    """Return the SHA-256 hash of a rollout, which is used to detect that another writer has changed its Secret."""
     return hashlib.sha256(msgspec.json.encode(rollout)).hexdigest()
 
 
 def outline_of(mesh: str, rollout: Rollout) -> RolloutOutline:
-    """Return the description of a rollout that all readers of the mesh may see."""
+    """Return a summary of a rollout that contains no private keys, so that all readers of the mesh may see it."""
     issuer = _describe(rollout.new)
     if not rollout.roots:
         summary = f"from {_describe(rollout.old)} to {issuer}"

@@ -42,7 +42,7 @@ from raftmesh.api.rollouts import (
 )
 
 SeesMesh = Callable[[str], bool]
-"""Whether the reader may know of a mesh. With a cross-mesh gateway, steps wait for the proxies of all meshes."""
+"""Tells whether the user may see a mesh. With a cross-mesh gateway, a rollout waits for proxies of all meshes."""
 
 AWAITED_PROXIES_MAX = 500
 _HIDDEN_PROXY = "a proxy outside this mesh"
@@ -59,7 +59,12 @@ _TITLES = {
 def describe_plan(
     state: MeshState, rollout: Rollout, ignored: IgnoreProxies, sees_mesh: SeesMesh
 ) -> RolloutPlan:
-    """Return the effects of a rollout that has not started, and the reasons to refuse it."""
+    """Preview a rollout that has not started: its steps, the SPIFFE IDs that change, and any reasons to refuse it.
+
+    Args:
+        ignored: The proxies that the rollout would not wait for.
+        sees_mesh: Tells whether the user may see a mesh. The names of proxies in other meshes are hidden.
+    """
     outline = outline_of(state.mesh, rollout)
     if rollout.command == RETURN:
         return RolloutPlan(_steps(outline), outline.summary, zones=tuple(zones_with_another_ca(state)))
@@ -102,7 +107,12 @@ def is_run_by_global(state: MeshState) -> bool:
 
 
 def describe_run(state: MeshState, run: RolloutRun, now_s: float, sees_mesh: SeesMesh) -> RolloutStatus:
-    """Return the progress or the outcome of a run."""
+    """Return the API status of a rollout: its progress and the proxies that it waits for, or its outcome.
+
+    Args:
+        run: The rollout's control record.
+        sees_mesh: Tells whether the user may see a mesh. The names of proxies in other meshes are hidden.
+    """
     outline = run.outline
     status = RolloutStatus(
         id=run.id,
@@ -130,7 +140,10 @@ def describe_run(state: MeshState, run: RolloutRun, now_s: float, sees_mesh: See
 
 
 def _with_changes(state: MeshState, status: RolloutStatus, outline: RolloutOutline) -> RolloutStatus:
-    """Add the documents for users who apply the mesh from files. They have already applied those in Kubernetes."""
+    """Add the resources that a completed rollout changed to its status, so that users can update their files.
+
+    Resources managed in Kubernetes are omitted, because the user has already applied those changes.
+    """
     documents = []
     for key in outline.changed:
         resource = state.view.get(*key)
@@ -170,7 +183,7 @@ def _group_by_reason(proxies: Iterable[AwaitedProxy], sees_mesh: SeesMesh) -> li
 
 
 def describe_identities(state: MeshState, now_s: float, sees_mesh: SeesMesh) -> IdentityStatus:
-    """Return the issuers of a mesh, the proxies that have none, and the unfinished rollout."""
+    """Return a mesh's certificate issuers, the proxies that have no issuer, and any unfinished rollout."""
     unknown = "see its status in each zone" if state.on_global else "not checked yet"
     identities = []
     for identity in state.all("MeshIdentity"):

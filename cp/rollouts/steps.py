@@ -1,7 +1,7 @@
-"""The transaction of each step of a rollout (mesh/kinds/security/rollout.py). Pure.
+"""Compute the resources that each step of a rollout writes (mesh/kinds/security/rollout.py). There is no I/O.
 
-A step is described by the resources that it needs, not by changes. So it can be written from any state, and aborting
-only swaps the old issuer and the new one.
+A step is described by its desired state, not by changes. So it can be written from any state, and aborting only swaps
+the old issuer and the new one.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ from mesh.view import View
 
 Document = dict[str, Any]
 Wanted = dict[ResourceKey, Document | None]
-"""Resources in the order in which they are written. None means that the resource must not exist."""
+"""The desired resources, in the order in which they are written. None means that the resource must not exist."""
 
 _COMPUTED = ("creationTime", "modificationTime", "kri", "status")
 
 
 class MeshState(NamedTuple):
-    """One mesh, as a control plane sees it.
+    """A snapshot of the stored resources, with the name of one mesh and the role of this control plane.
 
     Attributes:
         zone: The control plane's zone, or "" on Global.
-        is_federated: Whether the control plane is a zone of a Global.
+        is_federated: Whether the control plane is a zone that has joined a Global control plane.
     """
 
     view: View
@@ -49,7 +49,7 @@ class MeshState(NamedTuple):
 
     @classmethod
     def of(cls, view: View, mesh: str, config: Config) -> MeshState:
-        """Return a mesh as the control plane with these settings sees it."""
+        """Create the state of a mesh, taking the control plane's mode and zone from its settings."""
         if config.mode == "global":
             return cls(view, mesh, "")
         return cls(view, mesh, config.multizone.zone.name, is_federated(config, view))
@@ -74,14 +74,14 @@ class MeshState(NamedTuple):
         return self.zone or resource.zone
 
     def at(self, rollout: Rollout, step: Step) -> MeshState:
-        """Return the state as a step would leave it, without what controllers add."""
+        """Return a simulated state in which a rollout step has been written, but no controller has reacted yet."""
         wanted = wanted_resources(self, replace(rollout, step=step))
         changes = [(key, decode(document) if document else None) for key, document in wanted.items()]
         return self._replace(view=self.view.with_changes(self.view.index, changes)[0])
 
 
 def next_step(rollout: Rollout) -> Rollout | None:
-    """Return the rollout at its next step; None after the last."""
+    """Return a copy of the rollout advanced by one step, such as from "trust" to "issue", or None after the last."""
     later = rollout.steps[rollout.steps.index(rollout.step) + 1 :]
     return replace(rollout, step=later[0]) if later else None
 
@@ -92,17 +92,20 @@ def reverse(rollout: Rollout) -> Rollout:
 
 
 def with_new_token(rollout: Rollout) -> Rollout:
-    """Return a step that no proxy has acknowledged yet."""
+    """Return a copy of the rollout with a new random step identifier, so that earlier acknowledgements do not count."""
     return replace(rollout, token=token_hex(8))
 
 
 def cause_of(rollout: Rollout) -> str:
-    """Return the reason that the history shows for a step."""
+    """Return the text that the change history shows for a rollout step, such as "raftmesh mesh rotate-ca: trust"."""
     return f"raftmesh mesh {rollout.command}: {rollout.step}"
 
 
 def wanted_resources(state: MeshState, rollout: Rollout) -> Wanted:
-    """Return the resources of a step, including the rollout's own Secret."""
+    """Return the desired Mesh, MeshIdentities, MeshTrusts and Secrets at the rollout's current step.
+
+    They include the Secret that stores the rollout itself. A value of None means that the resource must not exist.
+    """
     old, new = rollout.old, rollout.new
     issuing, idle = (old, new) if rollout.step in ("prepare", "trust") else (new, old)
     kept = Issuer() if rollout.has_dropped else idle
@@ -123,7 +126,7 @@ def wanted_resources(state: MeshState, rollout: Rollout) -> Wanted:
 
 
 def differences(state: MeshState, wanted: Wanted) -> Wanted:
-    """Return the wanted resources that are not yet stored as they should be."""
+    """Return the entries of the desired state `wanted` that differ from the stored resources. Only specs count."""
     differing: Wanted = {}
     for key, document in wanted.items():
         stored = state.view.get(*key)
@@ -140,7 +143,10 @@ def operations(changes: Wanted) -> list[Operation]:
 
 
 def drifted(state: MeshState, rollout: Rollout) -> list[ResourceKey]:
-    """Return the resources that differ from a written step: somebody applied older ones, or a zone has joined."""
+    """Return the keys of the resources that no longer match the desired state of the rollout's current step.
+
+    This happens if somebody applies an outdated file, or if another zone reports its CA.
+    """
     keys = differences(state, wanted_resources(state, rollout))
     # Zones create their CAs during "prepare"; the next step shares them.
     return [key for key in keys if key.kind != "MeshTrust" or rollout.step != "prepare"]
@@ -153,23 +159,27 @@ def document_of(resource: Resource) -> Document:
 
 
 def announcer_name(identity: str) -> str:
-    """Return the name of the MeshIdentity without provider that makes clients accept the IDs of another one."""
+    """Return the name of the temporary MeshIdentity that makes clients accept the SPIFFE IDs of `identity`.
+
+    This "announcer" has no provider, so it issues no certificates. It exists only during a rollout.
+    """
     return f"{identity}-announced"
 
 
 def zone_trusts(state: MeshState, identity: Resource) -> Iterator[Resource]:
-    """Yield the MeshTrusts that zones wrote for an identity. A zone only speaks for its own trust domain."""
+    """Yield the MeshTrusts in which zones have published their CAs for a MeshIdentity."""
     for trust in state.all("MeshTrust"):
         try:
             domain = trust_domain(identity, state.zone_of(trust))
         except TemplateError:
             continue
+        # A zone may publish a CA only for its own trust domain, or it could impersonate the workloads of others.
         if origin_of(trust) == kri_of(identity) and trust.spec.trust_domain == domain:
             yield trust
 
 
 def shared_trusts(state: MeshState, identity: Resource) -> Wanted:
-    """Return Global's copies of the zones' MeshTrusts for an identity. All zones get these copies."""
+    """Return the MeshTrusts that Global must store so that all zones trust each zone's CA for a MeshIdentity."""
     wanted: Wanted = {}
     for trust in zone_trusts(state, identity) if state.on_global else ():
         key = ResourceKey("MeshTrust", state.mesh, f"{identity.name}-of-{trust.zone}")
@@ -179,7 +189,7 @@ def shared_trusts(state: MeshState, identity: Resource) -> Wanted:
 
 
 def missing_trusts(state: MeshState) -> Iterator[Document]:
-    """Yield the `shared_trusts` of Global's identities that are absent or outdated."""
+    """Yield the absent or outdated MeshTrusts that Global must store so that all zones trust each other's CAs."""
     for identity in state.all("MeshIdentity"):
         if identity.origin != "zone":
             yield from filter(None, differences(state, shared_trusts(state, identity)).values())
@@ -188,7 +198,13 @@ def missing_trusts(state: MeshState) -> Iterator[Document]:
 def _identity_resources(
     state: MeshState, identity: Document, written: Document | None, *, is_announced: bool
 ) -> Wanted:
-    """Return an identity as it is written, its announcer, and Global's copies of its MeshTrusts."""
+    """Return the desired state of a MeshIdentity and its supporting resources, such as Global's MeshTrusts.
+
+    Args:
+        identity: The complete MeshIdentity.
+        written: The form in which it is stored at this rollout step, or None to delete it.
+        is_announced: Whether to add a copy without a provider, which makes clients accept its SPIFFE IDs.
+    """
     key = ResourceKey("MeshIdentity", state.mesh, identity["name"])
     stored = state.view.get(*key)
     announcer = key._replace(name=announcer_name(key.name))

@@ -28,7 +28,11 @@ from xds.model.inputs.endpoints import candidates, service_selector
 
 
 def awaited_proxies(state: MeshState, rollout: Rollout, run: RolloutRun) -> Iterator[AwaitedProxy]:
-    """Yield the proxies that have not applied the current step, except those that the run ignores or skips."""
+    """Yield the proxies that have not applied the rollout's current step, or that still lack their new certificate.
+
+    Args:
+        run: The rollout's control record. The proxies that the user chose to ignore or skip there are omitted.
+    """
     if run.ignore_proxies == "all":
         return
     skipped = set(run.skipped)
@@ -50,7 +54,7 @@ def awaited_proxies(state: MeshState, rollout: Rollout, run: RolloutRun) -> Iter
 
 
 def unmet_conditions(state: MeshState, rollout: Rollout) -> Iterator[str]:
-    """Yield what zones and other controllers have yet to write for the current step, as phrases."""
+    """Yield a message for each CA, MeshService or MeshTrust that must change before the rollout can continue."""
     if rollout.step == "prepare":
         yield from _missing_cas(state, rollout)
         yield from _outdated_services(state, rollout)
@@ -59,7 +63,7 @@ def unmet_conditions(state: MeshState, rollout: Rollout) -> Iterator[str]:
 
 
 def unreleased_zones(state: MeshState, run: RolloutRun) -> list[str]:
-    """Return the zones that still hold their own CA after a restore of Global, and so cannot issue from Global's."""
+    """Return the zones that still use their own CA after a restore of Global, pending an operator's confirmation."""
     if run.ignore_proxies == "all" or not run.held_zones:
         return []
     links = LINK_STATUS.values(state.view)
@@ -67,9 +71,10 @@ def unreleased_zones(state: MeshState, run: RolloutRun) -> list[str]:
 
 
 def held_proxies(state: MeshState, rollout: Rollout) -> list[Resource]:
-    """Return the insights of connected proxies that keep a newer configuration after a restore.
+    """Return the status resources of the connected proxies from which xDS updates are withheld after a restore.
 
-    Repeating a lost rollout does not release them, because it creates another CA than they have.
+    Their configuration differs from the restored one, and they would receive no rollout step. Repeating a rollout that
+    the restore has undone does not release them, because it creates a different CA from the one they have.
     """
     held = []
     for insight in _insights(state, rollout):
@@ -81,7 +86,7 @@ def held_proxies(state: MeshState, rollout: Rollout) -> list[Resource]:
 
 
 def failure_message(identity: Resource) -> str:
-    """Return the message of the first condition that is false; "" without one."""
+    """Return why a MeshIdentity is not ready: the message of its first false status condition, or ""."""
     conditions = identity.status.conditions if identity.status else ()
     return next((condition.message for condition in conditions if condition.status == "False"), "")
 
@@ -136,7 +141,7 @@ def _missing_cas(state: MeshState, rollout: Rollout) -> Iterator[str]:
 
 
 def _outdated_services(state: MeshState, rollout: Rollout) -> Iterator[str]:
-    """Name the MeshServices that do not yet list the new identities of their proxies."""
+    """Yield a message that names the MeshServices whose `identities` lack the new identities of their proxies."""
     engine = Engine(state.view)
     after = state.at(rollout, "drop")
     late = {}
