@@ -1,6 +1,7 @@
-"""The records of resources that block derivations or make them fail (ADR 68).
+"""Record the resources that make the computation of proxy configuration fail or take too long (ADR 68).
 
-They are in the log, so that all replicas report the same, and none tries again what is known to block it.
+The records are in the Raft log, so all replicas report the same failures, and none repeats a computation that is known
+to stall it.
 """
 
 from __future__ import annotations
@@ -14,12 +15,12 @@ from mesh.resource import Resource, ResourceKey
 
 
 def record_key(key: ResourceKey) -> ResourceKey:
-    """Return the key of the record about a resource."""
+    """Return the key of the internal record that stores the failure caused by the resource `key`."""
     return FAILURE.key(_suffix(key))
 
 
 def record_of(failure: Failure) -> Resource:
-    """Return the resource that holds a failure in the log."""
+    """Wrap a failure in the internal resource that stores it in the Raft log."""
     return FAILURE.resource(failure, _suffix(failure.key))
 
 
@@ -28,11 +29,11 @@ def _suffix(key: ResourceKey) -> str:
 
 
 def recorded_failures(reader: Reader) -> list[Failure]:
-    """Return the failures of all records, also those that do not hold any more."""
+    """Return all recorded failures, including outdated ones whose resource has since been changed or deleted."""
     records = (reader.get(*key) for key in reader.lookup("failure_record"))
     return [failure for record in records if record and (failure := FAILURE.value_of(record))]
 
 
 def failures(reader: Reader) -> dict[ResourceKey, Failure]:
-    """Return the present failures, by the key of their resource."""
+    """Return the recorded failures that still apply, by the key of the offending resource."""
     return {failure.key: failure for failure in recorded_failures(reader) if failure.holds(reader)}

@@ -1,8 +1,9 @@
-"""The substitutes that derivations read in place of quarantined resources (ADR 68).
+"""Choose the substitutes from which proxy configuration is computed in place of quarantined resources (ADR 68).
 
-The resource stays in the view, where the API reads, changes and deletes it. The *effective view* has a substitute:
-an earlier version if one is known, so that proxies keep what they have, else nothing. The substitute of a
-MeshTrafficPermission never allows a client that the permission itself would deny, and that of a MeshOPA denies all.
+A quarantined resource stays stored, and the API can read, change and delete it. Proxy configuration comes from the
+*effective view*, which has a substitute instead: an earlier version if one is known, so that proxies keep their
+configuration, or else nothing. The substitute for a MeshTrafficPermission never allows a client that the permission
+itself would deny, and that for a MeshOPA denies all requests.
 """
 
 from __future__ import annotations
@@ -31,14 +32,24 @@ _EVERY_CLIENT = Match(spiffe_id=SpiffeIDMatch("Prefix", "spiffe://"))
 
 
 class Substitute(NamedTuple):
-    """resource: None for nothing. effect: for users, as the end of a sentence."""
+    """A replacement for a quarantined resource.
+
+    Attributes:
+        resource: The resource to use instead, or None to use none.
+        effect: The consequence as it is shown to users, such as "its earlier version 7 is used instead".
+    """
 
     resource: Resource | None
     effect: str
 
 
 def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Substitute]:
-    """Yield what may take the place of a resource, best first. earlier: its earlier versions, newest first."""
+    """Yield the possible replacements for a quarantined resource, the best first.
+
+    Args:
+        earlier: The resource's earlier versions, newest first.
+    """
+    # A mandatory policy must not fall back to a version that other policies could override.
     if is_binding(resource.labels):
         earlier = [version for version in earlier if is_binding(version.labels)]
     if resource.kind == permission.KIND.name:
@@ -73,7 +84,7 @@ def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Sub
 
 
 def with_first_ports(proxy: Resource) -> Resource:
-    """Return a Dataplane with only its first inbounds, outbounds and listeners."""
+    """Return a copy of a Dataplane with at most ORDINARY_PORTS inbounds, and as many outbounds and listeners."""
     networking = proxy.spec.networking
     if networking is None:
         return proxy
@@ -85,7 +96,7 @@ def with_first_ports(proxy: Resource) -> Resource:
 
 
 def _can_be_recorded(resource: Resource) -> bool:
-    """Records are small, and are not encrypted."""
+    """Return whether a substitute may be stored in a failure record, which is limited in size and not encrypted."""
     is_secret = KINDS[resource.kind].admin_only or redact_resource(resource) != resource
     return not is_secret and len(encode_value(resource)) <= SUBSTITUTE_BYTES_MAX
 
@@ -166,7 +177,7 @@ def _without_new_allows(
 
 
 def failure_of(resource: Resource, error: str, substitute: Substitute) -> Failure:
-    """Return the failure that quarantines a resource."""
+    """Return the failure record that quarantines a resource, and puts `substitute` in its place."""
     other = substitute.resource
     return Failure(
         resource.key,
@@ -181,7 +192,7 @@ def failure_of(resource: Resource, error: str, substitute: Substitute) -> Failur
 
 
 def replacements(view: View, quarantined: Sequence[Failure]) -> dict[ResourceKey, Resource | None]:
-    """Return the changes that turn a view into the effective one."""
+    """Return the changes that replace quarantined resources with their substitutes. None removes a resource."""
     changes: dict[ResourceKey, Resource | None] = {}
     for failure in quarantined:
         resource = view.get(*failure.key)
@@ -206,16 +217,16 @@ def _present_replacements(view: View) -> dict[ResourceKey, Resource | None]:
 
 
 def effective(view: View) -> View:
-    """Return the view that derivations read."""
+    """Return the view from which proxies are configured, with substitutes in place of quarantined resources."""
     changes = _present_replacements(view)
     return view.with_changes(view.index, changes.items())[0] if changes else view
 
 
 class EffectiveView:
-    """Keeps the effective view current, at a cost proportional to the changes.
+    """Maintains a view with substitutes in place of quarantined resources, at a cost proportional to the changes.
 
     Attributes:
-        quarantined: The entries in which `view` differs from the real one.
+        quarantined: The entries in which `view` differs from the stored resources. None marks a removed resource.
     """
 
     def __init__(self, view: View) -> None:
@@ -223,7 +234,7 @@ class EffectiveView:
         self.view = effective(view)
 
     def follow(self, view: View, changes: Changes) -> tuple[View, Changes]:
-        """Return the effective view after some changes of the real one, and how it has changed."""
+        """Take the new stored state and its changes, and return both with quarantined resources substituted."""
         before, self.quarantined = self.quarantined, _present_replacements(view)
         if before or self.quarantined:
             keys = {*changes.keys, *before, *self.quarantined}
