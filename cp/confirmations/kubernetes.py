@@ -12,7 +12,7 @@ from raftmesh.api.confirmations import HeldChange
 
 
 def held_deletions(config: Config, view: View) -> Iterator[HeldChange]:
-    """Yield one change for each kind whose deletions are held."""
+    """Yield one pending change for each resource kind whose deletions from Kubernetes await confirmation."""
     status = KUBERNETES_STATUS.get(view)
     for held in status.held if status else ():
         yield HeldChange(
@@ -27,7 +27,7 @@ def held_deletions(config: Config, view: View) -> Iterator[HeldChange]:
 
 
 def release_deletions(config: Config, view: View, changes: Sequence[HeldChange]) -> Iterator[Operation]:
-    """Yield the record that lets the Kubernetes source delete these resources."""
+    """Yield the write that confirms these deletions, so that the Kubernetes synchronization carries them out."""
     # The source may not have acted on the previous confirmation yet.
     still_held = {change.digest for change in held_deletions(config, view)}
     digests = still_held.intersection((KUBERNETES_CONFIRMED.get(view) or "").split())

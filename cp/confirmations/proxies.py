@@ -1,4 +1,8 @@
-"""xDS updates that are held after a restore (cp/restore), and held removals (mesh/proxies/unreachable.py)."""
+"""List and confirm two kinds of changes to proxies that wait for an operator.
+
+These are xDS updates that are withheld after a restore (cp/restore), and deletions of unreachable proxies
+(mesh/proxies/unreachable.py).
+"""
 
 from __future__ import annotations
 
@@ -21,11 +25,11 @@ from raftmesh.api.confirmations import HeldChange, Reason
 
 
 def held_updates(config: Config, view: View) -> Iterator[HeldChange]:
-    """Yield one change for each group of proxies that a confirmation releases together."""
+    """Yield the xDS updates withheld after a restore, as one change per group of proxies that is confirmed together."""
     groups: dict[str, list[tuple[str, HeldChanges]]] = {}
     for key, held in held_proxies(view):
         name = f"{key.mesh or key.kind}/{key.name}"
-        # Proxies that would lose the same share a token. A proxy without one only waits for the others.
+        # Proxies that would lose the same configuration share a token. A proxy without one only waits for the others.
         groups.setdefault(held.token or name, []).append((name, held))
     for group, members in sorted(groups.items()):
         # Describe the member that is worst off.
@@ -54,7 +58,7 @@ def _describe(held: HeldChanges) -> tuple[Reason, str]:
 
 
 def release_updates(config: Config, view: View, changes: Sequence[HeldChange]) -> Iterator[Operation]:
-    """Yield the record that lets all workers send these updates."""
+    """Yield the write that confirms these withheld xDS updates, so that all replicas send them."""
     epoch = epoch_of(view)
     if tokens := {change.digest for change in changes}.difference(epoch.confirmed):
         confirmed = (*epoch.confirmed, *sorted(tokens))[-CONFIRMED_MAX:]
@@ -62,7 +66,7 @@ def release_updates(config: Config, view: View, changes: Sequence[HeldChange]) -
 
 
 def held_removals(config: Config, view: View) -> Iterator[HeldChange]:
-    """Yield one change for each mesh, and each zone proxy kind, that has held removals."""
+    """Yield the unreachable proxies whose deletion awaits confirmation, as one change per mesh or zone proxy kind."""
     for change_id, proxies in _kept_proxies(config, view).items():
         lines = sorted(f"- {proxy.kind} {proxy.name}" for proxy in proxies)
         yield HeldChange(
@@ -79,7 +83,7 @@ def held_removals(config: Config, view: View) -> Iterator[HeldChange]:
 
 
 def release_removals(config: Config, view: View, changes: Sequence[HeldChange]) -> Iterator[Operation]:
-    """Yield the deletions of these proxies."""
+    """Yield the operations that delete the unreachable proxies in these confirmed changes."""
     kept = _kept_proxies(config, view)
     for change in changes:
         for proxy in kept[change.id]:
@@ -87,7 +91,7 @@ def release_removals(config: Config, view: View, changes: Sequence[HeldChange]) 
 
 
 def _kept_proxies(config: Config, view: View) -> dict[str, list[Resource]]:
-    """Return the proxies whose removal is held, by change id."""
+    """Return the unreachable proxies whose deletion awaits confirmation, by IDs such as "unreachable/MESH"."""
     if config.mode == "global" or not config.xds_server.unreachable_proxies.hold_removals:
         return {}
     kept: dict[str, list[Resource]] = {}

@@ -1,7 +1,7 @@
-"""One list of the changes that wait for an operator. Pure.
+"""List and confirm held changes: risky changes that are not applied until an operator confirms them. There is no I/O.
 
-The rules that decide what is held guard against different failures, and stay with their subjects. Each records its
-decision in the log. A source only translates such records to HeldChange, and a confirmation back to writes.
+Each subsystem has its own rules for holding a change, and records its decision in the Raft log. A `Source` only
+translates such records to `HeldChange`, and a confirmation back to writes.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ TITLE = "Could not confirm"
 
 
 class Source(NamedTuple):
-    """A subsystem that holds changes.
+    """A subsystem that holds back risky changes until an operator confirms them.
 
     Attributes:
-        held: Returns its held changes.
-        release: Returns the writes that release some of them.
+        held: A function that lists the changes awaiting confirmation.
+        release: A function that returns the writes that confirm the given changes.
     """
 
     held: Callable[[Config, View], Iterable[HeldChange]]
@@ -41,13 +41,13 @@ SOURCES = {
 
 
 def held_changes(config: Config, view: View, selector: str = "") -> list[HeldChange]:
-    """Return the held changes.
+    """Return the changes that await an operator's confirmation.
 
     Args:
-        selector: An id, or its leading segments. Empty selects all changes.
+        selector: A change ID such as "zone/east/Mesh", or its leading segments. If empty, all changes are returned.
 
     Raises:
-        Problem: The selector names no source, or an unknown zone.
+        Problem: The selector starts with an unknown segment, or names an unknown zone.
     """
     if not selector:
         return [change for source in SOURCES.values() for change in source.held(config, view)]
@@ -62,6 +62,9 @@ def plan_confirmation(
     config: Config, view: View, digests: Mapping[str, str]
 ) -> tuple[Confirmed, list[Operation]]:
     """Return the outcome of a confirmation, and the writes that bring it about.
+
+    Args:
+        digests: For the ID of each change to confirm, the digest that it had when the operator reviewed it.
 
     Raises:
         Problem: An id is invalid, or a change is not the one that the operator reviewed.

@@ -1,4 +1,6 @@
-"""Changes that the links between zones and Global hold.
+"""List and confirm the changes that the synchronization between zones and Global holds back.
+
+In a takeover, Global begins to manage an existing zone, and replaces that zone's meshes with its own.
 
 | id | the rules that hold it |
 |---|---|
@@ -42,7 +44,7 @@ from raftmesh.api.confirmations import HeldChange
 
 
 def held_changes(config: Config, view: View) -> Iterator[HeldChange]:
-    """Yield the pending takeovers and the held differences of all links."""
+    """Yield the zones that wait to be admitted by Global, and the synchronized changes that await confirmation."""
     for link in known_links(config, view):
         if why_waiting(view, link.zone):
             yield _takeover(view, link.zone)
@@ -50,7 +52,9 @@ def held_changes(config: Config, view: View) -> Iterator[HeldChange]:
 
 
 def named_takeover(config: Config, view: View, change_id: str) -> HeldChange | None:
-    """Return the takeover with this id, which can be confirmed before the zone connects; None for other ids.
+    """Return the change that lets Global manage a zone if the ID is "zone/ZONE/takeover", or None for other IDs.
+
+    The zone need not be waiting, so an operator can confirm the takeover before it connects.
 
     Raises:
         Problem: This is not Global, or the zone name is invalid.
@@ -73,7 +77,7 @@ def check_selector(config: Config, view: View, selector: str) -> None:
 
 
 def release_changes(config: Config, view: View, changes: Sequence[HeldChange]) -> Iterator[Operation]:
-    """Yield the records that confirm these takeovers and differences."""
+    """Yield the writes that confirm these zone takeovers and withheld resource changes."""
     kinds: dict[str, set[str]] = {}
     for change in changes:
         if change.reason == "takeover":
@@ -92,7 +96,7 @@ def release_changes(config: Config, view: View, changes: Sequence[HeldChange]) -
 
 
 def take_over(view: View, zone: str) -> Iterator[Operation]:
-    """Yield the records that let Global serve a zone, and give its name to the cluster that claims it."""
+    """Yield the writes that let Global manage a zone. If the zone is disconnected, a new cluster may take its name."""
     takeover = takeover_of(view, zone)
     is_from_backup = epoch_of(view.index) and not is_current(view, ZONE_TAKEOVER.key(zone))
     if takeover is None or takeover.state != "confirmed" or takeover.restored or is_from_backup:
@@ -148,7 +152,13 @@ def _differences(config: Config, view: View, link: LinkStatus) -> Iterator[HeldC
 
 
 def _difference(link: LinkStatus, id_suffix: str, sides: dict[str, Held], digest: str) -> HeldChange:
-    """Describe the differences of one kind. The keys of `sides` say where they would be applied."""
+    """Describe the withheld changes to resources of one kind between a zone and Global.
+
+    Args:
+        id_suffix: The part of the change's ID after "zone/ZONE/".
+        sides: The changes by the place where they would be applied: "on Global" or "in the zone".
+        digest: The value that a confirmation must quote, or "" if this control plane cannot confirm them.
+    """
     diff = []
     for place, held in sides.items():
         suffix = f" ({place})" if len(sides) > 1 else ""
