@@ -1,7 +1,8 @@
-"""The warnings of a write, which a dry run and the write itself get from the same code (ADR 98).
+"""Warn about the consequences of a write: ineffective policies, calls that would fail, and drains (ADR 98).
 
-`plan` waits for a complete result. A write is checked after its commit, within limits of time and size, so no check can
-delay it for long or make it fail; its response says what was left out.
+A dry run and a real write use the same code. `raftmesh plan` waits for a complete result. A real write is checked after
+its commit, within limits of time and size, so no check can delay it for long or make it fail. Its response says which
+checks were skipped.
 """
 
 from __future__ import annotations
@@ -58,11 +59,13 @@ _BUSY = f"this replica is busy with other writes; {_PLAN}"
 
 @dataclass
 class Review:
-    """The results of a write with their warnings, and the calls that it ends.
+    """The predicted consequences of a write.
 
     Attributes:
-        unchecked: Why more calls may end.
-        drains: The open connections that it closes.
+        results: The outcome for each written resource, with its warnings.
+        ended: The recently observed calls between services that would fail after the write.
+        unchecked: The reasons why the prediction is incomplete, such as a time limit.
+        drains: The listener drains that the write causes, which close open connections.
     """
 
     results: list[Result]
@@ -72,18 +75,18 @@ class Review:
 
     @property
     def concerns_calls(self) -> bool:
-        """Whether `calls_document` has anything to say."""
+        """Whether any calls would fail, any connections would be drained, or the check for them was incomplete."""
         return bool(self.ended or self.unchecked or self.drains)
 
     def calls_document(self) -> Json:
-        """Return the members of a response that are about calls."""
+        """Return the JSON fields of the response that list the calls that would fail, and the drains."""
         body: Json = {"endedCalls": self.ended[:ENDED_CALLS_MAX], "endedCallsTotal": len(self.ended)}
         if self.drains:
             body["drains"] = msgspec.to_builtins(self.drains)
         return body | ({"endedCallsReason": "; ".join(self.unchecked)} if self.unchecked else {})
 
     def warnings_document(self) -> Json:
-        """Return the response to a PUT or DELETE, in which Kuma has only `warnings`."""
+        """Return the response body of a PUT or DELETE, with all findings in `warnings`, its only field in Kuma."""
         warnings = [text for each in self.results for text in each.warnings]
         warnings += [each["message"] for each in self.ended[:ENDED_CALLS_MAX]]
         if (more := len(self.ended) - ENDED_CALLS_MAX) > 0:
@@ -95,7 +98,7 @@ class Review:
 
 
 class _Checks:
-    """The rate limit of one worker's checks, and the derivation of sample proxies that they share."""
+    """Rate-limits a worker's checks of committed writes, and computes the proxy configurations that they need."""
 
     def __init__(self, worker: Worker) -> None:
         self._impacts = Impacts(worker.live, worker.config)
@@ -103,7 +106,10 @@ class _Checks:
         self.derivations = 0
 
     def admit(self) -> bool:
-        """Return whether the allowance has room for another check, and count it. A pause restores the allowance."""
+        """Take a token from the bucket for one check, and return whether one was available.
+
+        The bucket gains one token per second, and is refilled completely after CHECK_PAUSE_S without any attempt.
+        """
         now = time.monotonic()
         elapsed_s, self._counted_at = now - self._counted_at, now
         self._left = CHECK_BURST if elapsed_s > CHECK_PAUSE_S else min(CHECK_BURST, self._left + elapsed_s)
@@ -113,12 +119,20 @@ class _Checks:
         return True
 
     def charge(self, duration_s: float, *, is_large: bool) -> None:
-        """Count the time that a check took. In a small mesh it is short, unless the machine is busy."""
+        """Take further tokens from the bucket in proportion to the duration of a finished check.
+
+        Args:
+            is_large: Whether there were many proxies, or the check was incomplete. Other checks cost nothing extra,
+                since they are slow only if the machine is busy.
+        """
         self._left -= duration_s * CHECK_COST_PER_S if is_large else 0
         self._counted_at = time.monotonic()
 
     async def impact(self, view: View, changes: Sequence[Change], proxies: Sequence[ResourceKey]) -> Impact:
-        """Derive the paths of some proxies. If the caller gives up, this goes on, so that the next check is quick."""
+        """Compute how the changes affect the configuration of these proxies, and the destinations they can reach.
+
+        The computation continues if the caller is cancelled, so that the next check finds its results cached.
+        """
 
         async def derive() -> Impact:
             self.derivations += 1
@@ -136,7 +150,8 @@ async def review_plan(
     """Return all warnings of a dry run, and its impact on the proxies of this zone if that was derived.
 
     Args:
-        limit_s: Without `with_proxies`, how long to look for calls that would end; None to skip that.
+        sees: Tells whether the author may see the proxies of a mesh.
+        limit_s: Without `with_proxies`, how long to look for calls that would fail; None to skip that.
         with_proxies: Whether to derive the configuration of all affected proxies.
     """
     context = context_of_plan(plan, is_dry_run=True)
@@ -177,9 +192,10 @@ async def review_write(
     *,
     is_single: bool,
 ) -> Review:
-    """Return the warnings of a write and the calls that it ends, as far as they are found in time.
+    """Return the warnings about a committed write and the calls that it breaks, as far as they are found in time.
 
     Args:
+        sees: Tells whether the author may see the proxies of a mesh.
         asked_s: The time limit that the client has chosen; None for the default, and 0 to skip the slow checks.
         is_single: Whether the client can write only one resource at a time.
     """
@@ -263,7 +279,11 @@ def _with_matching_warnings(
 async def _add_calls(
     sees: Sees, worker: Worker, review: Review, plan: Plan, limit_s: float, *, is_asked: bool
 ) -> None:
-    """Add the ended calls and the drains of a limited number of proxies. is_asked: by the client, not by default."""
+    """Add to `review` the calls that a write breaks and the listeners that it drains, for a sample of the proxies.
+
+    Args:
+        is_asked: Whether the client requested the check explicitly, which makes it cover more kinds of changes.
+    """
     view = plan.base
     if not view.count("Dataplane"):
         return
@@ -309,7 +329,7 @@ async def _add_calls(
 def _needed_checks(
     worker: Worker, view: View, keys: Iterable[ResourceKey], *, is_asked: bool
 ) -> tuple[bool, bool]:
-    """Return whether a write of some resources is checked for calls that end, and whether for drains."""
+    """Return whether to check a write of these resources for broken calls, and whether to check it for drains."""
     checked = [key for key in keys if key.kind != "Dataplane" or (is_asked and view.get(*key))]
     checks_calls = not worker.traffic.unavailable and any(may_end_calls(key.kind) for key in checked)
     if is_asked:
@@ -326,7 +346,11 @@ async def _seen(
     changes: Sequence[Change],
     within_s: float | None = None,
 ) -> tuple[Summary, set[str]]:
-    """The calls of the last days in the changed meshes whose proxies the user may see, and these meshes."""
+    """Return the recent traffic and the names of the changed meshes, limited to meshes that the user may see.
+
+    Args:
+        within_s: How long to wait for the traffic reports of other workers or zones.
+    """
     traffic = worker.traffic
     seen = await traffic.summary(Query(traffic.clock() - CALLS_DEFAULT_S, window_s=0), within_s)
     meshes = meshes_of(view, (key for key, _ in changes))

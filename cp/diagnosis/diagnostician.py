@@ -58,7 +58,7 @@ class Problems(NamedTuple):
 
 
 class Diagnostician:
-    """Gathers the evidence for one worker, and computes one list at a time.
+    """Computes the list of problems from the stored state and the traffic. Concurrent requests share the result.
 
     Args:
         is_undoable: Returns whether a rollback can revert a commit.
@@ -88,7 +88,7 @@ class Diagnostician:
         self._newest = 0
 
     async def now(self) -> Problems:
-        """Return the problems of the newest view."""
+        """Return the current problems, from the latest stored state and briefly cached traffic statistics."""
         begun_before = self._begun
         async with self._computing:
             if self._newest > begun_before:  # so all who have waited for one list share the next
@@ -112,11 +112,11 @@ class Diagnostician:
             return self._problems
 
     async def at(self, view: View, time_s: float) -> list[Diagnostic]:
-        """Return the problems that a past view shows. The traffic of that time is unknown."""
+        """Return the problems in a past snapshot at the Unix time `time_s`, without those that only traffic shows."""
         return await asyncio.to_thread(self._analysis.run, await self._state(view, time_s))
 
     async def advice(self, view: View, time_s: float) -> list[Diagnostic]:
-        """Return the advice about a view. It is only computed on request."""
+        """Return the findings that may be intended and raise no alert, for a snapshot at the Unix time `time_s`."""
         async with self._advising:  # more threads would only compete with the event loop
             return await asyncio.to_thread(self._advice.run, await self._state(view, time_s))
 
@@ -174,7 +174,11 @@ class Diagnostician:
         self._drained = [edge for edge in self._drained if edge.reported_at > start]
 
     async def _usual_traffic(self) -> dict[Edge, Values]:
-        """The hour before the window, which an outage in the window has not made worse; of newer edges, all of it."""
+        """Return the baseline statistics of each caller and destination, against which current traffic is compared.
+
+        The baseline is the hour before the current measurement window, so that an ongoing outage does not distort it.
+        For a pair without traffic in that hour, it includes the window.
+        """
         traffic = self._worker.traffic
         start = traffic.clock() - self._window_s
         usual = (await traffic.summary(Query(start, window_s=HOUR_S, at=start))).edges
@@ -203,7 +207,7 @@ class Diagnostician:
 
 
 class _LatestTopology:
-    """Keeps the latest topology: all open pages ask for the same one, and the next reuses most of it."""
+    """Caches the latest summary of proxies and services. Requests share it, and the next one reuses most of it."""
 
     def __init__(self) -> None:
         self._view: View | None = None
@@ -219,5 +223,5 @@ class _LatestTopology:
 
 
 async def topology_for(worker: Worker, view: View) -> Topology:
-    """Return the topology of a view, which the requests to one worker share."""
+    """Return the summaries of all proxies and services in a snapshot. The worker caches the latest result."""
     return await worker.state(_LatestTopology).get(view, own_zone(worker))

@@ -46,11 +46,15 @@ _LAST_S = (
 
 
 class Expiration(NamedTuple):
-    """Something that expires. Times are Unix seconds.
+    """The expiry of a certificate, CA or token.
 
-    type, mesh, name: the resource that has it, or "Replica" and its id. source: the file of a certificate, the
-    backend of a CA, or which join token of a Mesh it is. notice_s: how long before its end an operator is told; None
-    for a token that is of no use any more.
+    Attributes:
+        type: The kind of the resource that has the credential, or "Replica" for a certificate file.
+        name: The name of that resource, or the replica's ID.
+        expires_s: The expiry time, in Unix seconds.
+        notice_s: How many seconds before the expiry to start warning, or None for a revoked token.
+        renews: Whether the token is renewed automatically.
+        source: The certificate's file, the CA's backend name, or a description of the join token.
     """
 
     credential: Literal["certificate", "ca", "token"]
@@ -66,7 +70,7 @@ class Expiration(NamedTuple):
         return self.notice_s is not None and self.expires_s - now_s < self.notice_s
 
     def describe(self, now_s: float) -> str:
-        """A predicate such as "expires in 20 days (2027-01-31 12:00 UTC)"."""
+        """Return a phrase such as "expires in 20 days (2027-01-31 12:00 UTC)", as of the Unix time `now_s`."""
         left_s, end = self.expires_s - now_s, datetime.fromtimestamp(self.expires_s, UTC)
         units = ((86_400, "days"), (3600, "hours"), (60, "minutes"))
         size, unit = next((each for each in units if left_s >= 2 * each[0]), (1, "seconds"))
@@ -75,7 +79,7 @@ class Expiration(NamedTuple):
 
 
 def expirations(worker: Worker, reader: Reader) -> Iterator[Expiration]:
-    """Yield the whole list, with the certificate files of this replica. What cannot be read is left out."""
+    """Yield the expiry of all CAs and tokens, and of this replica's certificate files. Unreadable ones are skipped."""
     for path in certificate_files(worker.config):
         with contextlib.suppress(OSError, ValueError):
             yield of_file(worker.config.raft.node_id, path, path.read_bytes())
@@ -83,7 +87,7 @@ def expirations(worker: Worker, reader: Reader) -> Iterator[Expiration]:
 
 
 def of_resources(worker: Worker, reader: Reader) -> Iterator[Expiration]:
-    """Yield the part of the list that is the same at every replica."""
+    """Yield the expiry of the cluster-wide credentials: CAs, and the tokens for proxies, joining and zones."""
     yield from _of_cas(reader, worker.source_files.read)
     # Tokens are renewed without a quorum too, but that cannot be recorded.
     yield from (each for each in _of_proxies(reader) if not (each.renews and worker.live.stale_reason))
@@ -97,7 +101,7 @@ def of_resources(worker: Worker, reader: Reader) -> Iterator[Expiration]:
 
 
 def diagnose_expirations(expirations: Iterable[Expiration], now_s: float) -> Iterator[Diagnostic]:
-    """Yield the diagnostics of the CAs and tokens that are announced."""
+    """Yield a diagnostic for each CA or token that has expired or is about to, as of the Unix time `now_s`."""
     for expiration in expirations:
         if not expiration.is_announced(now_s):
             continue
@@ -128,7 +132,7 @@ def diagnose_expirations(expirations: Iterable[Expiration], now_s: float) -> Ite
 
 
 def certificate_files(config: Config) -> dict[Path, str]:
-    """Return the certificates of a replica, each with the setting that names it."""
+    """Map the path of each certificate file of a replica to the name of the setting that configures it."""
     https, dp_server, raft = config.api_server.https, config.dp_server, config.raft
     files: dict[Path, str] = {}
     if raft.tls_dir:
@@ -146,7 +150,7 @@ def certificate_files(config: Config) -> dict[Path, str]:
 
 
 def of_file(replica: str, path: Path, pem: bytes) -> Expiration:
-    """Return the first certificate in a file of a replica. Raises ValueError."""
+    """Return the expiry of the first certificate in `pem`, read from `path`. Raise ValueError if it is invalid."""
     return Expiration("certificate", "Replica", "", replica, _end_s(pem), source=str(path))
 
 
@@ -162,7 +166,7 @@ def _of_cas(reader: Reader, read_file: ReadFile) -> Iterator[Expiration]:
 
 
 def _end_s(pem: bytes) -> float:
-    """When the first certificate in the text expires, in Unix seconds. Raises ValueError."""
+    """Return the expiry of the first certificate in `pem`, in Unix seconds. Raise ValueError if it is invalid."""
     return x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp()
 
 

@@ -1,4 +1,4 @@
-"""The arguments of the analyzers that need a control plane: one type for each of their `Needs`."""
+"""The inputs of the analyzers that examine a cluster, a replica's host, or a running replica."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class ClusterState(NamedTuple):
 
 
 class Host(NamedTuple):
-    """The settings of a replica on this machine, for `Needs.HOST`. The view is empty unless it is running."""
+    """The input of analyzers that check a replica's settings and files. `view` is empty if it is not running."""
 
     config: Config
     view: View

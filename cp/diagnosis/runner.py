@@ -35,13 +35,13 @@ class ClusterAnalysis:
         self._resources = ViewAnalysis(category)
 
     def run(self, state: ClusterState) -> list[Diagnostic]:
-        """Return the diagnostics of this category, the most urgent first. It may run in a thread."""
+        """Run the analyzers, and return their diagnostics with the most urgent first. It may be called in a thread."""
         diagnostics = _run(Needs.CLUSTER, state, self._category)
         return by_urgency(diagnostics + self._resources.run(state.context))
 
 
 def analyze_host(host: Host) -> list[Diagnostic]:
-    """Return the diagnostics that need no running replica. Reads files."""
+    """Check a replica's settings, certificate files and disk space, with blocking I/O. It need not be running."""
     return _run(Needs.HOST, host)
 
 

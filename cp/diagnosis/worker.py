@@ -18,7 +18,10 @@ T = TypeVar("T")
 
 
 class Worker(Protocol):
-    """Implemented by `cp.api.context.Context`, which this package cannot import."""
+    """The services of a control plane worker process that the diagnosis uses.
+
+    `cp.api.context.Context` implements this protocol, but this package must not import it.
+    """
 
     @property
     def config(self) -> Config: ...
@@ -45,7 +48,7 @@ class Worker(Protocol):
     def workers(self) -> Workers | None: ...
 
     def state(self, create: Callable[..., T], *arguments: object) -> T:
-        """Return this worker's only result of `create`, which is called at the first use."""
+        """Return a per-worker singleton, calling `create(*arguments)` only on first use."""
 
 
 def own_zone(worker: Worker) -> str:

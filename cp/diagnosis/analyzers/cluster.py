@@ -46,7 +46,7 @@ def check_controllers(state: ClusterState) -> Iterator[Diagnostic]:
     needs=Needs.CLUSTER,
 )
 def check_proxies(state: ClusterState) -> Iterator[Diagnostic]:
-    """Report the faults in the insights of proxies, and the services without a healthy proxy."""
+    """Report the connection, configuration and credential faults of proxies, and services without a healthy proxy."""
     for problem in proxy_state.diagnose_topology(state.topology, state.now_s):
         # Certificates are also renewed without a quorum, but then the insights cannot record it.
         if not (state.is_stale and problem.code in _CERTIFICATE_CODES):

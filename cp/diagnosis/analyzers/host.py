@@ -76,7 +76,11 @@ def check_certificate_files(host: Host) -> Iterator[Diagnostic]:
 
 
 def certificate_check(path: Path, setting: str, now: datetime.datetime) -> Diagnostic:
-    """Return whether a certificate is valid, and for how long."""
+    """Return a diagnostic that says until when a certificate file is valid, or what is wrong with it.
+
+    Args:
+        setting: The name of the setting that configures the file, for the message.
+    """
     try:
         pem = path.read_bytes()
         certificate = x509.load_pem_x509_certificate(pem)

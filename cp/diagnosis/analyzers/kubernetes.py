@@ -30,7 +30,11 @@ def check_kubernetes(state: ClusterState) -> Iterator[Diagnostic]:
 
 
 def kubernetes_problems(reader: Reader, zone: str) -> Iterator[Diagnostic]:
-    """Yield why the log differs from the objects of the API server. zone: the own one; "" on Global."""
+    """Yield the reasons why the stored resources differ from the objects in the Kubernetes API server.
+
+    Args:
+        zone: The control plane's zone, or "" on Global.
+    """
     status = KUBERNETES_STATUS.get(reader) or SourceStatus()
     server = "Kubernetes", "", "API server", zone
     for outage in status.outages:

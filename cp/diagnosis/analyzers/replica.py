@@ -140,7 +140,7 @@ def check_encryption(replica: Replica) -> Iterator[Diagnostic]:
 
 @analyzer("sizes", needs=Needs.REPLICA)
 def check_sizes(replica: Replica) -> Iterator[Diagnostic]:
-    """Report the first stored resources that exceed the limits of a write."""
+    """Report stored resources that exceed the size limits for new writes. Only the first few are listed."""
     return islice(_oversized(replica.view), LARGE_RESOURCES_MAX)
 
 

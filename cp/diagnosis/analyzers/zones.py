@@ -43,7 +43,7 @@ def diagnose_links(config: Config, view: View) -> Iterator[Diagnostic]:
 
 @analyzer("zones", "zone-disconnected", "held changes", needs=Needs.REPLICA)
 def check_zone_operation(replica: Replica) -> Iterator[Diagnostic]:
-    """Report the zone links that need an operator: open admission, rival clusters, held and refused resources."""
+    """Report zones that are disconnected, unauthenticated or claimed twice, or have withheld or refused resources."""
     config = replica.config
     reader = replica.view
     if config.mode == "global":

@@ -25,7 +25,7 @@ SLOWER_FACTOR = 5.0
 
 
 def avoided_instances(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[Diagnostic]:
-    """Yield a warning for each avoided instance that none of the problems names."""
+    """Warn about each failing or slow instance that gets few calls, unless one of `problems` already names it."""
     named = {(problem.mesh, name) for problem in problems for name in problem.instances}
     for problem in (*_failing(evidence), *_slow(evidence)):
         instance = (problem.mesh, problem.instances[0])

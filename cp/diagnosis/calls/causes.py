@@ -1,7 +1,7 @@
-"""From one reason of failure on one edge to its cause: whom to blame, and which changes can have begun it. Pure.
+"""Find the cause of one kind of failure between two services, and the changes that may have introduced it.
 
-A reason says what a proxy saw. Several causes can lead to the same reason, such as "no healthy endpoint", and the state
-in the log tells them apart.
+A proxy reports only the reason that it saw, such as "no healthy endpoint". Several causes can lead to the same reason,
+and the stored state tells them apart. There is no I/O.
 """
 
 from __future__ import annotations
@@ -54,13 +54,13 @@ OF_DESTINATION = frozenset({
 
 
 def cause_of(symptom: Symptom) -> ProbableCause:
-    """Return the cause of a symptom, without its calls and times."""
+    """Return the probable cause of a failure. The caller fills in the affected calls and the start time."""
     cause = _closed(symptom) or _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
     return cause or _unavailable_elsewhere(symptom) or _unexplained(symptom)
 
 
 def _closed(symptom: Symptom) -> ProbableCause | None:
-    """A proxyless server denies all calls under a security policy that it cannot follow, and reports nothing."""
+    """Blame a security policy that a proxyless gRPC server cannot enforce, so that it denies all calls; or None."""
     failure = symptom.failure
     if failure.reason not in (Reason.DENIED, Reason.GRPC_ERROR) and failure.grpc_status != _PERMISSION_DENIED:
         return None
@@ -90,7 +90,8 @@ def _closed_by(policy: Resource) -> ProbableCause:
 
 
 def _unavailable_elsewhere(symptom: Symptom) -> ProbableCause | None:
-    """An egress without endpoints only closes connections, but the service's zone says that it is unavailable."""
+    """Return a cause if the destination is in another zone that reports it as unavailable, or None."""
+    # An egress without endpoints just closes the connection, so the caller's proxy cannot report the reason.
     if symptom.is_remote and symptom.service and symptom.service.status in ("offline", "empty"):
         return _no_endpoints(symptom)
     return None
@@ -132,7 +133,7 @@ def _no_endpoints(symptom: Symptom) -> ProbableCause | None:
 
 
 def _of_routes_to(symptom: Symptom) -> Suspects:
-    """Suspect the caller's routes that have the destination as a backend."""
+    """Return a filter for changes to the caller's routes that mention the destination."""
     of_caller = symptom.evidence.of_policies(ROUTE_KINDS, symptom.callers)
     return lambda noted: (
         of_caller(noted) and symptom.target.name in _strings(item_of(noted.versions[-1]).spec)
@@ -140,7 +141,7 @@ def _of_routes_to(symptom: Symptom) -> Suspects:
 
 
 def _empty_subset(symptom: Symptom) -> ProbableCause | None:
-    """The subsets that the caller's routes and outbounds ask for, and that no serving instance is in."""
+    """Return a cause if the caller's route or outbound selects tags that no ready instance has, or None."""
     evidence, name = symptom.evidence, symptom.target.name
     subsets: list[tuple[Resource, Mapping[str, str]]] = [
         (route, ref["tags"])
@@ -170,7 +171,7 @@ def _empty_subset(symptom: Symptom) -> ProbableCause | None:
 
 
 def _taken_out(symptom: Symptom) -> ProbableCause | None:
-    """The instances are ready, but the caller's proxy has judged them itself."""
+    """Return a cause if the caller's health checks or outlier detection may have removed all endpoints, or None."""
     for kind, path, code, message in (
         (
             "MeshHealthCheck",
@@ -223,7 +224,7 @@ def _zone_unreachable(symptom: Symptom) -> ProbableCause:
 
 
 def _egress_down(symptom: Symptom) -> ProbableCause | None:
-    """The call needs an egress of the caller's zone, and reaches none."""
+    """Return a cause if the call must pass through an egress of the caller's zone but reaches none, or None."""
     evidence, failure = symptom.evidence, symptom.failure
     egresses = evidence.zone_proxies("egress", symptom.source.mesh, evidence.zone)
     is_dialled = failure.via == "ZoneEgress" and failure.seen_by == CALLER
@@ -371,7 +372,7 @@ def _tls(code: str, message: str) -> Callable[[Symptom], ProbableCause]:
 
 
 def _without_mtls(symptom: Symptom) -> ProbableCause:
-    """Tell a client without a proxy from one whose proxy does not know the address that it has dialled."""
+    """Explain a rejected plaintext call: the client has no proxy, or dialled an address unknown to its proxy."""
     evidence = symptom.evidence
     # Another zone may use the same addresses.
     zones = {server.zone for server in symptom.servers}
@@ -423,7 +424,7 @@ def no_response(symptom: Symptom) -> ProbableCause:
 
 
 def client_errors(symptom: Symptom, share: float) -> ProbableCause:
-    """Return the cause of 4xx of an application. A route that alters the requests is suspected."""
+    """Return the cause of a surge of 4xx responses, which now make up `share` (0 to 1) of the calls."""
     if closed := _closed(symptom):
         return closed
     failure, evidence = symptom.failure, symptom.evidence
@@ -457,7 +458,7 @@ def _policy(code: str, message: str, kind: str, path: str = "") -> Callable[[Sym
 
 
 def _rate_limited(symptom: Symptom) -> ProbableCause:
-    """Envoy reports both kinds of limits alike, so the local one is named if there is one."""
+    """Blame the MeshRateLimit if there is one, or else the MeshGlobalRateLimit. Envoy reports both alike."""
     local, shared = symptom.setting("MeshRateLimit", ""), symptom.setting(_GLOBAL_LIMIT, "http")
     return symptom.by_policy(
         "rate-limited", "rejects calls over the limit of {}", local or shared, "MeshRateLimit"

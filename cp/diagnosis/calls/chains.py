@@ -1,7 +1,7 @@
-"""A service that fails because its own calls fail is not blamed: its failures count for the end of the chain. Pure.
+"""Attribute cascading failures to the last service in the call chain, not to those that pass them on.
 
 Proxies report at different times. While an outage begins or ends, their rates therefore differ widely, and one may show
-failures that another does not. Only what a single proxy counts of its inbounds and outbounds is always in step.
+failures that another does not. Only the inbound and outbound counts of a single proxy are always consistent.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _Caller = tuple[str, str]
 
 
 def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> list[ProbableCause]:
-    """Return the causes that are not an effect of a service's own calls. Each gets the calls of its effects."""
+    """Merge the failures of each service into the cause of its failing upstream calls, and return the root causes."""
     by_caller: dict[_Caller, list[tuple[ProbableCause, Rates]]] = defaultdict(list)
     for probable_cause in probable_causes:
         for call, rates in probable_cause.calls.items():
@@ -68,7 +68,11 @@ def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> lis
 
 
 def fails_for_it(evidence: Evidence, caller: Source, cancelled: float) -> bool:
-    """Return whether a service fails about as many requests as it cancels calls. cancelled: per second."""
+    """Return whether a service fails its inbound requests at about the rate at which it cancels upstream calls.
+
+    Args:
+        cancelled: The upstream calls that it cancels, per second.
+    """
     failed, _ = _received(evidence).get((caller.mesh, caller.name), (0.0, 0.0))
     return 0 < failed * EXPLAINED_SHARE <= cancelled <= failed / EXPLAINED_SHARE
 
@@ -78,7 +82,14 @@ def _received(evidence: Evidence) -> dict[_Caller, tuple[float, float]]:
 
 
 def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> bool:
-    """Whether what happens to a service's own calls accounts for its `failed` calls per second."""
+    """Return whether a problem with a service's upstream calls accounts for the service's own problem.
+
+    Args:
+        cause: The problem with the upstream calls.
+        rates: The rates of those upstream calls.
+        code: The diagnostic code of the service's own problem.
+        failed: The failing requests to the service that need explaining, per second.
+    """
     if not rates.total:
         return not cause.is_counted  # its calls have no listener
     if code == "slow-application" and cause.problem.code in ("slow-application", "fault-injected"):
@@ -87,7 +98,7 @@ def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> b
 
 
 def _passing_on(evidence: Evidence) -> dict[_Caller, bool]:
-    """For each service whose inbounds count failures, whether those of its outbounds account for them."""
+    """Map each service with failing inbound requests to whether its failing upstream calls account for them."""
     sent, verdicts = _failures_by_caller(evidence.traffic.outbounds()), {}
     for caller, (failed, failed_at) in _received(evidence).items():
         explaining, explaining_at = sent.get(caller, (0.0, 0.0))
@@ -100,7 +111,7 @@ def _passing_on(evidence: Evidence) -> dict[_Caller, bool]:
 
 
 def _failures_by_caller(edges: Iterable[tuple[Edge, Values]]) -> dict[_Caller, tuple[float, float]]:
-    """The failures per second, and the time of the last one."""
+    """Map each reporting service to its failures per second, without cancellations, and the time of the last one."""
     totals: dict[_Caller, tuple[float, float]] = {}
     for (source, _), values in (each for each in edges if each[1].last_error):
         failed, failed_at = totals.get((source.mesh, source.name), (0.0, 0.0))

@@ -28,10 +28,13 @@ _KINDS = frozenset(
 
 
 class Noted(NamedTuple):
-    """A change at `time_s` (Unix seconds). versions: of the resource before and after it, as far as they exist.
+    """A recorded change to a resource or proxy, which may have introduced a problem.
 
-    mark: if set, it is no cause, but the moment at which a proxy began to reject its configuration, or at which the
-    same Envoy connected again.
+    Attributes:
+        time_s: The time of the change, in Unix seconds.
+        versions: The resource before and after the change. After a creation or deletion, there is only one.
+        mark: If set, the entry is never blamed. It only records that a proxy began to reject its configuration
+            ("rejects"), or that the same Envoy process connected again ("reconnects").
     """
 
     change: Change
@@ -45,7 +48,12 @@ class Noted(NamedTuple):
 
 
 def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Iterator[Noted]:
-    """Yield the changes of one commit that can affect calls. before: the view before it."""
+    """Yield the changes in one commit that can affect traffic.
+
+    Args:
+        before: The stored resources before the commit.
+        is_undoable: Whether a rollback can revert the commit.
+    """
     for event in entry.commit.events:
         key = ResourceKey(*event.key)
         if key.kind not in _KINDS and key.kind not in _PROXY_OF_INSIGHT:
@@ -87,25 +95,25 @@ def _action(kind: str, old: Resource | None, new: Resource | None) -> Action | N
 
 
 def _transition(old: Resource | None, new: Resource | None) -> Action | None:
-    """A proxy has joined once it takes traffic, which may be long after its Dataplane was written."""
+    """Compare two versions of a proxy's status: return "joined" or "left" if it began or ceased to serve, or None."""
     was_serving, is_serving = _is_serving(old), _is_serving(new)
     return None if was_serving == is_serving else "joined" if is_serving else "left"
 
 
 def _rejected(insight: Resource | None, streams: int) -> set[tuple[str, str]]:
-    """The types and names of what a proxy rejects on its newest streams."""
+    """Return the type and name of each xDS resource that a proxy rejected on its last `streams` xDS streams."""
     statuses = (each.status for each in (insight.spec.subscriptions[-streams:] if insight else ()))
     return {(each.type, each.name) for status in statuses if status for each in rejections_of(status)}
 
 
 def _is_same_envoy(insight: Resource | None) -> bool:
-    """Whether the newest stream continues one of an Envoy that took traffic."""
+    """Return whether a proxy's newest xDS stream is a reconnect of an Envoy process that was already serving."""
     streams = list(insight.spec.subscriptions[-2:] if insight is not None else ())
     return len(streams) == 2 and streams[0].run_id == streams[1].run_id != "" and not streams[0].state
 
 
 def causes_among(changes: Sequence[Noted]) -> list[Noted]:
-    """Return the changes that can be causes, the newest first. A proxy that only reconnected has never left."""
+    """Return the changes that may cause problems, newest first. A disconnect followed by a reconnect is omitted."""
     causes, back = [], set()
     for noted in reversed(changes):
         if noted.mark == "reconnects":

@@ -94,7 +94,10 @@ def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
 def _is_missing_for_global(
     evidence: Evidence, dataplane: Resource, outbound: Outbound, target: Target
 ) -> bool:
-    """Whether Global is sure that an outbound leads nowhere. It does not know all that a name can mean under Kuma."""
+    """Return whether Global can be sure that an outbound's destination or port does not exist.
+
+    It cannot for a zone that reports no traffic, such as a Kuma zone, where a name may resolve differently.
+    """
     if dataplane.zone not in evidence.traffic.zones:
         return False
     ref = outbound.backend_ref
@@ -113,7 +116,7 @@ def _edges(seen: Iterable[tuple[Target, Iterable[Source]]]) -> list[Edge]:
 def _closed_gateways(
     evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]
 ) -> Iterator[ProbableCause]:
-    """The builtin gateways that had calls a short time ago, and that no MeshGateway gives a listener any more."""
+    """Yield a cause for each recently used builtin gateway that no MeshGateway selects, so that it has no listener."""
     used = {
         source
         for callers in seen.values()
@@ -140,7 +143,7 @@ def _closed_gateways(
 def _removed_outbounds(
     evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]
 ) -> Iterator[ProbableCause]:
-    """The outbounds that a user took from a running proxy while they were in use, and whose calls have ceased."""
+    """Yield a cause for each outbound that a user removed while it was in use, and whose calls have since stopped."""
     now = evidence.traffic.now
     for noted in evidence.newest_changes(now - WANTED_S):
         change, proxy = noted.change, evidence.topology.proxies.get(noted.key)
@@ -168,13 +171,13 @@ def _removed_outbounds(
 
 
 def _has_restarted(evidence: Evidence, noted: Noted) -> bool:
-    """Whether the proxy of a change has joined since; its application may be another one."""
+    """Return whether a proxy has restarted since a change to its Dataplane, perhaps with another application."""
     later = evidence.newest_changes(noted.time_s)
     return any(each.key == noted.key and each.change.action == "joined" for each in later)
 
 
 def _of_gateway(dataplane: Resource) -> Suspects:
-    """Suspect the MeshGateways that did select a proxy."""
+    """Return a filter for changes to the MeshGateways that select a proxy, or used to."""
     tags = dataplane.spec.networking.gateway.tags or {}
     return lambda noted: (
         noted.key[:2] == ("MeshGateway", dataplane.mesh)
@@ -211,7 +214,11 @@ def without_instances(evidence: Evidence, target: Target) -> ProbableCause:
 
 
 def _is_still_wanted(evidence: Evidence, source: Source, target: Target, last_seen: float) -> bool:
-    """Whether a caller with redirected traffic was using a service until it vanished, a short time ago."""
+    """Return whether a transparently proxied caller was using a service until it disappeared a short time ago.
+
+    Args:
+        last_seen: The Unix time of the last call.
+    """
     callers = evidence.callers(source)
     if all(
         each.spec.networking.outbound and not each.spec.networking.transparent_proxying for each in callers
@@ -233,7 +240,7 @@ def _is_still_wanted(evidence: Evidence, source: Source, target: Target, last_se
 
 
 def _declared(evidence: Evidence) -> dict[tuple[Source, str], tuple[Resource, Outbound]]:
-    """The outbounds of connected proxies; equal ones of one service once."""
+    """Return the outbounds of connected proxies with their Dataplanes, one per caller, zone and destination."""
     declaring: dict[tuple[Source, str], list[Resource]] = defaultdict(list)
     for key, proxy in evidence.topology.proxies.items():
         dataplane = evidence.resource(proxy)
@@ -252,7 +259,7 @@ def _declared(evidence: Evidence) -> dict[tuple[Source, str], tuple[Resource, Ou
 
 
 def _resolve(evidence: Evidence, dataplane: Resource, outbound: Outbound) -> tuple[Target, str]:
-    """The destination of an outbound, and why it cannot be called; "" if it can."""
+    """Return an outbound's destination, and the reason why it cannot be called, which is "" if it can."""
     mesh, ref, zone = dataplane.mesh, outbound.backend_ref, evidence.zone or dataplane.zone
     if ref is None:
         name = outbound.service
@@ -274,7 +281,7 @@ def _resolve(evidence: Evidence, dataplane: Resource, outbound: Outbound) -> tup
 
 
 def _fault(evidence: Evidence, mesh: str, ref: Json, services: Sequence[Resource]) -> str:
-    """Why a reference does not lead to one of the services that it names; "" if it does."""
+    """Return why a backendRef's service or port does not exist, or "". `services` are the resources it resolves to."""
     kind, labels, name = ref["kind"], ref.get("labels") or {}, _name_in(ref)
     if not services:
         if kind == "MeshService" and any(not each.type for each in evidence.services(mesh, name)):
@@ -292,7 +299,10 @@ def _fault(evidence: Evidence, mesh: str, ref: Json, services: Sequence[Resource
 
 
 def route_rules(evidence: Evidence, source: Source, target: Target) -> Iterator[tuple[Resource, Json]]:
-    """Yield the rules of routes that are in force for a call, each with a route that has its backends."""
+    """Yield (route, rule) for each rule in force for calls from `source` to `target`.
+
+    The route is the resource from which the rule's backends come.
+    """
     for kind in sorted(ROUTE_KINDS):
         setting = evidence.setting(kind, "", source, target)
         if setting is None or not isinstance(setting.value, list):
@@ -310,9 +320,10 @@ def route_rules(evidence: Evidence, source: Source, target: Target) -> Iterator[
 def broken_route(
     evidence: Evidence, source: Source, target: Target, *, of_all_requests: bool
 ) -> ProbableCause | None:
-    """Return the cause of a rule of a call's routes that has no usable backend.
+    """Return a cause if a route rule for calls from `source` to `target` has no usable backend, or None.
 
-    of_all_requests: only if the rule matches all requests. Those that another rule matches may be served without it.
+    Args:
+        of_all_requests: Whether to consider only catch-all rules. A narrower rule may never match a real request.
     """
     for route, rule in route_rules(evidence, source, target):
         is_relevant = not of_all_requests or (rule.get("matches") or list(CATCH_ALL)) == list(CATCH_ALL)
@@ -326,7 +337,7 @@ def broken_route(
 
 
 def routed_to(reader: Reader, mesh: str, service: str) -> set[str]:
-    """Return the names of the backends to which routes send the calls of a service. mesh: "" for all."""
+    """Return the names of the backends to which routes send calls to a service. An empty `mesh` means all meshes."""
     routes = (each for kind in ROUTE_KINDS for each in reader.list(kind) if mesh in ("", each.mesh))
     backends: set[str] = set()
     for route in routes:
@@ -377,7 +388,7 @@ def _rules(route: Resource) -> Iterator[Json]:
 
 
 def _routes_with_missing_backends(evidence: Evidence) -> Mapping[str, set[str]]:
-    """By mesh: the names of the destinations of such routes; "" stands for any."""
+    """Map each mesh to the destinations that have a route rule without a usable backend. "" means any destination."""
     suspected: dict[str, set[str]] = defaultdict(set)
     for route in (each for kind in ROUTE_KINDS for each in evidence.view.list(kind)):
         for entry in item_of(route).spec.get("to") or ():
@@ -387,7 +398,7 @@ def _routes_with_missing_backends(evidence: Evidence) -> Mapping[str, set[str]]:
 
 
 def _missing_backends(evidence: Evidence, route: Resource, rule: Json) -> str:
-    """Why no backend of a rule is usable; "" if one is, because that gets the share of the others."""
+    """Return why a route rule has no usable backend, or "" if it has one, which then gets all the traffic."""
     if any(each["type"] == "RequestRedirect" for each in (rule.get("default") or {}).get("filters") or ()):
         return ""
     if _refs(rule) and not backends_of(rule):

@@ -57,7 +57,7 @@ def _draining_service(drained: Drained) -> str:
 
 
 def _cause(evidence: Evidence, drained: Drained) -> Noted | None:
-    """Return the likeliest of the changes that concerned the draining proxies one drain time earlier."""
+    """Return the change that most likely started a listener drain, one drain time before it ended, or None."""
     mesh = drained.source.mesh
     proxies = evidence.callers(drained.source)
     drain_times_s = [drain_time_s(evidence.view, proxy.key) for proxy in proxies] or [DEFAULT_DRAIN_TIME_S]
@@ -90,7 +90,8 @@ def _cause(evidence: Evidence, drained: Drained) -> Noted | None:
 
 
 def _likelihood(kind: str) -> int:
-    """Rank the kinds by how often their changes drain. Most patches only change clusters or discovered filters."""
+    """Rate from 0 to 2 how likely a change to a resource of this kind is to drain listeners."""
+    # Most patches change only clusters or dynamically discovered filters, which drains nothing.
     if kind == "MeshProxyPatch":
         return 1
     return 2 if kind in DRAINING_KINDS or kind not in POLICY_KINDS else 0

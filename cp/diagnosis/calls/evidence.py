@@ -1,4 +1,4 @@
-"""What a diagnosis is made from, and the causes that become its problems. Times are Unix seconds. Pure."""
+"""The input of a traffic diagnosis, and the causes that it finds. Times are Unix seconds. There is no I/O."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ _T = TypeVar("_T")
 
 
 def nothing(noted: Noted) -> bool:
-    """Suspect no change."""
+    """Reject every change. This is the filter for a cause that no recorded change can explain."""
     return False
 
 
 class Call(NamedTuple):
-    """The calls from one service to another, over all ports. caller: "" for clients without a proxy in this zone."""
+    """A pair of calling and called service, for all ports. `caller` is "" for clients without a proxy in this zone."""
 
     caller: str
     caller_mesh: str
@@ -49,7 +49,13 @@ class Call(NamedTuple):
 
 @dataclass
 class Rates:
-    """Per second: all calls, those that fail for one cause, and the attempts that failed for it and were retried."""
+    """The rates of the calls between two services, per second.
+
+    Attributes:
+        total: All calls.
+        failed: The calls that failed because of one particular cause.
+        retried: The attempts that failed because of that cause, but were retried.
+    """
 
     total: float = 0.0
     failed: float = 0.0
@@ -58,19 +64,21 @@ class Rates:
 
 @dataclass
 class ProbableCause:
-    """One cause, and what is known of its effects.
+    """A candidate root cause, with the calls that it makes fail.
 
     Attributes:
-        problem: Without `since`, `calls` and `change`. Unless `is_counted`, its severity is final.
-        suspects: Whether a change can have brought this cause about.
-        is_configured: Whether such a change explains the cause however long ago it was made, as that of a policy does.
+        problem: The diagnostic to report. Its `since`, `calls` and `change` are filled in later, and the share of
+            failing calls may change its severity.
+        suspects: A filter that selects the recorded changes that may have introduced this cause.
+        is_configured: Whether the cause lies in the configuration, so that a change of any age can explain it.
         is_inferred: Whether the cause was found by elimination, which is unreliable shortly after a change.
-        is_counted: Whether only the counts of proxies show it.
-        is_unconfirmed: Whether the destination's proxy, which knows the cause, has not reported it.
-        since: The failures began between this time and `by`; both are 0 if none were counted.
-        delay_s: How long such a change can take to have this effect, beyond the time that reports take.
-        covers: The resources whose own warnings this cause explains.
-        crosses_zones: Whether only callers in other zones wait in vain, so that an ingress may be the cause.
+        is_counted: Whether the cause is reported only if proxies count enough failing calls.
+        is_unconfirmed: Whether the destination's proxy, which knows the cause, has not reported it yet.
+        since: The earliest Unix time at which the failures may have begun, or 0 if none were counted.
+        by: The latest such time, or 0.
+        delay_s: How long a change can take to have this effect, in addition to the delay of traffic reports.
+        covers: The resources whose warnings about references this cause explains, and therefore replaces.
+        crosses_zones: Whether only callers in other zones get no response, so that an ingress may be at fault.
     """
 
     problem: Diagnostic
@@ -92,7 +100,7 @@ class ProbableCause:
         return sum(each.failed for each in self.calls.values())
 
     def add_calls(self, effect: ProbableCause) -> None:
-        """Add the calls of an effect to those of this cause."""
+        """Attribute the failed and retried calls of `effect`, a consequence of this cause, to this cause."""
         for call, rates in effect.calls.items():
             known = self.calls.get(call) or self.calls.setdefault(call, Rates())
             known.total = max(known.total, rates.total)
@@ -100,14 +108,14 @@ class ProbableCause:
             known.retried += rates.retried
 
     def absorb(self, effect: ProbableCause) -> None:
-        """Add the calls of a direct effect, whose beginning is also that of this cause."""
+        """Attribute the failing calls of a direct consequence to this cause, and keep the earlier start time."""
         self.add_calls(effect)
         if effect.since and (not self.since or effect.since < self.since):
             self.since, self.by = effect.since, effect.by
 
 
 class Setting(NamedTuple):
-    """A value of a policy that is in force."""
+    """The value of a policy setting that is in force, and the policy from which it comes."""
 
     value: Any
     policy: Resource
@@ -115,15 +123,15 @@ class Setting(NamedTuple):
 
 @dataclass
 class Evidence:
-    """The state and the traffic of a control plane at one time.
+    """The stored state, the recent changes and the traffic statistics from which one diagnosis is made.
 
     Attributes:
-        zone: Its own; "" on Global.
-        traffic: The rates during the last `window_s`, of the edges that were seen in the last hour; at least of
-            the degraded ones.
-        usual: The same during the last hour; it is only needed if `needs_usual_latency` says so.
-        changes: The oldest first.
-        drained: The connections that drains have closed in the last minutes.
+        zone: The control plane's zone, or "" on Global.
+        traffic: The rates during the last `window_s` seconds, for each caller and destination seen in the last hour.
+            Pairs whose calls are healthy may be omitted.
+        usual: The baseline: the same rates over the last hour. It may be empty if no traffic looks abnormal.
+        changes: The recent changes to resources and proxies, oldest first.
+        drained: The connections that listener drains have closed in the last minutes.
     """
 
     view: View
@@ -139,14 +147,14 @@ class Evidence:
     _known: dict[object, Any] = field(default_factory=dict)
 
     def once(self, key: object, compute: Callable[[], _T]) -> _T:
-        """Return a result that many failing calls need, and compute it only for the first."""
+        """Return the result of `compute()`, cached under `key` for the rest of this diagnosis."""
         if key not in self._known:
             self._known[key] = compute()
         known: _T = self._known[key]
         return known
 
     def newest_changes(self, after: float = 0.0) -> Iterator[Noted]:
-        """Yield the changes since a time, the newest first."""
+        """Yield the changes since a Unix time, newest first. One diagnosis reads at most CHANGES_READ_MAX in total."""
         for noted in self.once("changes", lambda: causes_among(self.changes)):
             self._changes_read += 1
             if noted.time_s < after or self._changes_read > CHANGES_READ_MAX:
@@ -155,12 +163,12 @@ class Evidence:
 
     @cached_property
     def rejecting_since(self) -> Mapping[ResourceKey, float]:
-        """When each proxy last began to reject a resource, if the changes reach back that far."""
+        """The Unix time at which each proxy last began to reject an xDS resource, if the history still shows it."""
         return {each.key: each.time_s for each in self.changes if each.mark == "rejects"}
 
     @cached_property
     def lag_s(self) -> float:
-        """How long it can take until the counts of all proxies show a change."""
+        """The number of seconds that it can take until the traffic reports of all proxies reflect a change."""
         intervals = [each.interval_s for each in self.traffic.reporting.values() if each.detailed]
         return min(2 * max(intervals, default=self.window_s) + 1, self.window_s)
 
@@ -196,7 +204,7 @@ class Evidence:
         return self._services.get((mesh, name), ())
 
     def service(self, target: Target) -> ServiceSummary | None:
-        """Return the service that a call was meant for; by a tag, that of the caller's zone if there is one."""
+        """Return the service that a call was meant for, or None. A service tag may resolve to a remote service."""
         named = self.services(target.mesh, service_name(target))
         if target.kind in ("MeshExternalService", "MeshMultiZoneService"):
             return next((each for each in named if each.type == target.kind), None)
@@ -219,11 +227,11 @@ class Evidence:
         return self.topology.sources[ResourceKey(proxy.type, proxy.mesh, proxy.name)][0]
 
     def callers(self, source: Source) -> Sequence[Resource]:
-        """Return the connected Dataplanes that call under a name."""
+        """Return the Dataplanes of the calling service whose proxies are connected."""
         return self._callers.get((source.mesh, source.name), ())
 
     def zone_proxies(self, role: str, mesh: str, zone: str) -> list[ProxySummary]:
-        """Return the ingresses or egresses of a zone that serve a mesh. Those of the mesh take precedence."""
+        """Return a zone's proxies with the role "ingress" or "egress": the mesh's own, or else the shared ones."""
         everywhere = self.topology.proxies.values()
         proxies = self.once(
             ("role", role, zone),
@@ -236,14 +244,19 @@ class Evidence:
         return did_you_mean(name, (other for of, other in self._services if of == mesh))
 
     def policies(self, kind: str, dataplanes: Sequence[Resource]) -> list[Resource]:
-        """Return the policies of a kind that select the first of some Dataplanes, the most important first."""
+        """Return the policies of a kind that select `dataplanes[0]`, with the highest precedence first."""
         if not dataplanes:
             return []
         items = self.once((kind, dataplanes[0].key), lambda: matched(self.view, dataplanes[0], kind).policies)
         return [policy for item in reversed(items) if (policy := self.view.get(*item.meta.key))]
 
     def setting(self, kind: str, path: str, source: Source, target: Target) -> Setting | None:
-        """Return the first value in force for a call, at the caller, whose path begins with `path`."""
+        """Return a policy setting that the caller's proxy applies to calls to `target`, or None.
+
+        Args:
+            kind: The policy kind, such as "MeshTimeout".
+            path: A prefix of the setting's dotted path, such as "http.requestTimeout". The first match is returned.
+        """
         return next(self._settings(kind, path, self.callers(source), self._callee(target)), None)
 
     def egress_dataplanes(self, mesh: str) -> list[Resource]:
@@ -251,7 +264,7 @@ class Evidence:
         return [self.resource(proxy) for proxy in self.zone_proxies("egress", mesh, self.zone) if proxy.mesh]
 
     def egress_setting(self, kind: str, path: str, target: Target) -> Setting | None:
-        """Return the value in force at the egress for its connections to an external service."""
+        """Return the setting at `path` of a policy kind that the egress applies to an external service, or None."""
         callee = self._callee(target)
         if dataplanes := self.egress_dataplanes(target.mesh):
             return next(self._settings(kind, path, dataplanes, callee), None)
@@ -272,7 +285,12 @@ class Evidence:
     def inbound_setting(
         self, kind: str, path: str, dataplanes: Sequence[Resource], port: int = 0
     ) -> Setting | None:
-        """Return the first value in force at an inbound port (0: any) of the first of some Dataplanes."""
+        """Return a policy setting that applies to the inbound traffic of `dataplanes[0]`, or None.
+
+        Args:
+            path: A prefix of the setting's dotted path. The first match is returned.
+            port: The inbound's port, or 0 for any.
+        """
         return next(self._settings(kind, path, dataplanes, None, port), None)
 
     def _settings(
@@ -301,7 +319,10 @@ class Evidence:
                     yield Setting(entry["value"], policy)
 
     def of_policies(self, kinds: Iterable[str], dataplanes: Sequence[Resource]) -> Suspects:
-        """Suspect the policies of some kinds that select, or did select, one of some Dataplanes."""
+        """Return a filter for changes to policies of these kinds that select, or used to select, the Dataplanes.
+
+        Only the first and the last Dataplane are checked.
+        """
         kinds, sample = set(kinds), (*dataplanes[:1], *dataplanes[-1:])
 
         def selects(policy: Resource, dataplane: Resource) -> bool:
@@ -315,13 +336,17 @@ class Evidence:
 
 
 def of_resources(*keys: ResourceKey) -> Suspects:
-    """Suspect any change of these resources."""
+    """Return a filter that selects all changes to these resources."""
     wanted = set(keys)
     return lambda noted: noted.key in wanted
 
 
 def of_service(mesh: str, name: str, *actions: str) -> Suspects:
-    """Suspect the Dataplanes that are or were instances of a service, and its own resource."""
+    """Return a filter for changes to a service's resource, and to its present or former Dataplanes.
+
+    Args:
+        actions: If given, only these types of change are selected, such as "left" or "deleted".
+    """
 
     def belongs(resource: Resource) -> bool:
         if resource.kind == "Dataplane":
@@ -343,7 +368,7 @@ def any_of(*suspects: Suspects) -> Suspects:
 
 
 def service_name(target: Target) -> str:
-    """Return the name of a destination as the topology has it."""
+    """Return the name under which a destination appears in the list of services, including any namespace."""
     return target.service.qualified_name
 
 

@@ -63,7 +63,11 @@ SUSPECTS_MAX = 50
 
 
 def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnostic]:
-    """Return all problems, the most urgent first. of_state: those that follow from the log alone."""
+    """Return one problem for each root cause, the most urgent first.
+
+    Args:
+        of_state: The diagnostics that the analyzers found in the stored state, without looking at traffic.
+    """
     rules = _failures, _slow_calls, _client_errors, _unanswered_calls
     counted = _merged(cause for rule in rules for cause in rule(evidence))
     causes = _merged([*state.probable_causes(evidence, of_state), *dead_ends(evidence), *counted])
@@ -81,7 +85,7 @@ def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnos
 
 
 def needs_usual_latency(traffic: Summary) -> bool:
-    """Return whether a diagnosis of this traffic compares its latencies or statuses with those of the last hour."""
+    """Return whether any traffic looks slow or faulty enough to need a comparison with the last hour's baseline."""
     return any(
         (values.percentile_ms(max(SLOW_QUANTILES)) or 0) > SLOW_MS
         or any(failure.reason in TIMEOUTS for failure, _ in values.failures)
@@ -92,7 +96,7 @@ def needs_usual_latency(traffic: Summary) -> bool:
 
 
 def baselines_to_keep(traffic: Summary, usual: Mapping[Edge, Values], since: float) -> dict[Edge, Values]:
-    """Return the baselines that must not be refreshed, because missing responses would become usual.
+    """Return the baselines that must not be refreshed, because an ongoing lack of responses would look normal.
 
     A baseline is also kept while there are too few calls to list a problem, since that is no recovery.
 
@@ -121,7 +125,7 @@ def _answered_share(values: Values) -> float:
 
 
 def _failures(evidence: Evidence) -> Iterator[ProbableCause]:
-    """The causes of what callers count. Those of what destinations count, if no caller in this zone accounts for it."""
+    """Yield the causes of the failures that callers report, and of those that only their destinations report."""
     totals: dict[Call, float] = defaultdict(float)
     for edge, values in evidence.traffic.outbounds():
         totals[_call(edge)] += values.rate
@@ -145,7 +149,12 @@ def _failures(evidence: Evidence) -> Iterator[ProbableCause]:
 def _of_edge(
     evidence: Evidence, edge: Edge, values: Values, total: float, only: str = ""
 ) -> Iterator[ProbableCause]:
-    """total: the rate of all calls between the two services. only: the one reason that is of interest, if any."""
+    """Yield a cause for each kind of ongoing failure between one caller and one destination port.
+
+    Args:
+        total: The calls per second between the two services, on all ports.
+        only: If set, consider only failures with this reason.
+    """
     if _has_ended(evidence, values):
         return
     shares = [(each, Rates(total, rate, 0.0)) for each, rate in values.failures[:FAILURES_PER_EDGE_MAX]]
@@ -171,15 +180,18 @@ def _of_edge(
 
 
 def _has_ended(evidence: Evidence, values: Values) -> bool:
-    """Whether all proxies have reported calls since the last failure."""
+    """Return whether calls have gone on without a failure for long enough that all proxies have reported since."""
     return values.last_error > 0 and values.last_seen - values.last_error >= evidence.lag_s
 
 
 def _is_out_of_step(evidence: Evidence, cause: ProbableCause, values: Values, inbounds: list[Values]) -> bool:
-    """Whether only the callers show failures that have just resumed or ceased, because the two ends report at different
-    times. The destination may merely have passed them on, which only its own reports tell.
+    """Return whether the callers and the destination disagree about failures only because of reporting delays.
 
-    values: what the callers have counted. inbounds: what the destination has.
+    The destination must not be blamed then, because only its own report shows whether it passed on upstream failures.
+
+    Args:
+        values: The statistics from the callers' proxies.
+        inbounds: The statistics from the destination's proxies.
     """
     recently = evidence.traffic.now - evidence.lag_s
     has_changed = values.errors_resumed > recently or values.last_seen > values.last_error
@@ -191,7 +203,7 @@ def _is_out_of_step(evidence: Evidence, cause: ProbableCause, values: Values, in
 
 
 def _is_usual(evidence: Evidence, edge: Edge, failure: Failure, rates: Rates) -> bool:
-    """Whether a healthy mesh has such failures, too. Anybody can send a gateway what is not HTTP."""
+    """Return whether a failure also occurs in a healthy mesh, like a few cancellations, or junk sent to a gateway."""
     if failure.reason == Reason.DRAINED:
         return True  # drains.py reports it
     if failure.reason == Reason.REQUEST_REJECTED:
@@ -205,7 +217,7 @@ def _is_usual(evidence: Evidence, edge: Edge, failure: Failure, rates: Rates) ->
 
 
 def _cause(evidence: Evidence, edge: Edge, values: Values, failure: Failure) -> ProbableCause:
-    """As `cause_of`, which runs only for the first caller if the cause is the same for all."""
+    """Return the probable cause of a failure, from a cache if it is the same for all callers of the destination."""
     source, target = edge
     known = evidence.once("causes", dict[object, ProbableCause])
     if (cause := known.get(key := (source.mesh, target, failure))) is None:
@@ -217,9 +229,10 @@ def _cause(evidence: Evidence, edge: Edge, values: Values, failure: Failure) -> 
 
 
 def _usual_ms(usual: Values | None, quantile: float) -> float:
-    """A quantile of the calls that succeeded. Most failures are immediate, and would make every success look slow."""
+    """Estimate a latency quantile (0 to 1) of the successful calls in a baseline, in milliseconds; 0 if unknown."""
     if usual is None:
         return 0.0
+    # Most failures are immediate, and would make every success look slow. So skip that share of the fastest calls.
     failed = min(usual.error_rate / usual.rate, 1.0) if usual.rate else 0.0
     return usual.percentile_ms(failed + quantile * (1 - failed)) or 0.0
 
@@ -253,7 +266,7 @@ def _slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
 
 
 def _client_errors(evidence: Evidence) -> Iterator[ProbableCause]:
-    """The calls that used to succeed, and to nearly all of which the application now responds with 4xx."""
+    """Yield a cause for each caller and destination whose calls used to succeed, but now mostly get 4xx responses."""
     for edge, values in evidence.traffic.calls() if evidence.usual else ():
         share, usual = _client_error_share(values), evidence.usual.get(edge)
         if usual is None or not usual.rate or share * values.rate * evidence.window_s < CLIENT_ERRORS_MIN:
@@ -271,9 +284,10 @@ def _client_error_share(values: Values) -> float:
 
 
 def _unanswered_calls(evidence: Evidence) -> Iterator[ProbableCause]:
-    """The calls that used to get a complete response, and no longer do. Streams and one-way protocols never did.
+    """Yield a cause for each caller and destination whose calls used to get complete responses, and no longer do.
 
-    A caller that stops leaves many at once. But then it makes no further calls, or these are answered as before.
+    Streams and one-way protocols never got any, so they are not reported. Nor is a caller that shuts down: it abandons
+    many calls at once, but then it makes no further calls, or those are answered as before.
     """
     for edge, values in evidence.traffic.calls() if evidence.usual else ():
         usual, unanswered = evidence.usual.get(edge), values.unanswered_rate()
@@ -334,7 +348,10 @@ def _merged(causes: Iterable[ProbableCause]) -> list[ProbableCause]:
 
 
 def _by_change(problems: Sequence[Diagnostic]) -> Iterator[Diagnostic]:
-    """Merge the problems of several services that one change of a policy began into one problem of that policy."""
+    """Merge problems with the same code that began with the same change to a policy or Mesh.
+
+    If they concern several services, the changed resource becomes the subject of the merged problem.
+    """
     groups: dict[object, list[Diagnostic]] = defaultdict(list)
     for number, problem in enumerate(problems):
         change = problem.change
@@ -367,7 +384,7 @@ def _by_change(problems: Sequence[Diagnostic]) -> Iterator[Diagnostic]:
 
 
 def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
-    """The problem of a cause; None if too few calls fail to speak of one."""
+    """Return a cause's final diagnostic, with severity, start time and blamed change, or None if too few calls fail."""
     problem, measured = cause.problem, _severity(cause, evidence.window_s)
     severity = problem.severity
     if cause.is_counted:
@@ -408,7 +425,7 @@ def _severity(cause: ProbableCause, window_s: float) -> Severity | None:
 
 
 def _is_settling(evidence: Evidence, cause: ProbableCause) -> bool:
-    """Whether the counts may still lack the other end's report, or be of a state that a change has since ended."""
+    """Return whether it is too early to trust a cause: a report may be missing, or a change may have just fixed it."""
     now = evidence.traffic.now
     if cause.problem.code == "calls-failing" and now - cause.by < evidence.lag_s:
         return True
@@ -417,7 +434,10 @@ def _is_settling(evidence: Evidence, cause: ProbableCause) -> bool:
 
 
 def _began_with(evidence: Evidence, cause: ProbableCause) -> Noted | None:
-    """The last suspected change before the failures. If a setting causes them, it may be of any age."""
+    """Return the change that probably introduced a cause: the last relevant one before the failures, or None.
+
+    The change must be recent, unless the cause lies in the configuration.
+    """
     if cause.suspects is nothing:
         return None
     earliest = 0.0 if cause.is_configured or not cause.since else cause.since - evidence.lag_s - cause.delay_s

@@ -60,7 +60,7 @@ def _location(symptom: Symptom, kind: str, policy: Resource | None) -> str:
 
 
 def circuit_open(symptom: Symptom) -> ProbableCause:
-    """Return the cause of an overflow. Envoy does not log which limit it was, so all that can be are named."""
+    """Return the cause of a circuit breaker overflow. It names all possible limits, as Envoy does not log which."""
     names = _TCP_LIMITS if symptom.target.protocol == "tcp" else _HTTP_LIMITS
     limits = []
     for name in names:

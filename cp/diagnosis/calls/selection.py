@@ -20,12 +20,12 @@ _OF_CALLER = (
 
 
 class Selection(NamedTuple):
-    """Some services.
+    """A filter for the problems that concern some services, the calls between two services, or one proxy.
 
     Attributes:
-        callers: The names under which they make calls; for one call, those of its caller.
+        callers: The names under which these services make calls; if `is_call` is set, those of the calling service.
         is_call: Whether only the calls from `callers` to `services` are of interest.
-        instance: The one proxy that is of interest, if any.
+        instance: The name of the one proxy that is of interest, or "".
     """
 
     services: Collection[str]
@@ -37,14 +37,19 @@ class Selection(NamedTuple):
     def of_services(
         cls, topology: Topology, mesh: str, services: Collection[str], caller: str = ""
     ) -> Selection:
-        """Select some services; with `caller`, only its calls to them. mesh: "" for all."""
+        """Create a filter for the problems of some services.
+
+        Args:
+            mesh: Their mesh, or "" for all meshes.
+            caller: If set, select only the problems that affect this service's calls to them.
+        """
         calling = {caller} if caller else set(services)
         known = (each for each in topology.services if mesh in ("", each.mesh) and each.name in calling)
         return cls(services, calling | {name for each in known for name in each.callers}, bool(caller))
 
     @classmethod
     def of_proxy(cls, topology: Topology, mesh: str, name: str) -> Selection:
-        """Select a proxy by its stored name. mesh: "" for a zone proxy."""
+        """Create a filter for the problems of one proxy, given its stored name. `mesh` is "" for a zone proxy."""
         keys = [key for key in topology.proxies if (key.mesh, key.name) == (mesh, name)]
         services = {each.name for each in topology.services if each.mesh == mesh and name in each.proxies}
         shown = name_in_zone(topology.sources[keys[0]][0]) if keys else name

@@ -1,4 +1,4 @@
-"""The problems that the log shows, as causes; which causes are effects of others; and missing reports. Pure."""
+"""Turn the analyzers' diagnostics into causes, merge effects into their causes, and find missing traffic reports."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ _EFFECTS: Mapping[str, Sequence[str]] = {
 
 
 def probable_causes(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[ProbableCause]:
-    """Yield the problems of the state, each with its service, its instances and the changes that can have begun it."""
+    """Yield the problems in the stored state as causes, with their service, instances and possibly related changes."""
     services = {
         (service.mesh, name): service.name
         for service in reversed(evidence.topology.services)
@@ -138,14 +138,14 @@ def _is_named_by_outbound(evidence: Evidence, mesh: str, service: str) -> bool:
 
 
 def _may_be_for_other_zones(evidence: Evidence, problem: Diagnostic) -> bool:
-    """Whether an external service is from Global, which sends it to all zones, and no outbound here names it."""
+    """Return whether a problem's external service came from Global, and no outbound in this zone refers to it."""
     resource = evidence.view.get(problem.type, problem.mesh, problem.name)
     is_copy = bool(evidence.zone) and resource is not None and resource.origin == "global"
     return is_copy and not _is_named_by_outbound(evidence, problem.mesh, problem.service)
 
 
 def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
-    """Whether a MeshService only waits for its deletion or is left from a canary, and no outbound names it."""
+    """Return whether a problem's MeshService awaits deletion or is left from a canary, and no outbound names it."""
     services = (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone)
     resources = (evidence.view.get(each.type, each.mesh, each.resource) for each in services if each.type)
     return not _is_named_by_outbound(evidence, problem.mesh, problem.name) and any(
@@ -154,7 +154,7 @@ def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
 
 
 def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -> Iterator[ProbableCause]:
-    """The connected proxies whose Envoy is still waiting for a part of its configuration."""
+    """Yield a cause for each proxy whose Envoy is still initializing START_S after it connected."""
     for key, (resource, insight) in evidence.topology.sources.items():
         proxy = evidence.topology.proxies[key]
         is_starting = insight is not None and any(
@@ -175,7 +175,7 @@ def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -
 
 
 def _unknown_names(evidence: Evidence) -> Iterator[ProbableCause]:
-    """The services that keep looking up a name of the mesh that their proxies do not know."""
+    """Yield a cause for each proxy whose application keeps looking up a mesh host name that does not resolve."""
     for proxy in (each for each in evidence.topology.proxies.values() if each.unknown_name and each.caller):
         wanted = proxy.unknown_name.partition(".")[0]
         hint = (
@@ -213,8 +213,9 @@ def _of_proxy(evidence: Evidence, code: str, proxy: ProxySummary) -> Suspects:
 
 
 def _of_down(evidence: Evidence, proxies: Sequence[ProxySummary]) -> Suspects:
-    """Suspect the changes of proxies that take no traffic. One that has disconnected did not do so by joining."""
+    """Return a filter for the changes that may have taken these proxies out of service."""
     has_left = {evidence.resource(each).key: each.status == "offline" and each.since for each in proxies}
+    # A proxy's joining cannot explain why it has disconnected.
     return lambda noted: (
         noted.key in has_left and not (has_left[noted.key] and noted.change.action == "joined")
     )
@@ -241,7 +242,7 @@ def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> ProbableCause
 
 
 def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
-    """Whether a sidecar is about to be removed or restarted after an orderly stop, or to reach another replica."""
+    """Return whether a sidecar is draining, has just stopped gracefully, or may be reconnecting to another replica."""
     insight = evidence.topology.sources[ResourceKey(proxy.type, proxy.mesh, proxy.name)][1]
     if proxy.role != "sidecar" or insight is None:
         return False
@@ -254,7 +255,7 @@ def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
 
 
 def _since_s(proxy: ProxySummary) -> float:
-    """When a proxy connected or disconnected; 0 if that is not known."""
+    """Return the Unix time at which a proxy last connected or disconnected, or 0 if it is unknown."""
     with contextlib.suppress(ValueError):  # the insights of other zones are not validated
         return datetime.fromisoformat(proxy.since).timestamp()
     return 0.0
@@ -276,9 +277,9 @@ def _of_mesh(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
 
 
 def _ingresses_down(evidence: Evidence) -> Iterator[ProbableCause]:
-    """The zones of which no ingress is connected, for all meshes or for one.
+    """Yield a cause for each zone in which all shared ingresses, or all ingresses of one mesh, are down.
 
-    One that has frozen stays connected for most of a minute. It counts once it has ceased to report, if calls fail.
+    A frozen ingress stays connected for most of a minute. It counts as down once its reports stop, if calls fail.
     """
     ingresses: dict[tuple[str, str], list[ProxySummary]] = defaultdict(list)
     for proxy in evidence.topology.proxies.values():
@@ -301,7 +302,7 @@ def _ingresses_down(evidence: Evidence) -> Iterator[ProbableCause]:
 
 
 def _has_ceased(evidence: Evidence, proxy: ProxySummary) -> bool:
-    """Whether a proxy has reported its traffic since it connected, and no longer does."""
+    """Return whether a proxy has reported its traffic since it connected, but its next report is overdue."""
     heard = evidence.traffic.reporting.get((proxy.type, proxy.mesh, proxy.name))
     return heard is not None and _since_s(proxy) < heard.heard_at and heard.due < evidence.traffic.now
 
@@ -310,7 +311,7 @@ def _has_ceased(evidence: Evidence, proxy: ProxySummary) -> bool:
 
 
 def fold(evidence: Evidence, candidates: Sequence[ProbableCause]) -> list[ProbableCause]:
-    """Return the causes that are not a direct effect of another. Each gets the calls of its effects."""
+    """Return the root causes among the candidates, after adding to each the failing calls of those it explains."""
     by_service: dict[tuple[str, str], list[ProbableCause]] = defaultdict(list)
     for candidate in candidates:
         by_service[candidate.problem.mesh, candidate.problem.service].append(candidate)
@@ -352,7 +353,12 @@ def _direct_cause(
     general: Sequence[ProbableCause],
     by_service: Mapping[tuple[str, str], Sequence[ProbableCause]],
 ) -> ProbableCause | None:
-    """general: the causes of whole zones and meshes. by_service: all, by mesh and service, with a default."""
+    """Return the cause that directly explains `effect`, or None.
+
+    Args:
+        general: The causes that affect a whole zone or mesh.
+        by_service: All causes by mesh and service name. It must return an empty list for an unknown key.
+    """
     problem = effect.problem
     related = list(by_service[problem.mesh, problem.service]) if problem.service else []
     if problem.code == "name-not-resolved":  # the name of a service goes with its last instance
@@ -378,7 +384,7 @@ def _direct_cause(
 
 
 def _members(evidence: Evidence, problem: Diagnostic) -> Iterator[str]:
-    """The names of the other services that a MeshMultiZoneService stands for, if a problem is that of one."""
+    """If a problem concerns a MeshMultiZoneService, yield the names of its member services, except its own name."""
     for service in evidence.services(problem.mesh, problem.service):
         if service.role == "multizone" and (
             whole := evidence.view.get(service.type, service.mesh, service.resource)
@@ -438,9 +444,7 @@ def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
 
 
 def silence(evidence: Evidence) -> Iterator[Diagnostic]:
-    """Yield, for each mesh and zone, the connected proxies whose failures would not be seen; on Global, also
-    the zones.
-    """
+    """Report blind spots: connected proxies, and on Global whole zones, with missing or partial traffic reports."""
     traffic = evidence.traffic
     used = {each.zone for each in evidence.topology.proxies.values() if each.status != "offline"}
     for zone in sorted(used & traffic.unknown_zones.keys()):
@@ -474,7 +478,7 @@ def silence(evidence: Evidence) -> Iterator[Diagnostic]:
 
 
 def _is_new(evidence: Evidence, key: ResourceKey) -> bool:
-    """Whether a proxy has just been created or gracefully restarted, and has not reported since."""
+    """Return whether a proxy has just been created or gracefully restarted, and has not reported traffic yet."""
     resource, insight = evidence.topology.sources[key]
     started_s, known = resource.created_ms / 1000, evidence.traffic.reporting.get(key)
     before = insight.spec.subscriptions[-2:-1] if insight is not None else ()

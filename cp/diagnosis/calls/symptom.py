@@ -1,4 +1,4 @@
-"""One reason of failure on one edge, with what the rules of causes.py ask about it. Pure."""
+"""Describe one kind of failure between a caller and a destination, for the rules in causes.py. There is no I/O."""
 
 from __future__ import annotations
 
@@ -31,7 +31,11 @@ ASK_ITS_ZONE = "run raftmesh doctor on Global or in that zone"
 
 @dataclass
 class Symptom:
-    """One kind of failure on one edge. values: of the whole edge."""
+    """One kind of failure, such as a timeout, in the calls from `source` to `target`.
+
+    Attributes:
+        values: The statistics of all calls between the two, including the successful ones.
+    """
 
     evidence: Evidence
     source: Source
@@ -45,12 +49,12 @@ class Symptom:
 
     @cached_property
     def name(self) -> str:
-        """Of the service that is called; the caller's, if the call has no destination in the mesh."""
+        """The name of the called service, or that of the caller for passthrough and unrouted calls."""
         return self.source.name if self.target.kind in (PASSTHROUGH, UNROUTED) else service_name(self.target)
 
     @cached_property
     def servers(self) -> Sequence[Resource]:
-        """The Dataplanes of the destination; the one that failed, if it is known."""
+        """The Dataplane of the instance that failed, or all the destination's Dataplanes if that is unknown."""
         dataplanes = self.evidence.dataplanes(self.service)
         return [
             each for each in dataplanes if self.failure.instance in (each.name, name_in_zone(each))
@@ -78,7 +82,7 @@ class Symptom:
 
     @property
     def zone(self) -> str:
-        """Of the destination."""
+        """The destination's zone, or the control plane's own if that is unknown."""
         return (self.service.zone if self.service else "") or self.target.zone or self.evidence.zone
 
     @property
@@ -89,7 +93,7 @@ class Symptom:
 
     @property
     def crosses_zones(self) -> bool:
-        """As `is_remote`, but also on Global."""
+        """Whether the callers are in another zone than the destination. Unlike `is_remote`, it also works on Global."""
         callers = () if self.evidence.zone or not self.zone else self.callers
         return self.is_remote or (bool(callers) and all(each.zone != self.zone for each in callers))
 
@@ -99,20 +103,25 @@ class Symptom:
 
     @property
     def of_servers(self) -> Suspects:
-        """Suspects the instance that failed; if that is not known, all of the service."""
+        """A filter for changes to the instance that failed, or to the whole service if the instance is unknown."""
         if self.failure.instance and not self.failure.via and len(self.servers) == 1:
             return of_resources(self.servers[0].key)
         return of_service(self.target.mesh, self.target.service.qualified_name)
 
     def setting(self, kind: str, path: str) -> Setting | None:
-        """Return a value in force at the end that saw the failure, or else at the other."""
+        """Return a policy setting of the proxy that saw the failure, or else of the proxy at the other end, or None.
+
+        Args:
+            kind: The policy kind, such as "MeshTimeout".
+            path: A prefix of the setting's dotted path, such as "http.requestTimeout". "" matches any setting.
+        """
         at_caller = self.evidence.setting(kind, path, self.source, self.target) if self.callers else None
         if at_caller is not None and self.failure.seen_by == CALLER:
             return at_caller
         return self.evidence.inbound_setting(kind, path, self.servers, self.server_port) or at_caller
 
     def enforced_setting(self, kind: str, path: str) -> Setting | None:
-        """Return a value in force at the proxy that saw the failure, and never that of another proxy."""
+        """Return the setting at `path` of a policy kind, as in force at the proxy that saw the failure, or None."""
         evidence = self.evidence
         if self.failure.seen_by == CALLER:
             return evidence.setting(kind, path, self.source, self.target)
@@ -133,7 +142,12 @@ class Symptom:
     def problem(
         self, code: str, message: str, detail: str | None = None, *, of_instance: bool = False
     ) -> Diagnostic:
-        """Return a problem of the destination. detail: by default, the reason."""
+        """Create a diagnostic about the called service.
+
+        Args:
+            detail: Further information. By default, it describes the failure that the proxy reported.
+            of_instance: Whether to name the instance that failed, if it is known.
+        """
         instance = self.failure.instance if of_instance and not self.failure.via else ""
         if instance and (dataplane := self.evidence.view.get("Dataplane", self.target.mesh, instance)):
             instance = name_in_zone(dataplane)  # on Global, its name has a suffix
@@ -143,7 +157,12 @@ class Symptom:
         return diagnostic(code, subject, message, detail, self.name, (instance,) if instance else ())
 
     def by_policy(self, code: str, message: str, setting: Setting | None, kind: str) -> ProbableCause:
-        """Return a cause that lies in a policy. `{}` in the message stands for that policy."""
+        """Return a cause that blames a policy for the failure.
+
+        Args:
+            message: The text, in which `{}` is replaced with the policy's kind and name.
+            setting: The responsible setting, or None if only the policy's `kind` is known.
+        """
         problem = self.problem(code, message.format(named(setting.policy) if setting else f"a {kind}"))
         if setting is None:
             return ProbableCause(
@@ -152,7 +171,7 @@ class Symptom:
         return ProbableCause(problem, of_resources(setting.policy.key), is_configured=True)
 
     def waited(self, code: str, message: str) -> ProbableCause:
-        """Return the cause of a wait in vain: for the application, or for a frozen ingress in front of it."""
+        """Return a cause for calls without a timely response. Between zones, a frozen ingress may also be at fault."""
         problem = self.problem(code, message, "", of_instance=True)
         if self.is_remote and self.evidence.zone:
             detail = f"it may also be the ingress of zone {self.zone}, or the network to it"
