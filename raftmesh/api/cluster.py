@@ -75,7 +75,7 @@ class ReplicaChecks(Model, frozen=True, kw_only=True):
 
 
 class ClusterProgress(Model, frozen=True):
-    """The log index of each replica's view, by the replica's id."""
+    """The Raft log index up to which each replica has applied changes and serves them, by replica ID."""
 
     indexes: dict[str, int]
 
@@ -87,7 +87,7 @@ class LeaderTransfer(Model, frozen=True):
 
 
 class NewMember(Model, frozen=True):
-    """A replica that already has its certificate. If it `replaces` a dead voter, it always becomes a voter."""
+    """A request to add a replica that already has its certificate. If it `replaces` a dead voter, it is a voter."""
 
     id: _Required
     address: _Required
@@ -122,7 +122,7 @@ class TakenSnapshot(Model, frozen=True):
 
 
 class FinishedUpgrade(Model, frozen=True):
-    """The cluster version before and after the request."""
+    """The cluster version, which decides the features that replicas may use, before and after the request."""
 
     previous_version: int
     version: int

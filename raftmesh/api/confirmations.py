@@ -10,7 +10,7 @@ Reason = Literal["differs", "endpoints", "waits", "missing", "zone-differs", "ta
 
 
 class HeldChange(Model, frozen=True):
-    """A change that waits for an operator.
+    """A risky change that the control plane does not apply until an operator confirms it.
 
     Attributes:
         id: A path such as `zone/east/MeshTimeout`. Its leading segments select groups of changes.
@@ -44,7 +44,7 @@ class HeldChangeList(Model, frozen=True):
 
 
 class Confirmation(Model, frozen=True, forbid_unknown_fields=True):
-    """A request to release held changes.
+    """A request to apply changes that await an operator's confirmation.
 
     Attributes:
         digests: The listed digest of each change, by its id. If one has changed, the request fails with status 409.

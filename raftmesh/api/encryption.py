@@ -46,7 +46,7 @@ class RotateKeysRequest(Model, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         master_key: An id such as `local:1a2b3c4d5e6f`; by default the first key in the replica's settings.
-        force: Rotate even if some replicas lack that key, which locks them.
+        force: Rotate even if some replicas lack that key, so that they cannot decrypt the secrets.
     """
 
     master_key: str = ""

@@ -13,13 +13,13 @@ from raftmesh.api.endpoint import NO_BODY, Endpoint, Model
 
 State = Literal["watching", "kept", "undone", "aborted", "inconclusive", "superseded", "failed"]
 Finding = Literal["errors", "latency", "vanished", "doubtful", "ok", "too-few"]
-"""The result of comparing one call, worst first."""
+"""The result of comparing the traffic between two services before and after a change, worst first."""
 STEPS_DEFAULT = (10, 25, 50, 100)
 _Name = Annotated[str, Meta(min_length=1, max_length=253, pattern=r"^[!-~]+$")]
 
 
 class Sample(Model, frozen=True):
-    """The requests, or TCP connections, of one call in a period.
+    """Statistics of the requests, or TCP connections, from one service to another during a period.
 
     Attributes:
         rate: Calls per second.
@@ -37,13 +37,13 @@ class Sample(Model, frozen=True):
 
 
 class Evidence(Model, frozen=True):
-    """One call that a guard watches.
+    """The traffic from one service to another before and after a change, which decides an automatic rollback.
 
     Attributes:
-        caller: "*" for all that the proxies of the service received.
-        verdict: "errors", "latency" or "vanished" if it got worse; else "doubtful", "ok" or "too-few".
-        before: For the new version of a canary, the stable version.
-        reason: The commonest reason of the failures.
+        caller: The calling service, or "*" for all traffic that the service's proxies received.
+        verdict: "errors", "latency" or "vanished" if the traffic got worse; otherwise "doubtful", "ok" or "too-few".
+        before: The baseline. For the new version in a canary release, it is the traffic of the stable version.
+        reason: The most common reason for the failures.
     """
 
     mesh: str
@@ -56,7 +56,13 @@ class Evidence(Model, frozen=True):
 
 
 class Canary(Model, frozen=True):
-    """`steps` are the percentages that the new version gets one after the other; `share` is the present one."""
+    """A gradual shift of a service's traffic to a new version.
+
+    Attributes:
+        to: The new version: `KEY=VALUE` for the instances with this tag or label, or the name of another service.
+        steps: The percentages of the traffic that the new version gets, one after the other.
+        share: The percentage that it gets now.
+    """
 
     service: str
     to: str
@@ -65,7 +71,7 @@ class Canary(Model, frozen=True):
 
 
 class GuardedResource(Model, frozen=True):
-    """A resource that a guard may write."""
+    """A resource that the control plane may write to roll back a monitored change, or to advance a canary release."""
 
     type: str
     mesh: str
@@ -73,13 +79,13 @@ class GuardedResource(Model, frozen=True):
 
 
 class Guard(Model, frozen=True):
-    """A change that the control plane watches, or has watched (docs/traffic/guards.md).
+    """The monitoring of a change that is rolled back automatically if it harms traffic (docs/traffic/guards.md).
 
     Attributes:
         state: "watching", then "kept", "undone", "aborted", "inconclusive", "superseded" or "failed".
         message: The reason of the state.
         index: The log index of the change.
-        evidence: The worst calls, at most 10.
+        evidence: The traffic of the worst affected pairs of services, at most 10.
         drained: The connections and streams that drains have closed meanwhile.
     """
 
@@ -100,14 +106,14 @@ class Guard(Model, frozen=True):
 
 
 class StartedCanary(Model, frozen=True):
-    """The guard of a new canary, and which traffic it cannot shift."""
+    """The monitoring state of a new canary release, with warnings about the traffic that it cannot shift."""
 
     guard: Guard
     warnings: tuple[str, ...] = ()
 
 
 class GuardList(Model, frozen=True):
-    """Guards and canaries, newest first."""
+    """The changes and canary releases that are or were monitored for automatic rollback, newest first."""
 
     items: list[Guard]
 

@@ -68,7 +68,7 @@ class HistoryPage(Model, frozen=True):
 
 
 class GuardSummary(Model, frozen=True):
-    """The present state of the guard that watches a transaction, or that wrote it."""
+    """The state of the automatic rollback (guard) that monitors a transaction, or that wrote it."""
 
     id: str
     state: str
@@ -76,7 +76,7 @@ class GuardSummary(Model, frozen=True):
 
 
 class CommitSummary(Model, frozen=True):
-    """One transaction, without its insights. `results` is limited, and `total` counts all."""
+    """One transaction, without status updates (insights). `results` may be truncated; `total` is its full length."""
 
     index: int
     time: str
@@ -97,7 +97,7 @@ class CommitPage(Model, frozen=True):
 
 
 class HistorySummary(Model, frozen=True):
-    """The retained range of the history. `changes` counts the commits by users in equal parts of that range."""
+    """The range of the retained history. `changes` is a histogram of users' commits over that range."""
 
     first_index: int
     last_index: int
@@ -107,7 +107,7 @@ class HistorySummary(Model, frozen=True):
 
 
 class HistoryDiff(Model, frozen=True):
-    """The resources that differ between two moments. `results` is limited, and `total` counts all."""
+    """The resources that differ between two moments. `results` may be truncated; `total` is its full length."""
 
     results: tuple[Result, ...]
     total: int

@@ -33,22 +33,22 @@ class PodSidecar(Model, frozen=True):
 
 
 class PodSidecars(Model, frozen=True):
-    """The first pods by namespace and name. `total` counts all."""
+    """A list of pods, sorted by namespace and name. It may be truncated; `total` is its full length."""
 
     total: int
     items: list[PodSidecar]
 
 
 class ConfigSource(Model, frozen=True):
-    """A policy or other resource that determines a proxy's configuration.
+    """A policy or other resource that contributes to a proxy's configuration.
 
     Attributes:
-        index: The log index of its last write.
+        index: The log index of this source's last write.
         event: That write, if it is still in the history.
-        inbounds: For a whole proxy, the inbounds that it selects.
-        changes: For an Envoy resource, the paths that would differ without it.
-        needed: For an Envoy resource, whether that would not exist without it.
-        without: For one value, the value without it; None if that would not be set.
+        inbounds: When a whole proxy is explained, the inbounds that this source selects.
+        changes: When an Envoy resource is explained, its fields that would differ without this source.
+        needed: Whether that Envoy resource would not exist at all without this source.
+        without: When one field is explained, its value without this source; None if it would be unset.
     """
 
     type: str
@@ -110,7 +110,7 @@ class Explanation(Model, frozen=True):
 
 
 class TappedRequest(Model, frozen=True, kw_only=True):
-    """The `request` event of a tap: one request that has ended, as one proxy saw it.
+    """One finished request as a proxy saw it, in the live stream of `raftmesh tap` (event type `request`).
 
     Attributes:
         time: When it began, in RFC 3339.
@@ -138,13 +138,13 @@ class TappedRequest(Model, frozen=True, kw_only=True):
 
 
 class TapStatus(Model, frozen=True):
-    """The `status` event of a tap.
+    """How much traffic the live stream of `raftmesh tap` covers (event type `status`).
 
     Attributes:
         proxies: The number of the service's connected proxies.
         tapped: How many of them log requests.
         share: The smallest fraction of its requests that one of them logs.
-        dropped: The total of requests that were left out to keep the rate.
+        dropped: The total number of requests that were omitted to stay within the stream's rate limit.
     """
 
     proxies: int
@@ -168,10 +168,10 @@ class LoadedDestination(Model, frozen=True):
 
 
 class ProxyLoading(Model, frozen=True):
-    """How and why a proxy loads its destinations.
+    """Whether a proxy gets the configuration for all destinations in advance or for each on first use, and why.
 
     Attributes:
-        destinations: The workload's learned destinations that the proxy may reach; empty if it loads all.
+        destinations: The destinations that the workload has called and the proxy may reach; empty if it loads all.
     """
 
     loading: Literal["All", "OnDemand"]

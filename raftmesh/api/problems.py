@@ -31,7 +31,7 @@ class FailingCall(Model, frozen=True):
 
 
 class Change(Model, frozen=True):
-    """The change of a resource in the commit `index`. Proxies join and leave.
+    """A change to a resource at the log index `index`. For a proxy, the action can be "joined" or "left".
 
     Attributes:
         display_name: The name that its author gave it; `name` has a suffix if it is a copy from another cluster.
@@ -89,7 +89,7 @@ class Diagnostic(Model, frozen=True, omit_defaults=True):
 
 
 class Diagnostics(Model, frozen=True):
-    """A list of diagnostics in a response of the API. `total` also counts those that the list has no room for."""
+    """A list of diagnostics in an API response. It may be truncated; `total` is its full length."""
 
     total: int
     items: list[Diagnostic]
@@ -106,7 +106,7 @@ PolicyState = Literal["Active", "Unused", "NoProxies", "Unresolved", "Overridden
 
 
 class StatusFinding(Model, frozen=True, omit_defaults=True):
-    """A diagnostic as a status shows it, without the subject.
+    """A problem or piece of advice in the status of a policy, route or gateway.
 
     Attributes:
         code: One of `mesh.analysis.codes.CODES`.
@@ -124,7 +124,7 @@ class StatusFinding(Model, frozen=True, omit_defaults=True):
 
 
 class PolicyStatus(Model, frozen=True):
-    """The status of one resource.
+    """Whether a policy, route or gateway has an effect, and at how many proxies.
 
     Attributes:
         state: "Unused" if it selects proxies, but none has the traffic that it is for; "Unknown" if it was too costly
@@ -170,7 +170,7 @@ class ExpiringCredential(Model, frozen=True):
 
 
 class ExpiringCredentials(Model, frozen=True):
-    """The most urgent expirations. `total` counts all."""
+    """The credentials that expire, the most urgent first. The list may be truncated; `total` is its full length."""
 
     total: int
     items: list[ExpiringCredential]

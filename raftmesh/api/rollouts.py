@@ -31,7 +31,7 @@ class NewCA(Model, frozen=True, forbid_unknown_fields=True):
 
 
 class StartRollout(Model, frozen=True, forbid_unknown_fields=True):
-    """The request for a new rollout.
+    """A request to start a CA rotation, or a migration to another certificate issuer.
 
     Attributes:
         type: "RestoreCA" returns zones to the CA of a restored Global.
@@ -62,19 +62,19 @@ class RolloutOptions(Model, frozen=True, forbid_unknown_fields=True):
 
 
 class SkipProxies(Model, frozen=True, forbid_unknown_fields=True):
-    """The proxies to continue without. Those that are not awaited at present are not skipped."""
+    """A request to continue a rollout without these proxies. It applies only to those that it is waiting for now."""
 
     proxies: tuple[str, ...]
 
 
 class SkippedProxies(Model, frozen=True):
-    """The proxies that a request has skipped."""
+    """The proxies that a rollout no longer waits for as a result of the request."""
 
     skipped: tuple[str, ...]
 
 
 class RolloutStep(Model, frozen=True):
-    """The name of a step, such as "trust", and what it achieves."""
+    """One phase of a rollout: its name, such as "trust", and a title, such as "all proxies trust both CAs"."""
 
     name: str
     title: str
@@ -100,7 +100,7 @@ class RolloutPlan(Model, frozen=True):
 
 
 class AwaitedProxy(Model, frozen=True):
-    """A proxy that has not acknowledged the current step. `id` identifies it in a request to skip it."""
+    """A proxy that has not applied the current step of a rollout. `id` identifies it in a request to skip it."""
 
     id: str
     mesh: str
@@ -193,7 +193,7 @@ class IdentityReadiness(Model, frozen=True):
 
 
 class TrustedDomain(Model, frozen=True):
-    """A MeshTrust."""
+    """The name of a MeshTrust, and the SPIFFE trust domain whose CAs it lists."""
 
     name: str
     trust_domain: str

@@ -58,7 +58,7 @@ class TokenRecord(Model, frozen=True, omit_defaults=True):
 
     Attributes:
         status: "active", "expired", "revoked" or "key-removed".
-        issuers: The users from whom it descends, beginning with the one who issued it.
+        issuers: The user who issued it, then the user who issued that user's token, and so on.
     """
 
     id: str
@@ -109,7 +109,7 @@ class RevokedTokens(Model, frozen=True, omit_defaults=True):
     """The result of a revocation.
 
     Attributes:
-        warnings: The access that remains.
+        warnings: Descriptions of any access that the revocation does not end.
         issued: The IDs of the revoked tokens that a user had issued; None if the request did not concern them.
     """
 
@@ -118,7 +118,7 @@ class RevokedTokens(Model, frozen=True, omit_defaults=True):
 
 
 class InstanceRevocation(Model, frozen=True, forbid_unknown_fields=True):
-    """The Dataplane to revoke. One that is gone needs its `zone`, and for a pod also `pod_uid`."""
+    """A request to revoke a Dataplane's certificates. A deleted one needs its `zone`, and if a pod, its `pod_uid`."""
 
     name: Annotated[str, Meta(min_length=1, max_length=253)]
     zone: _Name = ""
@@ -150,7 +150,12 @@ class InstanceRevoked(Model, frozen=True):
 
 
 class ReadmissionRequest(Model, frozen=True, forbid_unknown_fields=True):
-    """The expired tokens to accept for a while. `mesh` is "" for zone proxies. Without `ids`, nothing changes."""
+    """A request to accept expired proxy tokens again for a limited time.
+
+    Attributes:
+        mesh: The proxies' mesh, or "" for zone proxies.
+        ids: The IDs of the tokens. Without any, the expired tokens are only listed.
+    """
 
     mesh: _Name = ""
     ids: Annotated[tuple[str, ...], Meta(max_length=READMITTED_TOKENS_MAX)] = ()

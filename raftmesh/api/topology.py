@@ -97,11 +97,11 @@ class MeshSummary(Model, frozen=True):
 
 
 class MeshTopology(Model, frozen=True):
-    """The topology at a log index.
+    """All meshes, services, proxies and zone links at a log index.
 
     Attributes:
         zone: The responding zone; "" on Global.
-        since: The log index after which `proxies` changed; None if it has all proxies.
+        since: If set, `proxies` lists only those that changed after this log index.
         removed: The kind, mesh and name of the proxies that were removed after `since`.
     """
 

@@ -84,14 +84,14 @@ class Rates(Model, frozen=True):
 
 
 class RateSeries(Model, frozen=True):
-    """The mean rates in each step of `Traffic.series`."""
+    """The mean calls and errors per second in each interval of the time axis `Traffic.series`."""
 
     rate: tuple[float, ...]
     error_rate: tuple[float, ...]
 
 
 class Flow(Rates, frozen=True, kw_only=True):
-    """The fields that edges and inbounds share.
+    """The statistics common to the traffic between two services and to the traffic that one port receives.
 
     Attributes:
         versions: The rates by the `version` of the responding instance.
@@ -142,7 +142,11 @@ class InboundTraffic(Flow, frozen=True, kw_only=True):
 
 
 class ReportingGap(Model, frozen=True):
-    """A proxy whose traffic is unknown or incomplete. `why` is "capped", "lost" or "load-reports" for the latter."""
+    """A proxy whose traffic reports are missing or incomplete.
+
+    Attributes:
+        why: For incomplete reports, the reason: "capped", "lost" or "load-reports". It is empty for missing ones.
+    """
 
     type: str
     mesh: str
@@ -192,7 +196,7 @@ class Traffic(Model, frozen=True):
 
 
 class Coverage(Model, frozen=True):
-    """For how much of a period at least one proxy reported. `since` is the first report; None without any."""
+    """The part of a requested period for which traffic reports exist. `since` is the time of the first, or None."""
 
     requested_seconds: int
     observed_seconds: int
@@ -200,14 +204,14 @@ class Coverage(Model, frozen=True):
 
 
 class ObservedCall(ServiceCall, frozen=True):
-    """A call, with the times at which it was first and last seen."""
+    """A pair of caller and destination, with the times at which traffic between them was first and last seen."""
 
     first_seen: str | None
     last_seen: str | None
 
 
 class ObservedCalls(Model, frozen=True):
-    """The calls of a period. `warnings` has the reasons why some may be missing."""
+    """The pairs of caller and destination seen during a period. `warnings` says why some may be missing."""
 
     calls: list[ObservedCall]
     coverage: Coverage

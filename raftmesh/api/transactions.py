@@ -42,7 +42,7 @@ Operation = Put | Delete
 
 
 class Transaction(Model, frozen=True):
-    """Operations that are applied all or none."""
+    """Operations that are applied atomically: either all of them, or none."""
 
     operations: Sequence[Operation]
 
@@ -80,7 +80,7 @@ class Result(Model, frozen=True):
 
 
 class EndedCall(ServiceCall, frozen=True):
-    """A recent call that fails after a change. `rate` is per second, and `message` is a sentence for users."""
+    """Recent traffic between two services that a change breaks. `rate` is per second; `message` is for users."""
 
     rate: float
     last_seen: str | None
@@ -106,11 +106,14 @@ class UnidentifiedProxy(Model, frozen=True):
 
 
 class Written(Model, frozen=True):
-    """A committed transaction: its log index, which is the new version of its resources, and one result each.
+    """The result of a committed transaction.
 
     Attributes:
-        guard: If one was asked for, and the transaction changed something.
-        ended_calls, drains: As in `Plan`, as far as the limited check of a write has come.
+        index: Its log index, which is also the new version of each written resource.
+        guard: The state of its automatic rollback, if that was requested and the transaction changed something.
+        ended_calls: The recent calls that now fail. The check is limited in time and size, so some may be missing.
+        ended_calls_reason: Why `ended_calls` is incomplete, or "".
+        drains: Warnings about the open connections that the change closes.
     """
 
     index: int
@@ -142,7 +145,7 @@ class ProxyChange(Model, frozen=True):
 
 
 class Plan(Model, frozen=True):
-    """What a transaction would change in the state at `index`. Lists are limited; each `…_total` counts all.
+    """The result of a dry run at the log index `index`. Lists may be truncated; `…_total` is the full length.
 
     Attributes:
         proxies_reason: Why `proxies` is incomplete, or "".

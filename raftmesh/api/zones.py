@@ -11,7 +11,7 @@ from raftmesh.api.endpoint import NO_BODY, Empty, Endpoint, Model
 
 
 class UncopiedResource(Model, frozen=True):
-    """A resource that a link does not copy. `side` is the cluster that noticed: "here" or "peer"."""
+    """A resource that is not synchronized between a zone and Global. `side` noticed it: "here" or "peer"."""
 
     kind: str
     mesh: str
@@ -21,7 +21,7 @@ class UncopiedResource(Model, frozen=True):
 
 
 class HeldDifferences(Model, frozen=True):
-    """The differences of one kind that wait for an operator.
+    """The changes to one resource kind that a zone or Global does not accept until an operator confirms them.
 
     Attributes:
         deleted: How many of the `present` resources the peer lacks.
@@ -40,7 +40,9 @@ class HeldDifferences(Model, frozen=True):
 
 
 class LinkState(Model, frozen=True):
-    """The fields of a link's record that every user may read. Positions are log indexes; 0 if the peer runs Kuma.
+    """The state of the connection between a zone and Global, limited to the fields that every user may read.
+
+    Positions are log indexes; 0 if the peer runs Kuma.
 
     Attributes:
         language: "events" between raftmesh clusters, "kds" with Kuma.
@@ -151,7 +153,7 @@ class JoinedGlobal(Model, frozen=True):
 
 
 class JoinRequest(Model, frozen=True):
-    """How a zone reaches Global.
+    """A request to connect this zone to a Global control plane.
 
     Attributes:
         addresses: URLs with the scheme grpcs or grpc, which are tried in turn.
@@ -173,7 +175,11 @@ class ClusterId(Model, frozen=True):
 
 
 class ZoneCopies(Model, frozen=True):
-    """A zone's resources of one kind, from its previous Global. `removed` has the `mesh` and `name` of deleted ones."""
+    """A request to import a zone's resources of one kind from its previous Global control plane.
+
+    Attributes:
+        removed: The `mesh` and `name` of each resource that has been deleted there.
+    """
 
     kind: str
     resources: Sequence[Mapping[str, Any]] = ()
@@ -189,7 +195,7 @@ class RefusedCopy(Model, frozen=True):
 
 
 class StoredCopies(Model, frozen=True):
-    """The number of copies that changed, and those that were refused."""
+    """The result of importing a zone's resources: how many changed, and which ones were refused."""
 
     changed: int
     refused: list[RefusedCopy]

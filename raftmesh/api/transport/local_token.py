@@ -32,8 +32,13 @@ SocketAddress = Sequence[Any]  # host and port, as `getsockname` returns them
 
 
 class LocalAccess(NamedTuple):
-    """url: the base URL to which the token may be sent. token: "" if there is none. problem: why the token of a
-    replica on this machine cannot be used, with the remedy."""
+    """The result of looking for the administrator token of a replica on this machine.
+
+    Attributes:
+        url: The base URL to which the token may be sent.
+        token: The token, or "" if none is available.
+        problem: Why a local replica's token cannot be used, with the remedy, or "".
+    """
 
     url: str
     token: str = ""
@@ -50,7 +55,7 @@ def is_same_machine(client: SocketAddress, server: SocketAddress) -> bool:
 
 
 def proof(token: str, nonce: str, client: SocketAddress, server: SocketAddress) -> str:
-    """Evidence that the server of the connection between these addresses knows the token."""
+    """Return an HMAC that proves knowledge of the token, bound to a nonce and to both ends of one connection."""
     message = f"{nonce} {_ip(client)} {client[1]} {_ip(server)} {server[1]}"
     return hmac.new(token.encode(), message.encode(), "sha256").hexdigest()
 
@@ -65,7 +70,12 @@ def find_token(
 ) -> LocalAccess:
     """Return the local token of the replica at a base URL, if it runs on this machine and this user may read its file.
 
-    timeout_s: of each read. Raises OSError, HTTPException and ValueError if the server cannot be asked.
+    Args:
+        connect_s: The timeout for connecting, in seconds.
+        timeout_s: The timeout for each read, or None for no limit.
+
+    Raises:
+        OSError, HTTPException, ValueError: The request to the server failed.
     """
     parts, nonce = urlsplit(url), os.urandom(NONCE_BYTES).hex()
     connection = (
@@ -106,16 +116,18 @@ def find_token(
 
 
 def _offer(body: bytes) -> tuple[str, str] | None:
-    """The path and the proof in a response; None unless it names a file that can be a token file."""
+    """Return the token file's path and the proof from a response, or None if the response is invalid."""
     with contextlib.suppress(ValueError, RecursionError):
         match json.loads(body):
             case {"path": str(path), "proof": str(given)} if (path + given).isprintable():
+                # The server is not trusted yet, so it must not be able to make the client read arbitrary files.
                 return (path, given) if path.startswith("/") and path.endswith(f"/{FILE_NAME}") else None
     return None
 
 
 def _read(path: str) -> str:
-    """The token in a file; "" if it holds none. Raises OSError."""
+    """Return the token in a file, or "" if it holds none. Raise OSError if the file cannot be read."""
+    # The server chose this path. A link could lead to any file, and a FIFO or device could block the client.
     if not stat.S_ISREG(os.lstat(path).st_mode):
         return ""
     with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb", buffering=0) as file:

@@ -26,7 +26,7 @@ class ResponseTooLarge(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ApiResponse:
-    """A response. body: decoded JSON, or text."""
+    """An HTTP response from the API. `body` is the decoded JSON, or the text if it is not JSON."""
 
     status: int
     body: Any
@@ -41,7 +41,13 @@ class ApiResponse:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One server-sent event. name: snapshot, commit, bookmark or compacted. data: JSON."""
+    """One server-sent event.
+
+    Attributes:
+        name: The event type. For a watch, it is "snapshot", "commit", "bookmark" or "compacted".
+        index: The event's `id` field. For a watch, it is a log index.
+        data: The payload, as JSON text.
+    """
 
     name: str
     index: int
