@@ -217,9 +217,17 @@ def _identity_resources(
     if written is not None:
         return wanted | (shared_trusts(state, stored) if stored is not None else {})
     for trust in state.all("MeshTrust") if state.on_global else ():
-        if trust.labels.get(MANAGED_BY) == MANAGER and trust.name.startswith(f"{key.name}-of-"):
+        if trust.labels.get(MANAGED_BY) == MANAGER and _is_shared_trust_of(state, trust, key.name):
             wanted[trust.key] = None
     return wanted
+
+
+def _is_shared_trust_of(state: MeshState, trust: Resource, identity: str) -> bool:
+    """Return whether a MeshTrust is named IDENTITY-of-ZONE after this MeshIdentity."""
+    names = {identity, *(stored.name for stored in state.all("MeshIdentity"))}
+    candidates = [name for name in names if trust.name.startswith(f"{name}-of-")]
+    # "ca-of-shop-of-east" belongs to the identity "ca-of-shop" if that exists, and not to "ca".
+    return max(candidates, key=len, default="") == identity
 
 
 def _without(identity: Document, field: str) -> Document:
