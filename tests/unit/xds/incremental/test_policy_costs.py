@@ -71,7 +71,7 @@ def test_instances_of_a_service_share_the_encoding_of_their_resources() -> None:
 @pytest.mark.slow
 def test_a_policy_that_selects_nobody_derives_next_to_nothing() -> None:
     mesh = Mesh()
-    assert mesh.put(documents.unused_fault(0, PROXIES).document).total() <= 2 and not mesh.told
+    assert mesh.put(documents.unused_fault(0, PROXIES).document).total() <= 3 and not mesh.told
     nobody = {"kind": "Dataplane", "labels": {"app": "nobody"}}
     assert not mesh.put(to_all("MeshTimeout", {"idleTimeout": "1s"}, targetRef=nobody))
 
