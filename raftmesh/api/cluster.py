@@ -86,7 +86,7 @@ class LeaderTransfer(Model, frozen=True):
     to: _Required
 
 
-class NewMember(Model, frozen=True):
+class NewMember(Model, frozen=True, forbid_unknown_fields=True):
     """A request to add a replica that already has its certificate. If it `replaces` a dead voter, it is a voter."""
 
     id: _Required
@@ -95,7 +95,7 @@ class NewMember(Model, frozen=True):
     replaces: str = ""
 
 
-class ReplicaTokenRequest(Model, frozen=True):
+class ReplicaTokenRequest(Model, frozen=True, forbid_unknown_fields=True):
     """A request for a token with which one replica can join.
 
     Attributes:

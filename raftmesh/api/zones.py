@@ -152,7 +152,7 @@ class JoinedGlobal(Model, frozen=True):
     cluster: str
 
 
-class JoinRequest(Model, frozen=True):
+class JoinRequest(Model, frozen=True, forbid_unknown_fields=True):
     """A request to connect this zone to a Global control plane.
 
     Attributes:

@@ -38,7 +38,7 @@ from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftmesh.api.headers import INDEX_HEADER
-from raftmesh.api.transactions import COMMIT_TRANSACTION, Plan, Transaction, Written
+from raftmesh.api.transactions import COMMIT_TRANSACTION, Delete, Plan, Put, Transaction, Written
 from raftmesh.api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
 TITLE = "Could not process a transaction"
@@ -127,6 +127,7 @@ def _operation(given: Any, path: str, errors: list[FieldError]) -> Operation | N
         return None
     expect = _expect(given.get("ifVersion"), path, errors)
     if given.get("op") == "put":
+        errors += _unknown_fields(given, Put, path)
         resource = given.get("resource")
         flags = {name: given.get(name, True) for name in ("initialPolicies", "addLabels")}
         invalid = [name for name, value in flags.items() if not isinstance(value, bool)]
@@ -139,10 +140,20 @@ def _operation(given: Any, path: str, errors: list[FieldError]) -> Operation | N
             is_object = given.get("asKubectl") is True and "apiVersion" in resource
             return replace(put, from_kubernetes=True) if is_object else put
     elif given.get("op") == "delete":
+        errors += _unknown_fields(given, Delete, path)
         return _deletion(given, path, expect, errors)
     else:
         errors.append(FieldError(f"{path}.op", "must be put or delete"))
     return None
+
+
+def _unknown_fields(given: dict[str, Any], declaration: type[Put | Delete], path: str) -> list[FieldError]:
+    """Report an operation's first unknown field. Ignoring a misspelt `ifVersion` would make the write unconditional."""
+    known = ("op", *declaration.__struct_encode_fields__)
+    for name in given:
+        if name not in known:
+            return [FieldError(f"{path}.{name!s:.60}", f"unknown field; known: {', '.join(known)}")]
+    return []
 
 
 def _deletion(given: dict[str, Any], path: str, expect: Expect, errors: list[FieldError]) -> DeleteOp | None:

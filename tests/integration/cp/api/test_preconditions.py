@@ -149,6 +149,8 @@ async def test_documents_of_a_file_are_a_transaction(api: Api) -> None:
         ({"operations": [{"op": "delete", "type": "Nothing", "name": "x"}]}, "operations[0].type"),
         ({"operations": [{"op": "delete", "type": "Mesh", "name": 5}]}, "operations[0].name"),
         ({"operations": [{"op": "put", "resource": {}, "ifVersion": -1}]}, "operations[0].ifVersion"),
+        ({"operations": [{"op": "put", "resource": {}, "if_version": 1}]}, "operations[0].if_version"),
+        ({"operations": [{"op": "delete", "type": "Mesh", "name": "m", "if": 1}]}, "operations[0].if"),
     ],
 )
 async def test_operations_that_are_none(api: Api, body: Any, field: str) -> None:
