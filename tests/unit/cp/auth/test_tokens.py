@@ -23,7 +23,7 @@ from cp.auth.tokens import (
     user_claims,
     verify,
 )
-from mesh.signing_secrets import KNOWN_TO_ZONE
+from mesh.signing_secrets import KNOWN_TO_ZONE, LOCAL
 from mesh.view import View
 
 
@@ -111,3 +111,14 @@ def test_a_key_that_a_zone_also_has_is_recognized() -> None:
     shared = view_of([key_document(ZONE, PEM) | {"labels": {KNOWN_TO_ZONE: "east"}}])
     assert ZONE.known_to_zone(shared, "1") == "east"
     assert not ZONE.known_to_zone(shared, "2")
+
+
+def test_only_secrets_with_the_name_of_a_signing_key_verify_tokens() -> None:
+    others = [key_document(ZONE, PEM) | {"name": name} for name in ("1", f"{ZONE.prefix}-old")]
+    assert not ZONE.verifying(view_of(others), "1")
+
+
+def test_a_local_key_verifies_only_while_its_global_key_exists() -> None:
+    keys = view_of([key_document(ZONE, b"global"), key_document(ZONE.local, b"local")])
+    assert ZONE.verifying(keys, f"{LOCAL}-1-1") == [b"local"]
+    assert not ZONE.verifying(keys, f"{LOCAL}-1-2")

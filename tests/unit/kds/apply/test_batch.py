@@ -7,7 +7,9 @@ import pytest
 from chaos.builders import mesh, mesh_timeout
 from chaos.stored_resources import resource, view_of
 from kds.apply.batch import Batch, CopyChange, Unit, transactions, unit_of
+from kds.rules.held_changes import Age
 from kds.rules.incoming import FromGlobal, FromZone
+from mesh.documents.codec import decode, encode_value
 from raftstore.limits import TXN_PRECONDITIONS_MAX
 from raftstore.types import Absent, Delete, Exists, Key, Put, VersionIs
 
@@ -53,3 +55,13 @@ def test_only_the_global_control_plane_can_delete_a_mesh() -> None:
     assert on_global.is_global
     assert not on_global.deletes_mesh
     assert not on_global.units
+
+
+def test_a_resource_is_stored_with_the_label_of_its_zone_and_not_as_it_was_sent() -> None:
+    sent = decode(mesh_timeout("t"))
+    batch = Batch(view_of([mesh()]), FromZone("east", any_name=True))
+    assert batch.receive(sent, lambda new, old: Age(), encode_value(sent)) is None
+    (write,) = batch.units[0].writes
+    assert isinstance(write, Put)
+    assert b"east" in write.value
+    assert batch.size == len(write.value)

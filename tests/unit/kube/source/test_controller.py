@@ -438,3 +438,24 @@ async def test_an_object_that_loses_its_name_to_another_is_not_reported_as_store
         statuses = dict(world.cluster.patches)
         assert statuses["same"] == "stored"
         assert "the name belongs to" in statuses["rival"]
+
+
+@virtual_time
+async def test_a_new_log_does_not_skip_policies_while_the_api_server_is_unreachable() -> None:
+    async with running() as world:
+        await world.lead()
+        await world.list(MESHES, mesh())
+        for scope in "ab":
+            world.cluster.caches[POLICIES].set_problem(scope, Failure("unreachable", "timeout"))
+        await world.settle()
+        assert PODS not in world.cluster.caches
+
+
+@virtual_time
+async def test_nothing_is_deleted_for_a_cluster_that_lacks_the_restore_counter() -> None:
+    async with running() as world:
+        await world.start((policy("p"),))
+        world.cluster.position = None
+        await world.start()
+        assert world.names("MeshTimeout") == {"p"}
+        assert world.problems() == {"kubernetes-deletions-held"}
