@@ -170,6 +170,43 @@ def test_a_refusal_outlasts_the_api_server() -> None:
     run(scenario())
 
 
+def test_a_rejected_token_is_reviewed_again_only_after_a_pause() -> None:
+    async def scenario() -> None:
+        world = World()
+        headers = of_pod()
+        world.is_revoked = True
+        assert await world.verdict(headers) == "UNAUTHENTICATED"
+
+        world.is_revoked = False
+        await asyncio.sleep(PAUSE_S * 0.9)
+        assert await world.verdict(headers) == "UNAUTHENTICATED"
+        assert world.reviews == 1
+
+        await asyncio.sleep(PAUSE_S * 0.2)
+        assert await world.verdict(headers) == "admitted"
+        assert world.reviews == 2
+
+    run(scenario())
+
+
+def test_after_a_review_times_out_the_signature_decides_until_a_pause_ends() -> None:
+    async def scenario() -> None:
+        world = World()
+        world.is_away = True
+        assert await world.verdict(of_pod(jti="first")) == "admitted"
+
+        await asyncio.sleep(PAUSE_S * 0.9)
+        assert await world.verdict(of_pod(jti="second")) == "admitted"
+        assert world.reviews == 1
+
+        world.is_away = False
+        world.is_revoked = True
+        await asyncio.sleep(PAUSE_S * 0.2)
+        assert await world.verdict(of_pod(jti="third")) == "UNAUTHENTICATED"
+
+    run(scenario())
+
+
 def test_a_token_that_the_kubelet_cannot_replace_counts_at_the_address_of_its_pod() -> None:
     async def scenario() -> None:
         world, expired = World(), of_pod(exp=NOW)

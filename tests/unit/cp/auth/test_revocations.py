@@ -34,3 +34,9 @@ def test_only_tokens_that_expired_long_ago_are_dropped() -> None:
     known = Revocations().with_id("short", 100).with_id("unknown")
     assert known.pruned(99 + KEPT_S) == known
     assert known.pruned(100 + KEPT_S).encode() == b"unknown"
+
+
+def test_the_name_of_a_zone_covers_the_tokens_of_that_zone() -> None:
+    revocations = Revocations().with_name("east", 100)
+    assert revocations.covers({"Zone": "east", "iat": 100})
+    assert not revocations.covers({"Zone": "west", "iat": 100})

@@ -9,20 +9,23 @@ import jwt
 import pytest
 
 from chaos.stored_resources import view_of
-from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import (
+    LOGIN,
     ZONE,
     InvalidToken,
     NoSigningKey,
+    claims_if_signed,
     issue,
     key_document,
     new_key,
     of_dataplanes,
     read_public_key,
+    sign,
     time_for,
     user_claims,
     verify,
 )
+from cp.auth.tokens import USER as USER_KEYS
 from mesh.signing_secrets import KNOWN_TO_ZONE, LOCAL
 from mesh.view import View
 
@@ -34,6 +37,7 @@ def test_a_public_key_is_read_from_both_halves() -> None:
 
 NOW = 1_700_000_000
 PEM = new_key()
+OTHER_PEM = new_key()
 
 
 def secret(kind: str, name: str, data: bytes, mesh: str = "") -> dict[str, Any]:
@@ -65,7 +69,7 @@ def test_a_token_proves_its_claims_for_its_time() -> None:
 def test_the_highest_serial_signs_and_each_one_verifies() -> None:
     old = view(key_document(USER_KEYS, PEM, 2))
     token = issue(old, USER_KEYS, user_claims("a", []), NOW, 60)
-    both = view(key_document(USER_KEYS, PEM, 2), key_document(USER_KEYS, new_key(), 10))
+    both = view(key_document(USER_KEYS, PEM, 2), key_document(USER_KEYS, OTHER_PEM, 10))
     assert jwt.get_unverified_header(issue(both, USER_KEYS, user_claims("a", []), NOW, 60))["kid"] == "10"
     assert verify(both, USER_KEYS, token, NOW)["Name"] == "a"
     with pytest.raises(InvalidToken, match="no signing key with the key id '2'"):
@@ -82,7 +86,7 @@ def test_what_proves_nothing() -> None:
     )
     forged = jwt.encode({"Name": "root", "exp": NOW + 60}, "k" * 64, algorithm="HS256", headers={"kid": "1"})
     unsigned = jwt.encode({"Name": "root", "exp": NOW + 60}, None, algorithm="none", headers={"kid": "1"})
-    other = issue(view(key_document(USER_KEYS, new_key())), USER_KEYS, user_claims("a", []), NOW, 60)
+    other = issue(view(key_document(USER_KEYS, OTHER_PEM)), USER_KEYS, user_claims("a", []), NOW, 60)
     for bad in (forged, unsigned, other, token[:-4] + "AAAA", "", "a.b.c", "x" * 20_000):
         with pytest.raises(InvalidToken):
             verify(reader, USER_KEYS, bad, NOW)
@@ -122,3 +126,28 @@ def test_a_local_key_verifies_only_while_its_global_key_exists() -> None:
     keys = view_of([key_document(ZONE, b"global"), key_document(ZONE.local, b"local")])
     assert ZONE.verifying(keys, f"{LOCAL}-1-1") == [b"local"]
     assert not ZONE.verifying(keys, f"{LOCAL}-1-2")
+
+
+def test_a_token_is_checked_against_the_clusters_clock_and_not_the_machines() -> None:
+    year_3000_s = 32_503_680_000
+    token = sign(PEM, "1", user_claims("jane", []), year_3000_s, 60)
+    assert verify(View.empty(), USER_KEYS, token, year_3000_s, {"1": PEM})["Name"] == "jane"
+
+
+def test_a_token_that_was_signed_offline_may_name_an_audience() -> None:
+    token = sign(PEM, "1", {"Name": "jane", "aud": "mesh"}, NOW, 60)
+    assert verify(View.empty(), USER_KEYS, token, NOW, {"1": PEM})["Name"] == "jane"
+
+
+@pytest.mark.parametrize(("issuer", "remedy"), [(LOGIN, "raftmesh login"), ("other", "generate a new one")])
+def test_the_error_for_an_expired_token_says_how_to_replace_it(issuer: str, remedy: str) -> None:
+    token = sign(PEM, "1", {"Name": "jane", "iss": issuer}, NOW, 60)
+    with pytest.raises(InvalidToken, match=remedy):
+        verify(View.empty(), USER_KEYS, token, NOW + 3600, {"1": PEM})
+
+
+def test_every_candidate_key_is_tried() -> None:
+    for pems in ([PEM, OTHER_PEM, OTHER_PEM], [OTHER_PEM, PEM, OTHER_PEM], [OTHER_PEM, OTHER_PEM, PEM]):
+        # A new token each time, because verified signatures are cached.
+        token = sign(PEM, "1", user_claims("jane", []), NOW, 60)
+        assert claims_if_signed(token, pems).get("Name") == "jane"

@@ -147,6 +147,19 @@ def test_a_dead_endpoint_of_the_backup_does_not_replace_a_live_one() -> None:
     assert proxy.meets(scaled) is None and proxy.has_endpoint(3)
 
 
+def test_held_endpoints_withhold_their_own_cluster_and_no_other() -> None:
+    proxy = Reconnected([*BASE, backend(2)])
+    backup = [*BASE, backend(1), insight("backend-1", connected=False)]
+    assert proxy.meets(backup)
+
+    # The patch changes every cluster.
+    before = dict(proxy.envoy.resources[CLUSTER])
+    assert proxy.meets([*backup, PATCH])
+    after = proxy.envoy.resources[CLUSTER]
+    assert len(before) > 1
+    assert {name for name in before if after[name] == before[name]} == {"backend"}
+
+
 def test_a_held_proxy_needs_no_step_of_a_switch_that_it_has_made() -> None:
     proxy = Reconnected([*BASE, backend(1)])
     secured = {SECRET: {"mesh_ca:secret:default": encode(SECRET, "mesh_ca:secret:default", b"")}}

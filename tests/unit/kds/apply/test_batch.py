@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.builders import mesh, mesh_timeout
-from chaos.stored_resources import resource, view_of
+from chaos.builders import mesh, mesh_timeout, secret
+from chaos.stored_resources import resource, value_of, view_of
 from kds.apply.batch import Batch, CopyChange, Unit, transactions, unit_of
-from kds.rules.held_changes import Age
+from kds.rules.held_changes import Age, LinkHold
 from kds.rules.incoming import FromGlobal, FromZone
-from mesh.documents.codec import decode, encode_value
+from kds.rules.token_keys import public_key
+from mesh.resource import Resource
+from mesh.transactions import put_of
 from raftstore.limits import TXN_PRECONDITIONS_MAX
-from raftstore.types import Absent, Delete, Exists, Key, Put, VersionIs
+from raftstore.types import Absent, Delete, Exists, Key, Put, VersionIs, Write
+from tests.support.cp.proxies.server.stream_authorization import PEM
 
 KEY = Key("Secret", "default", "k" * 87)  # 100 bytes
 
@@ -58,10 +61,40 @@ def test_only_the_global_control_plane_can_delete_a_mesh() -> None:
 
 
 def test_a_resource_is_stored_with_the_label_of_its_zone_and_not_as_it_was_sent() -> None:
-    sent = decode(mesh_timeout("t"))
+    sent = resource(mesh_timeout("t"))
     batch = Batch(view_of([mesh()]), FromZone("east", any_name=True))
-    assert batch.receive(sent, lambda new, old: Age(), encode_value(sent)) is None
+    assert batch.receive(sent, lambda new, old: Age(), value_of(sent)) is None
     (write,) = batch.units[0].writes
     assert isinstance(write, Put)
     assert b"east" in write.value
     assert batch.size == len(write.value)
+
+
+def secret_from_global(name: str, value: bytes) -> Resource:
+    return resource(secret(name, value), is_global=True)
+
+
+def writes_for(sent: Resource, stored: Resource, hold: LinkHold | None = None) -> list[Write]:
+    """Return the writes that a zone commits atomically when it receives a resource from the global control plane."""
+    batch = Batch(view_of([mesh(), stored]), FromGlobal(), hold)
+    assert batch.receive(sent, lambda new, old: Age(), value_of(sent)) is None
+    (unit,) = batch.units
+    return unit.writes
+
+
+def test_the_revocations_of_a_restored_sender_are_written_together_with_the_stored_ones() -> None:
+    name = "dataplane-token-revocations-default"
+    hold = LinkHold(from_global=True)
+    hold.begin(is_behind=True)
+    writes = writes_for(secret_from_global(name, b"new"), secret_from_global(name, b"lost"), hold)
+    assert writes == [put_of(secret_from_global(name, b"lost,new"))]
+
+
+def test_a_public_signing_key_replaces_only_its_own_private_key() -> None:
+    private = secret_from_global("dataplane-token-signing-key-default-1", PEM)
+    public = public_key(private)
+    assert isinstance(public, Resource)
+    assert writes_for(public, private) == [put_of(public), Delete(Key(*private.key))]
+
+    unrelated = secret_from_global(private.name, b"another key")
+    assert writes_for(public, unrelated) == [put_of(public)]

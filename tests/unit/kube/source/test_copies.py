@@ -34,10 +34,13 @@ TIMEOUT = synced(mesh_timeout("t"))
 ZONE = synced({"type": "Zone", "name": "east"})
 
 
-def add_object(graph: Graph, translation: Translation, kind: str = "Custom") -> Source:
+def add_object(
+    graph: Graph, translation: Translation, kind: str = "Custom", lifecycle: Lifecycle = Lifecycle.WORKLOAD
+) -> Source:
     """Add a Kubernetes object with this translation. The list of its kind is not complete yet."""
     watch: Watch[Translation] = Watch(ApiKind("test", "v1", kind, kind.lower()), dict)
-    source = Source(Translator(watch=watch, translate=lambda obj, inputs: obj), Ref("", "object"))
+    translator = Translator(watch=watch, translate=lambda obj, inputs: obj, lifecycle=lifecycle)
+    source = Source(translator, Ref("", "object"))
     graph.objects[watch] = Objects(watch)
     graph.objects[watch].put(source.ref, "uid", translation)
     graph.translate(source, View.empty())
@@ -152,3 +155,23 @@ def test_default_policies_are_created_with_a_mesh_and_overwrite_nothing() -> Non
     add_object(graph, Translation([new], initial=[absent, present]))
     assert written(reconciled(graph, new, present)) == [("Mesh", "new"), ("MeshTimeout", "absent")]
     assert written(reconciled(graph, new, decode(mesh("new")))) == [("Mesh", "new")]
+
+
+@pytest.mark.parametrize(
+    ("lifecycle", "stored", "expected"),
+    [
+        pytest.param(Lifecycle.CONFIGURATION, [], 1, id="created"),
+        pytest.param(Lifecycle.CONFIGURATION, [decode(mesh_timeout("t"))], 1, id="taken-over"),
+        pytest.param(Lifecycle.CONFIGURATION, [synced(mesh_timeout("t", "9s"))], 0, id="edited"),
+        pytest.param(Lifecycle.WORKLOAD, [], 0, id="workload"),
+    ],
+)
+def test_only_newly_synced_configuration_counts_towards_the_restore_counter(
+    lifecycle: Lifecycle, stored: list[Resource], expected: int
+) -> None:
+    graph = Graph(config_of())
+    add_object(graph, Translation([TIMEOUT]), lifecycle=lifecycle)
+    view = View.of([MESH, *stored])
+    copies = Copies(config_of(), graph, view)
+    assert written(copies.reconcile(TIMEOUT.key, view, NOW))
+    assert copies.created == expected

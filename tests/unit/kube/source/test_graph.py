@@ -1,12 +1,16 @@
-"""A translation runs again when an object that it looked up changes, such as a revoked ReferenceGrant."""
+"""Cached translations follow the objects that they looked up, and share equal resources with the store."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from chaos.builders import mesh_timeout
 from cp.runtime.settings.schema import Config
 from kube.api.cache import Objects
 from kube.api.objects import NAMESPACE, Ref, Watch
 from kube.source.graph import Graph, Source
 from kube.source.translation import Inputs, Translation, Translator
+from mesh.documents.codec import decode
 from mesh.view import View
 
 TEAMS: Watch[str] = Watch(NAMESPACE, dict, indexes={"team": lambda team: (team,)})
@@ -28,3 +32,23 @@ def test_a_deletion_reaches_the_translations_that_still_depend_on_it() -> None:
     objects.put(deleted.ref, "2", None)
     graph.translate(deleted, View.empty())
     assert graph.affected_by(TEAMS, deleted.ref, "blue", None) == {kept}
+
+
+def test_sharing_memory_with_the_store_does_not_change_the_desired_resources() -> None:
+    first, second = (decode(mesh_timeout(name)) for name in ("first", "second"))
+    translator = Translator(watch=TEAMS, translate=lambda team, inputs: Translation([first, second]))
+    source = Source(translator, Ref("", "shop"))
+    graph = Graph(Config())
+    graph.objects[TEAMS] = Objects(TEAMS)
+    graph.objects[TEAMS].put(source.ref, "1", "blue")
+    graph.translate(source, View.empty())
+    desired, sibling = graph.translation(source).resources
+
+    outdated = replace(desired, spec=decode(mesh_timeout("first", "9s")).spec)
+    graph.share_memory(source, outdated)
+    assert graph.yielded(source, first.key) is desired
+
+    stored = replace(desired, version=7)
+    graph.share_memory(source, stored)
+    assert graph.yielded(source, first.key) is stored
+    assert graph.yielded(source, second.key) is sibling
