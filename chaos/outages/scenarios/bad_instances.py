@@ -72,6 +72,14 @@ def _check_even(rig: Rig, responders: Counter[str], backends: Sequence[Proxy], w
     rig.check(min(counts) > sum(counts) / len(counts) / 2, f"{when}, the load is uneven: {responders}")
 
 
+async def _failures_until_ejected(rig: Rig, web: Proxy, bad: Proxy) -> int:
+    failed = 0
+    while more := (await _responders(web, 20))[bad.name]:
+        failed += more
+        rig.check(failed <= FAILED_MAX, f"the bad instance still gets requests after {failed} errors")
+    return failed
+
+
 @scenario(BadInstancesAreAvoided, broken={"no-fallbacks": NO_FALLBACKS}, quick=True)
 async def instances_respond_with_errors(rig: Rig) -> str:
     """Without a control plane, one of two instances responds with 500, and recovers. Then every third request fails
@@ -80,10 +88,14 @@ async def instances_respond_with_errors(rig: Rig) -> str:
     await cluster.kill()
     bad = backends[0]
     bad.status = 500
-    failed = 0
-    while more := (await _responders(web, 20))[bad.name]:
-        failed += more
-        rig.check(failed <= FAILED_MAX, f"the bad instance still gets requests after {failed} errors")
+    failed = await _failures_until_ejected(rig, web, bad)
+
+    async def is_tried_again() -> bool:
+        return bad.name in await _responders(web, 4)
+
+    # This ejection follows the instance's return at once, and Envoy would delay it to merge both updates.
+    await until("the bad instance is tried again", is_tried_again, START_S, 0.01)
+    failed += await _failures_until_ejected(rig, web, bad)
     bad.status = 200
     await _until_all_respond(web, backends)
 

@@ -38,6 +38,8 @@ def edit_backend(draft: Draft, backend: Backend | External) -> None:
     _edit(draft, config_of(KIND, backend.configs))
     if isinstance(backend, Backend) and KIND.name in backend.fallbacks and "outlier_detection" in draft:
         _limit_ejection_time(draft["outlier_detection"])
+        # By default, an instance that returns and still fails would get requests for a second after its ejection.
+        draft.setdefault("common_lb_config", {})["update_merge_window"] = seconds(0)
 
 
 def _limit_ejection_time(detection: Draft) -> None:
