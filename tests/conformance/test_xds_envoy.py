@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import pytest
 import yaml
 
+from chaos import builders
 from chaos.stored_resources import unvalidated
 from cp.pki.certificates.x509 import Ca, Pair, new_ca
 from mesh.registry import KINDS as MESH_KINDS
@@ -101,9 +102,9 @@ def of_failover() -> Given:
     }
     outbound = [{"port": 10001, "tags": {"kuma.io/service": "api"}}]
     documents = [
-        documents_of.mesh(mtls=documents_of.MTLS),
-        documents_of.dataplane("web", 8080, networking={"outbound": outbound}),
-        documents_of.policy("MeshLoadBalancingStrategy", "mlbs", to=[to]),
+        builders.mesh(mtls=builders.MTLS),
+        builders.dataplane("web", 8080, networking={"outbound": outbound}),
+        builders.policy("MeshLoadBalancingStrategy", "mlbs", to=[to]),
         ingress("zi-1"),
     ]
     found = tuple(documents_of.resource(document, ZONE) for document in documents)
@@ -114,7 +115,7 @@ def of_resources(case: str, resources: Iterable[Resource]) -> Iterator[Given]:
     """The proxies among resources; meshes that are not among them are added."""
     by_key = {found.key: found for found in resources if found.kind in MESH_KINDS}
     for mesh in {key[1] for key in by_key if key[1]}:
-        by_key.setdefault(ResourceKey("Mesh", "", mesh), documents_of.resource(documents_of.mesh(mesh)))
+        by_key.setdefault(ResourceKey("Mesh", "", mesh), documents_of.resource(builders.mesh(mesh)))
     found = tuple(by_key.values())
     for kind, mesh, name in by_key:
         if kind in PROXIES:

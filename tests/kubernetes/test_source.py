@@ -135,7 +135,7 @@ async def test_an_api_server_that_is_away_or_forbids_a_list_deletes_nothing(scen
     await scene.apply(scene.policy("new"))
     await cp.stop()
     cp = await scene.start(cp.store)
-    assert cp.stored(*scene.key("global", scene.system)) and "unreachable" in await cp.http_errors()
+    assert cp.stored(*scene.key("global", scene.system)) and "unreachable" in await cp.problems()
 
     heal()
     assert f" in {scene.shop}" in (await cp.until_problems("forbidden"))["forbidden"]["message"]
