@@ -150,6 +150,7 @@ async def test_a_zone_leaves_and_joins_the_same_global_again(
     await on_global.delete(f"{path}/deleted")
     await eventually(lambda: not on_global.worker.live.view.get("ZoneInsight", "", "east").spec.is_online)
     ran = await cli(*join, api=zone)
+    assert ran.status == 0, ran.err
     assert "replaced by the version of Global: MeshRateLimit shop/changed-" in ran.out, ran.err
     await eventually(lambda: LINK_STATUS.get(zone.worker.live.view, "east").held)
     assert (await cli("confirm", "zone/east", "--yes", api=zone)).status == 0
