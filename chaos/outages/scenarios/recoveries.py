@@ -43,6 +43,13 @@ async def _zone_comes_back(rig: Rig, *, has_backup: bool) -> None:
     await global_.raftmesh("mesh", "rotate-ca", "--yes")
     await until("stock is denied", lambda: _is_denied(stock, "front"))
 
+    async def are_stopped_proxies_deleted() -> bool:
+        listed = str([await global_.call("GET", path) for path in ("/zone-ingresses", "/dataplanes")])
+        return first_ingress.name not in listed and former.name not in listed
+
+    # Otherwise Global has newer versions of them, and would need a second confirmation to give those up.
+    await watch_until(rig, "the stopped proxies are deleted", are_stopped_proxies_deleted)
+
     async def waits() -> bool:
         rig.check(await _is_denied(stock, "front"), "the wider permission has returned")
         return bool((await global_.call("GET", "/zone-links/west"))["awaitsTakeover"])
