@@ -16,7 +16,7 @@ from chaos.guarantees import Violation
 from chaos.outages.promises import CredentialsAreKept, NeverBackwards, UnreachableIsNotDead
 from chaos.outages.scenarios.restores import held, is_released, watch_until
 from chaos.outages.scenarios.unreachable import make_unreachable
-from chaos.workloads.dimensions import Credential
+from chaos.workloads.dimensions import Credential, Workload
 from raftmesh.demo.launcher import THIS_BUILD
 from tests.fault_matrix.scene import DAY_S, Scene, state_disk
 
@@ -202,6 +202,10 @@ async def disk_is_full(scene: Scene) -> None:
         for disk in (proxy.work_dir, state_disk(proxy)):
             await run("dd", "if=/dev/zero", f"of={disk}/filler", "bs=4k", "count=4096", check=False)
     await _reconnect_with_renewed_tokens(scene)
+    if scene.case.workload is Workload.PROXYLESS and "rotation" in scene.case.features:
+        # gRPC reads its certificate from a file, so the rotation rightly waits until there is space.
+        for proxy in scene.proxies:
+            (proxy.work_dir / "filler").unlink()
 
 
 @fault(CredentialsAreKept, token_lifetime_s=SHORT_TOKEN_S)
