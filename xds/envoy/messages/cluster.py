@@ -80,6 +80,7 @@ def with_checks(plain: Encoded, fallbacks: tuple[str, ...] = ()) -> Encoded:
     set_checks(message)
     if CIRCUIT_BREAKER in fallbacks:
         message.ClearField("outlier_detection")
+        message.common_lb_config.ClearField("update_merge_window")
         if LOAD_BALANCING in fallbacks and message.lb_policy == message.LEAST_REQUEST:
             message.ClearField("lb_policy")
             message.ClearField("least_request_lb_config")
