@@ -143,8 +143,7 @@ async def test_a_proxy_speaks_only_for_itself_in_printable_text(api: Api, channe
 
 async def test_the_runtime_needs_the_token_and_expires(api: Api, channel: grpc.aio.Channel) -> None:
     request, response = (
-        proto.msg(f"envoy.service.discovery.v3.DeltaDiscovery{each}")
-        for each in ("TappedRequest", "Response")
+        proto.msg(f"envoy.service.discovery.v3.DeltaDiscovery{each}") for each in ("Request", "Response")
     )
 
     async def opened(given: str) -> Any:
