@@ -9,7 +9,9 @@ plugins: [search]
 theme:
   name: material
   font: false
-  icon: {logo: material/hexagon-multiple}
+  # scripts/site_hooks.py adds this file, which is the web UI's.
+  logo: logo.svg
+  favicon: logo.svg
   features: [navigation.tabs, navigation.indexes, navigation.footer, navigation.prune, content.code.copy, search.highlight]
   palette:
   - {media: "(prefers-color-scheme: light)", scheme: default}

@@ -10,6 +10,7 @@ from typing import Any
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"
+LOGO = ROOT / "cp/ui/logo.svg"
 # Pages that convention keeps at the top of the repository.
 TOP_PAGES = {path.name: path for path in ROOT.glob("*.md") if path.name != "README.md"}
 
@@ -21,8 +22,9 @@ def on_config(config: Any) -> None:
 
 
 def on_files(files: Any, config: Any) -> None:
-    """Add the pages from the top of the repository."""
+    """Add the web UI's logo, and the pages from the top of the repository."""
     file_type = import_module("mkdocs.structure.files").File  # only installed for `make docs`
+    files.append(file_type.generated(config, LOGO.name, abs_src_path=str(LOGO)))
     for name, path in TOP_PAGES.items():
         files.append(file_type.generated(config, name, content=path.read_text().replace("](docs/", "](")))
 
