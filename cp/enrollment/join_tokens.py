@@ -149,6 +149,42 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     return Enrollment(issued, txn)
 
 
+def claim_use(reader: Reader, claims: Mapping[str, Any], limit: int, name: str, secret: str) -> Txn | None:
+    """Return the transaction that counts one use of a replica's or a zone's join token.
+
+    Args:
+        claims: The verified claims of the token.
+        limit: The number of uses that it allows.
+        secret: A random value that only the joining machine knows.
+
+    Returns:
+        None if this machine has already used the token under this name, and repeats its request.
+
+    Raises:
+        CannotEnroll: The token is used up, or another machine has used it under this name.
+    """
+    token_id = claims["jti"]
+    # No mesh has a colon in its name, so this is never the record of a proxy.
+    suffix = _digest(f"{token_id}:{name}")
+    holder = JOINED_NAME.get(reader, suffix)
+    if holder is not None and hmac.compare_digest(holder.secret, _digest(secret)):
+        return None
+    uses = JOIN_TOKEN_USES.get(reader, token_id) or JoinTokenUses(claims["exp"], 0)
+    if uses.count >= limit:
+        raise CannotEnroll(f"the join token has reached its limit of uses ({limit}); create another one")
+    if holder is not None:
+        raise CannotEnroll(f"another machine has already used the join token as {name!r}; create another one")
+    records = (
+        JOINED_NAME.resource(JoinedName(claims["exp"], token_id, _digest(secret), "", 0), suffix),
+        JOIN_TOKEN_USES.resource(JoinTokenUses(claims["exp"], uses.count + 1, limit), token_id),
+    )
+    return Txn(
+        writes=tuple(map(put_of, records)),
+        preconditions=tuple(require_unchanged(reader, record.key) for record in records),
+        cause=f"{name} joins: use {uses.count + 1} of {limit} of the join token {token_id}",
+    )
+
+
 def join_tokens_for(reader: Reader, mesh: str, name: str, now_s: float) -> Iterator[str]:
     """Yield the IDs of the valid join tokens with uses left that the machine of this name may have."""
     tokens = (token for token in ISSUED_TOKEN.values(reader) if (token.type, token.mesh) == ("join", mesh))

@@ -45,6 +45,8 @@ ADMINISTRATORS_BOUND = Record("administrators-bound", bool)
 KEYS_RESTORED = Record("keys-restored.", bool)
 # By a hash of the certificate: the self-signed certificate of a single replica and its key, as PEM, for backups.
 SERVER_CERTIFICATE = Record("server-certificate-", str)
+# By node ID: the URL of each of a replica's servers (cp/enrollment/addresses.py).
+REPLICA_URLS = Record("replica-urls.", dict[str, str], unreadable=None, cached=64)
 # By a hash of the key of the resource that cannot be derived (mesh/quarantine/failures.py).
 FAILURE = Record("failure.", Failure, unreadable=None, cached=256)
 # By the id of a token: its claims, issuers and last renewal (cp/auth/issued/).
@@ -59,7 +61,8 @@ GUARD_PLAN = Record("guard-plan.", GuardPlan, unreadable=None, cached=32)
 # --- proxies -----------------------------------------------------------------------------------
 # By the id of a join token (cp/enrollment/join_tokens.py).
 JOIN_TOKEN_USES = Record("enrollment-uses-", JoinTokenUses)
-# By a hash of the mesh and the name of a proxy that has joined with such a token.
+# By a hash of the mesh and the name of a proxy that has joined with such a token; for a replica or a zone, by a hash
+# of the token's ID and the name.
 JOINED_NAME = Record("enrollment-name-", JoinedName)
 # By hashes of the mesh and the ID of a token: why it was last refused (cp/proxies/server/refusals.py).
 REFUSAL = Record("refusal.", Refusal, unreadable=None, cached=1024)

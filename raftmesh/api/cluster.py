@@ -14,7 +14,11 @@ _Required = Annotated[str, Meta(min_length=1)]
 
 
 class ClusterMember(Model, frozen=True, kw_only=True):
-    """One replica, as the responding replica sees it. The fields are those of `raftstore.port.Member`."""
+    """One replica, as the responding replica sees it. Most fields are those of `raftstore.port.Member`.
+
+    Attributes:
+        api_address: The URL of its API over TLS; "" if it has published none.
+    """
 
     id: str
     address: str
@@ -24,6 +28,7 @@ class ClusterMember(Model, frozen=True, kw_only=True):
     wanted: str = ""
     release: str | None = None
     version: int | None = None
+    api_address: str = ""
 
 
 class ClusterStatus(Model, frozen=True, kw_only=True):

@@ -29,6 +29,7 @@ from cp.api.schemas import (
 )
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import USER, read_revocations
+from cp.enrollment.addresses import published_url
 from cp.http_errors import Problem, not_valid
 from cp.net.request_body import read_json
 from cp.pki.certificates.kept_certificate import kept_certificate
@@ -107,6 +108,7 @@ async def get_cluster(context: Context) -> ClusterStatus:
             wanted=member.wanted,
             release=member.release or None,
             version=member.version or None,
+            api_address=published_url(context.live.view, member.id, "api"),
         )
         for member in status.members
     ]

@@ -14,9 +14,9 @@ from collections.abc import Iterator
 
 from aiohttp import web
 
-from cp.api.administration.tokens import issued_token
 from cp.api.context import Context
 from cp.api.issued_tokens.recording import record_login
+from cp.api.issued_tokens.signing import issued_token
 from cp.api.requests.quota import Quota
 from cp.api.routing import Reply, route
 from cp.api.schemas import describe_json, schema_of

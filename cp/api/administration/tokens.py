@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
 import re
 from collections.abc import Callable
@@ -12,31 +11,26 @@ import orjson
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.issued_tokens.recording import TITLE, default_lifetime_s, issuers_claim, record_issue
+from cp.api.issued_tokens.recording import TITLE, default_lifetime_s
+from cp.api.issued_tokens.signing import recorded_token
 from cp.api.requests.auth import user_of
-from cp.api.requests.consistency import synced_view
 from cp.api.routing import Json, route
 from cp.api.schemas import DURATION, FLAG, TEXT, array, describe_media, obj, one_of
 from cp.auth.builtin_roles import group_errors
-from cp.auth.issued.records import record_of, with_signing_key
 from cp.auth.proxy_binding import bound_claims, grants, services_of
 from cp.auth.proxy_claims import GATEWAY, IN_ZONE
-from cp.auth.revocations import ISSUERS
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
     USER,
     ZONE,
     Keys,
-    NoSigningKey,
     dataplane_claims,
-    issue,
     of_dataplanes,
-    unverified_claims,
     user_claims,
     zone_claims,
 )
-from cp.auth.users import AUTHENTICATED, User, own_meshes
+from cp.auth.users import AUTHENTICATED, User
 from cp.enrollment.join_tokens import (
     NAME_PREFIX,
     TOKEN_VALID_S,
@@ -48,16 +42,13 @@ from cp.enrollment.join_tokens import (
     join_claims,
 )
 from cp.http_errors import Problem
-from cp.limits import INDEX_WAIT_S
 from cp.net.request_body import read_object
 from cp.runtime.settings.federation import is_federated
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
-from mesh.features import Feature
 from mesh.formats.durations import parse_lifetime_s
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, ZONE_PROXY_TYPES
 from mesh.resource import Resource
-from mesh.view import View
 
 T = TypeVar("T")
 
@@ -232,9 +223,7 @@ async def who_am_i(request: web.Request, context: Context) -> Json:
 async def _token_response(
     request: web.Request, context: Context, keys: Keys, claims: dict[str, Any], valid_s: float
 ) -> web.Response:
-    token = await issued_token(context, keys, claims | {ISSUERS: issuers_claim(request, context)}, valid_s)
-    record = with_signing_key(context.live.view, record_of(unverified_claims(token)), token)
-    await record_issue(request, context, record)
+    token = await recorded_token(request, context, keys, claims, valid_s)
     return web.Response(text=token, content_type="text/plain")
 
 
@@ -269,41 +258,6 @@ def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any
         user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims), claims["Name"]
     )
     return claims
-
-
-async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], valid_s: float) -> str:
-    """Return a new token, which the caller must record. Raises Problem (404) without a signing key.
-
-    Raises Problem (409) for a token whose limits an older replica would ignore.
-    """
-    hides_meshes = own_meshes(User("", tuple(claims.get("Groups", ())))) is not None
-
-    def issued(view: View) -> str:
-        if hides_meshes and (refusal := Feature.HIDDEN_MESHES.refusal(view)):
-            raise Problem(409, TITLE, f"groups: {refusal}")
-        try:
-            return issue(view, keys, claims, int(context.live.clock.now()), valid_s)
-        except NoSigningKey as error:
-            raise Problem(404, "Signing Key not found", str(error)) from error
-
-    await _wait_for_key(context, keys)
-    # The mesh may have been created a moment ago, through another replica.
-    return await context.resources.check_with_view(issued)
-
-
-async def _wait_for_key(context: Context, keys: Keys) -> None:
-    """Wait for the cluster's own keys, which are generated in its first seconds; a mesh is created with its key,
-    but a zone generates its local one after it has received the mesh."""
-    live, clock = synced_view(context), asyncio.get_running_loop().time
-    if keys != USER and is_federated(context.config, live.view):
-        if not keys.shared_serials(live.view):
-            return
-        keys = keys.local
-    elif keys.mesh:
-        return
-    deadline = clock() + INDEX_WAIT_S
-    while not keys.exist(live.view) and clock() < deadline:
-        await live.wait_for(live.index + 1, deadline - clock())
 
 
 class _Body:

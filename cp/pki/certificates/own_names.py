@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import array
+import contextlib
 import fcntl
 import ipaddress
 import socket
@@ -32,6 +33,30 @@ def own_names() -> list[str]:
             continue  # the kernel has no such protocol
     names = [hostname] if hostname.isascii() and hostname != "localhost" else []
     return ["localhost", *names, *sorted(found)]
+
+
+def source_address(destination: str) -> str:
+    """Return the address from which this host reaches another, or "" without a route. No packet is sent."""
+    try:
+        family, kind, _, _, target = socket.getaddrinfo(destination, 9, type=socket.SOCK_DGRAM)[0]
+        with socket.socket(family, kind) as unused:
+            unused.connect(target)
+            return str(unused.getsockname()[0])
+    except OSError:
+        return ""
+
+
+def default_address() -> str:
+    """Return the address of the default route, else that of the first interface, else the loopback address."""
+    # These networks are reserved for documentation, so only a default route leads there.
+    candidates = [source_address("203.0.113.1"), source_address("2001:db8::1")]
+    with contextlib.suppress(OSError):
+        candidates += _ipv4()
+        candidates += _ipv6()
+    for address in map(ipaddress.ip_address, filter(None, candidates)):
+        if not address.is_loopback and not address.is_link_local:
+            return str(address)
+    return "127.0.0.1"
 
 
 def _ipv4() -> Iterator[str]:

@@ -1,0 +1,126 @@
+"""The URLs at which clients, proxies and zones reach each replica. Every member publishes its own in the log."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from fnmatch import fnmatch
+from pathlib import Path
+from typing import Literal, get_args
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from cp.pki.certificates.own_names import default_address
+from cp.pki.certificates.server_tls import existing_files, server_files, trust_anchors
+from cp.pki.certificates.x509 import host_names
+from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
+from cp.runtime.reconciliation.reconciler import Result, Writes
+from cp.runtime.settings.api_server import Https
+from cp.runtime.settings.proxies import DpServer
+from cp.runtime.settings.schema import Config, GlobalKds
+from mesh.reader import Reader
+from mesh.records import REPLICA_URLS
+from mesh.transactions import put_of
+from mesh.view import View
+from raftstore.net.certificates import LOCAL_HOSTS
+from raftstore.port import Store
+
+Server = Literal["api", "proxies", "kds"]
+
+_ALL_INTERFACES = ("", "0.0.0.0", "::")
+
+
+def host_port(host: str, port: int) -> str:
+    """Return HOST:PORT, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def configured_host(config: Config) -> str:
+    """Return the host at which the settings say that other replicas reach this one, or ""."""
+    raft = config.raft
+    peers = dict(peer.split("=", 1) for peer in raft.peers)
+    address = raft.advertise or peers.get(raft.node_id) or raft.listen
+    host = address.rpartition(":")[0].strip("[]")
+    return "" if host in _ALL_INTERFACES else host
+
+
+def own_url(config: Config, server: Server) -> str:
+    """Return the URL of one of this replica's servers, or "" if it does not run. Reads its certificate."""
+    settings = _settings_of(config, server)
+    if isinstance(settings, GlobalKds):
+        scheme = "grpcs" if settings.tls_enabled else "grpc"
+        port = settings.grpc_port
+        is_running = config.mode == "global"
+    else:
+        scheme = "https"
+        port = settings.port
+        is_running = settings.enabled if isinstance(settings, Https) else config.mode == "zone"
+    if not is_running:
+        return ""
+    hosts = [host for host in (settings.interface, configured_host(config)) if host not in _ALL_INTERFACES]
+    hosts = hosts or [default_address()]
+    files = existing_files(config, settings.tls_cert_file, settings.tls_key_file)
+    host = _certified_host(hosts, files[0], config.raft.node_id) if files else hosts[0]
+    path = config.api_server.base_path.rstrip("/") if server == "api" else ""
+    return f"{scheme}://{host_port(host, port)}{path}"
+
+
+def published_url(reader: Reader, node_id: str, server: Server) -> str:
+    """Return the URL of a member's server, or "" if it has published none."""
+    return (REPLICA_URLS.get(reader, node_id) or {}).get(server, "")
+
+
+async def replica_urls(config: Config, store: Store, reader: Reader, server: Server) -> list[str]:
+    """Return the URLs of one server on all members: this replica, then the connected ones. Raises StoreError."""
+    status = await store.status()
+    others = [member for member in status.members if member.id != status.id and member.wanted != "removed"]
+    others.sort(key=lambda member: not member.connected)
+    urls = [await asyncio.to_thread(own_url, config, server)]
+    urls += [published_url(reader, member.id, server) for member in others]
+    return list(dict.fromkeys(filter(None, urls)))
+
+
+def server_ca(config: Config, server: Server) -> str:
+    """Return the certificates (PEM) by which clients verify one of this replica's servers. Reads files."""
+    settings = _settings_of(config, server)
+    certificate, _ = server_files(config, settings.tls_cert_file, settings.tls_key_file)
+    # An operator's file may contain the private key, too.
+    anchors = x509.load_pem_x509_certificates(trust_anchors(config, certificate))
+    return "".join(anchor.public_bytes(Encoding.PEM).decode() for anchor in anchors)
+
+
+def _settings_of(config: Config, server: Server) -> Https | DpServer | GlobalKds:
+    if server == "api":
+        return config.api_server.https
+    return config.dp_server if server == "proxies" else config.multizone.global_.kds
+
+
+def _certified_host(hosts: list[str], certificate: Path, node_id: str) -> str:
+    """Return the first host that clients can verify. An operator's own certificate may only have a DNS name."""
+    names: list[str] = []
+    with contextlib.suppress(OSError, ValueError):
+        names = host_names(x509.load_pem_x509_certificate(certificate.read_bytes()))
+    certified = [host for host in hosts if any(fnmatch(host, name) for name in names)]
+    public_names = [name for name in names if name not in (*LOCAL_HOSTS, node_id) and "*" not in name]
+    return (certified or public_names or hosts)[0]
+
+
+async def publish(context: Context, key: None, view: View, now: float) -> Result:
+    """Write this replica's URLs to the log if they have changed."""
+    config = context.config
+    node_id = config.raft.node_id
+    urls = {server: await asyncio.to_thread(own_url, config, server) for server in get_args(Server)}
+    if REPLICA_URLS.get(view, node_id) == urls:
+        return None
+    return Writes((put_of(REPLICA_URLS.resource(urls, node_id)),), (), f"{node_id} publishes its addresses")
+
+
+CONTROLLER = Controller(
+    name="replica-addresses",
+    resync=single_key,
+    reconcile=publish,
+    runs_on=Placement.FIRST_WORKER,
+    enabled=lambda config: bool(config.raft.tls_dir),
+    needs_current_view=True,
+)
