@@ -56,6 +56,9 @@ OPA_FEATURE = "feature-opa-agent"
 NAMES_ON_DEMAND_FEATURE = "feature-names-on-demand"
 # The address of the control planes is that of a load balancer, such as a Service of Kubernetes.
 BALANCED_FEATURE = "feature-load-balanced-control-plane"
+# The runner learns the replicas at REPLICAS_PATH, and updates the endpoints of its Envoy (dp/discovery).
+DISCOVERY_FEATURE = "feature-replica-discovery"
+REPLICAS_PATH = "/runner/replicas"
 # Only if the host redirects its traffic: Kuma's control plane would take that for granted.
 REDIRECTION_FEATURE = "feature-transparent-proxy-in-dataplane-metadata"
 
@@ -231,12 +234,12 @@ async def enroll(options: Options, join_token: str, secret: str, clock: Callable
         text = " ".join(response.text.split())[:1000] if response.status != 200 else ""
         if response.status in (404, 405):
             raise _TokenRefused(
-                "--join-token-file: Kuma and older releases of raftmesh do not support join tokens"
+                f"{options.join_option}: Kuma and older releases of raftmesh do not support join tokens"
             )
         if response.status == 401:
-            raise _TokenRefused(f"--join-token-file: the token was refused: {text}")
+            raise _TokenRefused(f"{options.join_option}: the token was refused: {text}")
         if response.status in (*_FINAL, 409):
-            raise BootstrapRefused(f"--join-token-file: {text}")
+            raise BootstrapRefused(f"{options.join_option}: {text}")
         if response.status != 200 or not is_token(response.text):
             raise _Retry(f"status {response.status}: {text[:200]}")
         return response.text
@@ -257,7 +260,7 @@ async def _from_any(
     while True:
         errors: dict[str, Exception] = {}
         context = tls_context(options) if options.ca_file else context
-        for address in options.cp_addresses:
+        for address in options.current_addresses():
             try:
                 return await ask(context, address)
             except (Failed, _Retry, _WrongPort) as error:
@@ -277,9 +280,14 @@ async def _from_any(
             raise BootstrapRefused("; ".join(reasons))
         pause_s = backoff.failed()
         if clock() + pause_s > deadline:
+            suspect = (
+                "that it runs, and that no firewall blocks its port"
+                if options.issuer_file
+                else "--cp-address"
+            )
             raise NoControlPlane(
                 f"{what}: no control plane returned one within {options.bootstrap_timeout_s:g} s; "
-                f"check --cp-address ({'; '.join(reasons)})"
+                f"check {suspect} ({'; '.join(reasons)})"
             )
         log.warning("%s: not received yet, retrying in %.1f s: %s", what, pause_s, "; ".join(reasons))
         await asyncio.sleep(pause_s)
@@ -292,7 +300,8 @@ async def fetch_or_cached(options: Options, envoy_version: str, cached: Bootstra
     """
     context, is_refused = tls_context(options), False
     asked = [
-        asyncio.create_task(_request(context, each, options, envoy_version)) for each in options.cp_addresses
+        asyncio.create_task(_request(context, address, options, envoy_version))
+        for address in options.current_addresses()
     ]
     try:
         for response in asyncio.as_completed(asked, timeout=PATIENCE_S):
@@ -337,6 +346,11 @@ def _speaks_no_tls(error: Exception) -> bool:
 def _unverified(errors: Mapping[str, Exception], options: Options) -> str:
     """The message if the certificate of no control plane can be verified, with the remedy."""
     reasons = "; ".join(f"{address}: {_verify_message(error)}" for address, error in errors.items())
+    if options.issuer_file and options.enrolls and options.ca_cert:
+        return (
+            f"{options.join_option}: the certificate at these addresses is not from the token's cluster, or not valid "
+            f"for them; generate a new join token, or correct --cp-address ({reasons})"
+        )
     remedy = (
         "check that --ca-cert-file contains the CA of the control plane's certificate, and that the certificate is "
         "valid for the host of --cp-address"

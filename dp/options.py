@@ -21,6 +21,7 @@ from mesh.formats.yaml_loader import YamlError, load
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 
 if TYPE_CHECKING:
+    from dp.discovery.known_replicas import KnownReplicas
     from dp.otel.environment import Variables
     from dp.transparent_proxy.settings import Settings
 
@@ -48,6 +49,9 @@ class Options:
     redirection_documents (files), redirection_variables and given_dns_port. overrides_dataplane: whether the control
     plane is to use the ports of `redirection` instead of the Dataplane's.
     token: as it was given. token_file, join_token_file: absolute paths, or "". state_dir: for the renewed token.
+    join_token: one that is in no regular file; "" if the proxy enrolled earlier and has none at hand.
+    replicas: those learned from `cp_addresses`, which change while the runner runs; None without discovery.
+    issuer_file: keeps the control plane's addresses and CA for the next start; None if flags name them.
     access_log_dir: absolute path of the directory in which policies may write logs; "" to leave it to the settings.
     access_log_bytes: the limit of each file of access logs, 0 for none.
     opa_path: "" for `opa` in PATH, if there is one.
@@ -72,6 +76,9 @@ class Options:
     token: str = ""
     token_file: str = ""
     join_token_file: str = ""
+    join_token: str | None = None
+    replicas: KnownReplicas | None = None
+    issuer_file: Path | None = None
     state_dir: Path | None = None
     work_dir: Path = Path("/nonexistent")
     access_log_dir: str = ""
@@ -118,10 +125,24 @@ class Options:
         return self.work_dir / TOKEN
 
     @property
+    def enrolls(self) -> bool:
+        """Whether the proxy's token comes from a join token."""
+        return bool(self.join_token_file) or self.join_token is not None
+
+    @property
+    def join_option(self) -> str:
+        """The flag that messages about the join token name."""
+        return "--join-token-file" if self.join_token_file else "--join-token"
+
+    @property
     def may_resolve_names(self) -> bool:
         """Whether the proxy is redirected, or its stored Dataplane may say so at any time."""
         is_stored = self.resource is None and self.proxy_type == SIDECAR
         return self.redirection is not None or (is_stored and bool(self.dns_port))
+
+    def current_addresses(self) -> tuple[str, ...]:
+        """Return the URLs of the control planes to use now."""
+        return self.replicas.addresses if self.replicas else self.cp_addresses
 
     def current_token(self) -> str:
         """Return the token to present now; the given one if no runner has written that file."""

@@ -19,6 +19,7 @@ import re
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qs
 
@@ -42,7 +43,7 @@ _TRAFFIC: Final = (
     r"/stats?filter=^(listener\..*\.downstream_(cx_total|rq_completed)|http\..*\.downstream_rq_active)$"
 )
 _VALIDATION: Final = "cp_validation_ctx"
-_SECRET_TYPE: Final = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
+SECRET_TYPE: Final = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
 
 
 @dataclass(slots=True)
@@ -120,6 +121,29 @@ def _liveness(envoy: Address | None) -> ServerResponse:
     return ServerResponse(200, "LIVE\n")
 
 
+def watch_validation_context(
+    bootstrap: dict[str, Any], path: Path
+) -> tuple[dict[str, Any] | None, list[dict[str, Any]]]:
+    """Edit a bootstrap so that Envoy reads from a file how it verifies the control planes.
+
+    Returns:
+        The secret that belongs into the file, or None if the bootstrap has none; and the clusters that use it.
+    """
+    static = bootstrap.get("staticResources", {})
+    secret = next((secret for secret in static.get("secrets", ()) if secret["name"] == _VALIDATION), None)
+    if secret is None:
+        return None, []
+    static["secrets"].remove(secret)
+    clusters = []
+    for cluster in static.get("clusters", ()):
+        context = cluster.get("transportSocket", {}).get("typedConfig", {}).get("commonTlsContext", {})
+        reference = context.get("validationContextSdsSecretConfig", {})
+        if reference.get("name") == _VALIDATION:
+            reference["sdsConfig"] = {"pathConfigSource": {"path": str(path)}}
+            clusters.append(cluster)
+    return secret, clusters
+
+
 class TrustedCa:
     """Lets Envoy verify the control planes with the CA that the pod has now, instead of the one at its start."""
 
@@ -132,16 +156,9 @@ class TrustedCa:
     def attach(self, bootstrap: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the bootstrap that takes the CA from a file that Envoy watches, and write it. Raises Unwritable."""
         edited = copy.deepcopy(dict(bootstrap))
-        static = edited.get("staticResources", {})
-        secret = next((each for each in static.get("secrets", ()) if each["name"] == _VALIDATION), None)
+        secret, _ = watch_validation_context(edited, self._path)
         if secret is None or self._options.current_ca() is None:
             return bootstrap
-        static["secrets"].remove(secret)
-        for cluster in static.get("clusters", ()):
-            context = cluster.get("transportSocket", {}).get("typedConfig", {}).get("commonTlsContext", {})
-            reference = context.get("validationContextSdsSecretConfig", {})
-            if reference.get("name") == _VALIDATION:
-                reference["sdsConfig"] = {"pathConfigSource": {"path": str(self._path)}}
         self._secret = secret
         self._write()
         return edited
@@ -161,7 +178,7 @@ class TrustedCa:
         if pem is None or pem == self._written:
             return False
         context = self._secret["validationContext"] | {"trustedCa": {"inlineString": pem.decode()}}
-        resource = {"@type": _SECRET_TYPE, "name": _VALIDATION, "validationContext": context}
+        resource = {"@type": SECRET_TYPE, "name": _VALIDATION, "validationContext": context}
         write_private(self._path, json.dumps({"resources": [resource]}).encode())
         self._written = pem
         return True

@@ -114,7 +114,7 @@ class Reports:
         self._unknown_name = unknown_name
         self._opa_error = opa_error
         self._context = tls_context(options)
-        self._addresses = list(options.cp_addresses)
+        self._last_address = ""
 
     async def deregister(self, timeout_s: float) -> bool:
         """Have the proxy taken out of the endpoints. Returns whether that was recorded; a failure is logged."""
@@ -205,7 +205,8 @@ class Reports:
         report["unknownName"] = re.sub("[^!-~]", "?", self._unknown_name())[:253]
         report["opaError"] = re.sub("[^ -~]", "?", self._opa_error())[:400]
         errors: list[NotRecorded] = []
-        requests = (self._ask(address, report) for address in list(self._addresses))
+        addresses = sorted(options.current_addresses(), key=lambda address: address != self._last_address)
+        requests = (self._ask(address, report) for address in addresses)
         async with aclosing(hedge(requests, HEDGE_S)) as results:
             async for result in results:
                 if isinstance(result, Recorded):
@@ -224,7 +225,7 @@ class Reports:
         if response.status == 200:
             with contextlib.suppress(ValueError, KeyError, TypeError):
                 document = json.loads(response.body)
-                self._addresses.sort(key=lambda each: each != address)
+                self._last_address = address
                 return Recorded(str(document["state"]), list(map(int, document["refusedPorts"])))
         text = " ".join(response.text.split())[:200]
         if response.status in (404, 405):

@@ -13,7 +13,7 @@ import signal
 import socket
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
@@ -21,6 +21,8 @@ from typing import Any, Final
 from dp.control_plane import Bootstrap, with_admin_port
 from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
+from dp.discovery.envoy_files import EnvoyFiles
+from dp.discovery.polling import ReplicaPoller
 from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address, parse_bootstrap
 from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S, Deregister, drain, drain_inbounds, no_deregistration
@@ -127,6 +129,7 @@ async def _serve(options: Options, signals: Signals) -> None:
             trusted = TrustedCa(options)
             config = trusted.attach(config)
             stack.callback(asyncio.ensure_future(trusted.follow()).cancel)
+        config = await _follow_replicas(options, config, stack)
         async with services(options, directory, bootstrap, address, redirection, readiness) as opa_problem:
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
@@ -146,6 +149,18 @@ async def _serve(options: Options, signals: Signals) -> None:
             start = partial(launcher.start, config)
             await _run_envoy(options, start, admin, refusal, signals, reports.deregister)
             await launcher.handovers.wait(stopping.result())
+
+
+async def _follow_replicas(
+    options: Options, config: Mapping[str, Any], stack: contextlib.AsyncExitStack
+) -> Mapping[str, Any]:
+    """Return Envoy's bootstrap; with discovery, one whose replicas are kept current until the stack is closed."""
+    if options.replicas is None:
+        return config
+    files = EnvoyFiles(options)
+    config = await files.attach(config)
+    stack.callback(asyncio.ensure_future(ReplicaPoller(options).run(files.update)).cancel)
+    return config
 
 
 async def _run_envoy(

@@ -46,6 +46,7 @@ K8S_NAMESPACE = "k8s.kuma.io/namespace"
 
 SERVICE_TAG = "kuma.io/service"
 PROTOCOL_TAG = "kuma.io/protocol"
+TARGET_PORT_TAG = "raftmesh.io/target-port"
 EXTERNAL_SERVICE_TAG = "kuma.io/external-service-name"
 ZONE_TAG = "kuma.io/zone"
 
@@ -72,6 +73,16 @@ def namespace_in(labels: Mapping[str, str]) -> str:
 def section_of(name: str | None, port: int) -> str:
     """The value by which `sectionName` and KRIs refer to a port, inbound or listener: its name, or else its number."""
     return name or str(port)
+
+
+def target_port_of(tags: Mapping[str, str], port: int) -> int:
+    """Return the number by which a MeshService's `targetPort` refers to an inbound with these tags and this port.
+
+    The tag lets instances of one service listen on different ports, as they must on one machine (ADR 193).
+    """
+    text = tags.get(TARGET_PORT_TAG, "")
+    is_port = text.isascii() and text.isdecimal() and len(text) <= 5 and 0 < int(text) <= 65535
+    return int(text) if is_port else port
 
 
 class ResourceKey(NamedTuple):

@@ -97,7 +97,7 @@ def is_online(ctx: Context, mesh: str, name: str) -> bool | None:
 
 def _serves(ready: list[Inbound], ports: Ports) -> bool:
     """Whether there is a ready inbound for each port, at least one if no ports are given."""
-    served = {key for inbound in ready for key in (inbound.port, inbound.name)}
+    served = {key for inbound in ready for key in (inbound.target_port, inbound.name)}
     return bool(ready) and all(port in served for port in ports)
 
 

@@ -117,7 +117,7 @@ def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
     if not service and dataplane.spec.services:
         return None
     inbounds = _inbounds(dataplane, service)
-    ports = {inbound.port: _port(inbound) for inbound in inbounds}
+    ports = {inbound.target_port: _port(inbound) for inbound in inbounds}
     if not ports:
         return None
     spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
@@ -135,8 +135,8 @@ def _inbounds(dataplane: Resource[Dataplane], service: str) -> list[Inbound]:
 
 def _port(inbound: Inbound) -> Port:
     return Port(
-        port=inbound.port,
+        port=inbound.target_port,
         name=inbound.section,
-        target_port=inbound.port,
+        target_port=inbound.target_port,
         app_protocol=inbound.app_protocol,
     )

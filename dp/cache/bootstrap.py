@@ -42,7 +42,7 @@ def control_planes_in(bootstrap: Mapping[str, Any], urls: Sequence[str]) -> Cont
             raise LookupError("delta xDS")
         service = ads["grpcServices"][0]
         if google := service.get("googleGrpc"):
-            addresses = [_address(f"//{google['targetUri']}")]
+            addresses = [host_and_port(f"//{google['targetUri']}")]
             ca = google["channelCredentials"]["sslCredentials"]["rootCerts"]
         else:
             cluster = {each["name"]: each for each in static["clusters"]}[service["envoyGrpc"]["clusterName"]]
@@ -55,11 +55,12 @@ def control_planes_in(bootstrap: Mapping[str, Any], urls: Sequence[str]) -> Cont
         raise BadInput(
             f"--cache-dir: the control plane's bootstrap has no {error}; omit the option"
         ) from None
-    given = list(map(_address, urls))
+    given = list(map(host_and_port, urls))
     return ControlPlanes(given if set(addresses) <= set(given) else addresses, pem)
 
 
-def _address(url: str) -> tuple[str, int]:
+def host_and_port(url: str) -> tuple[str, int]:
+    """Return the host and the port of a control plane's URL."""
     parts = urlsplit(url)
     return parts.hostname or "", parts.port or 443
 

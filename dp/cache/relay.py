@@ -16,7 +16,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from dp.cache.bootstrap import RETRY_S_MAX, ControlPlanes, control_planes_in, point_at_relay, report_headers
+from dp.cache.bootstrap import (
+    RETRY_S_MAX,
+    ControlPlanes,
+    control_planes_in,
+    host_and_port,
+    point_at_relay,
+    report_headers,
+)
 from dp.cache.mirror import Replay, Request, epoch_note
 from dp.cache.store import Cache
 from dp.control_plane import Bootstrap
@@ -221,6 +228,7 @@ class Upstream:
         self._addresses = list(control_planes.addresses)
         random.shuffle(self._addresses)
         self._next: dict[str, deque[tuple[str, int]]] = {}
+        self._replicas = options.replicas
         self._token = options.current_token
         self._channel: Channel | None = None
 
@@ -228,7 +236,7 @@ class Upstream:
         """Pass one of CALLS on. All go to one control plane, on one connection, until one fails. Raises RpcError."""
         request = await envoy.recv_message() or b""
         if self._channel is None:
-            addresses = self._next.setdefault("calls", deque(self._addresses))
+            addresses = self._rotation("calls")
             addresses.rotate(-1)
             self._channel = Channel(tcp(*addresses[0]), self._credentials)
         channel = self._channel
@@ -249,7 +257,7 @@ class Upstream:
     @contextlib.asynccontextmanager
     async def stream(self, method: str) -> AsyncIterator[Stream]:
         """A stream to the first control plane that can be reached. Raises RpcError, also when the block is left."""
-        addresses = self._next.setdefault(method, deque(self._addresses))
+        addresses = self._rotation(method)
         reasons = []
         for host, port in list(addresses):
             addresses.rotate(-1)
@@ -265,6 +273,15 @@ class Upstream:
                     yield stream
                     return
         raise RpcError(UNAVAILABLE, "; ".join(sorted(reasons)))
+
+    def _rotation(self, purpose: str) -> deque[tuple[str, int]]:
+        """Return the control planes in the order in which one kind of call tries them."""
+        if self._replicas is not None:
+            current = list(map(host_and_port, self._replicas.addresses))
+            if set(current) != set(self._addresses):
+                self._addresses = random.sample(current, len(current))
+                self._next.clear()
+        return self._next.setdefault(purpose, deque(self._addresses))
 
     def _headers(self) -> dict[str, str]:
         token = self._token()

@@ -18,6 +18,7 @@ from functools import partial
 from typing import Final
 
 from dp.control_plane import PATIENCE_S, enroll
+from dp.credentials.issuer import save_issuer
 from dp.credentials.renewal import Outcome, Renewer, TokenResponse
 from dp.credentials.state import State, StateFile
 from dp.errors import BadInput, RunnerError, Unwritable
@@ -25,6 +26,7 @@ from dp.options import Options, token_in_file
 from dp.workdir import write_token
 from mesh.proxies.types import SIDECAR
 from mesh.tasks.backoff import Backoff
+from raftmesh.api.transport.join_token import credential_of
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -71,6 +73,10 @@ class Credential:
             return "check the pod's service account, or recreate the pod"
         if options.join_token_file:
             return f"replace {options.join_token_file} with a new token from `raftmesh generate join-token`"
+        if options.enrolls:
+            return "restart the proxy with --join-token and a new token from `raftmesh generate join-token`"
+        if options.issuer_file:
+            return "restart the proxy, which then asks the API for a new token"
         kind = "dataplane" if options.proxy_type == SIDECAR else "zone"
         if options.token_file:
             return (
@@ -84,7 +90,7 @@ class Credential:
     async def obtain(self) -> str:
         """Return the token to start with: the kept one if it descends from the given one. Raises RunnerError."""
         self._state = self._kept = self._file.load()
-        if not self._options.join_token_file:
+        if not self._options.enrolls:
             self._state = self._newest_of(self._options.token)
         elif not self._state.token or await self._must_enroll_again():
             await self._enroll(self._options)
@@ -99,7 +105,7 @@ class Credential:
 
     def _can_enroll_after(self, response: TokenResponse) -> bool:
         """Another join token may mend any refusal; the one that was used only an expiry."""
-        if response.outcome is not Outcome.REFUSED or not self._options.join_token_file:
+        if response.outcome is not Outcome.REFUSED or not self._options.enrolls:
             return False
         return bool(self._given() if EXPIRED in response.text else self._replacement())
 
@@ -148,6 +154,8 @@ class Credential:
     def _given(self) -> str:
         """The token or join token in the given file; "" if it has none."""
         options = self._options
+        if options.join_token or (options.enrolls and not options.join_token_file):
+            return options.join_token or ""
         try:
             token = token_in_file(options.token_file or options.join_token_file, "token:")
         except BadInput as error:
@@ -161,11 +169,16 @@ class Credential:
 
     async def _enroll(self, options: Options) -> None:
         """Exchange the join token. The secret is saved first: a lost response costs no use. Raises RunnerError."""
-        join_token = token_in_file(options.join_token_file, "--join-token-file", may_be_pipe=True)
+        if not options.join_token and not options.join_token_file:
+            raise BadInput(f"token: the state directory no longer has this proxy's token; {self.remedy}")
+        join_token = options.join_token or token_in_file(
+            options.join_token_file, "--join-token-file", may_be_pipe=True
+        )
         if not self._state.secret:
             self._state = replace(self._state, secret=os.urandom(32).hex())
         self._save()
-        token = await enroll(options, join_token, self._state.secret, time.monotonic)
+        token = await enroll(options, credential_of(join_token), self._state.secret, time.monotonic)
+        save_issuer(options)
         self._state = State(_digest(join_token), token, self._state.secret)
         self._save()
         log.info("token: %r has joined mesh %r, and has a token of its own", options.name, options.mesh)

@@ -47,7 +47,8 @@ class Renewer:
 
     async def renew(self, token: str) -> TokenResponse:
         """Return the first token that a control plane returns, which may be the same; otherwise the best reason."""
-        urls = random.sample(self._options.cp_addresses, len(self._options.cp_addresses))
+        addresses = self._options.current_addresses()
+        urls = random.sample(addresses, len(addresses))
         responses: list[TokenResponse] = []
         async with aclosing(hedge((self._ask(url, token) for url in urls), HEDGE_S)) as results:
             async for response in results:

@@ -59,7 +59,7 @@ class StateFile:
         states = [State()]
         for place in self._places:
             try:
-                kept = json.loads(_read(place))
+                kept = json.loads(read_own_file(place))
                 source, token, secret = (str(kept[each]) for each in ("source", "token", "secret"))
                 states.append(State(source, token, secret, float(kept["saved_s"])))
             except FileNotFoundError:
@@ -100,8 +100,8 @@ class StateFile:
             log.info("token: is kept in %s", place.path)
 
 
-def _read(place: Place) -> bytes:
-    """Raises OSError, ValueError. The directory of a token file may be open to other users."""
+def read_own_file(place: Place) -> bytes:
+    """Read a state file, whose directory may be open to other users. Raises OSError, ValueError."""
     status = place.path.lstat()
     if not stat.S_ISREG(status.st_mode) or status.st_uid != os.geteuid():
         raise ValueError("it is not a regular file owned by this user")

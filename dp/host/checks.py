@@ -48,6 +48,25 @@ def route_to(cp_address: str) -> Route:
     return Route(own, own == address[0])
 
 
+def routes_to(cp_addresses: Iterable[str]) -> list[Route]:
+    """Return the routes to the control planes that have one. Raises BadInput if none has."""
+    routes = []
+    errors = []
+    for address in cp_addresses:
+        try:
+            routes.append(route_to(address))
+        except BadInput as error:
+            errors.append(str(error))
+    if not routes:
+        raise BadInput("; ".join(errors))
+    return routes
+
+
+def own_address(cp_addresses: Iterable[str]) -> str:
+    """Return this host's address towards the control planes, preferably not loopback. Raises BadInput."""
+    return next((route.own for route in routes_to(cp_addresses) if not is_loopback(route.own)), "127.0.0.1")
+
+
 def is_loopback(address: str) -> bool:
     """Return whether only this host reaches the address."""
     with contextlib.suppress(ValueError):

@@ -56,6 +56,7 @@ class Installation:
     )
     drain_time_s: float = 30.0
     has_cache: bool = True
+    discovers_replicas: bool = False
     root: Path = Path("/")
 
     def path(self, path: Path) -> Path:
@@ -114,6 +115,8 @@ def write_files(wanted: Installation) -> None:
     run += ["--dataplane-file", f"{DIRECTORY}/dataplane.yaml", "--dataplane-token-file", f"{DIRECTORY}/token"]
     run += ["--transparent-proxy-config", settings_path, "--drain-time", f"{wanted.drain_time_s:g}s"]
     run += _prepare_cache(wanted)
+    if wanted.discovers_replicas:
+        run.append("--discover-replicas")
     if wanted.ca_cert is not None:
         run += ["--ca-cert-file", f"{DIRECTORY}/ca.pem"]
         _write(directory / "ca.pem", wanted.ca_cert.decode())

@@ -17,6 +17,7 @@ from dp.cache.relay import Upstream
 from dp.control_plane import RENEWAL_FEATURE, Bootstrap, fetch_bootstrap
 from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
+from dp.discovery.polling import ReplicaPoller
 from dp.envoy.admin import parse_bootstrap
 from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S
 from dp.errors import BadInput, BootstrapRefused
@@ -74,6 +75,8 @@ async def serving(options: Options) -> AsyncIterator[Relay]:
         await credential.start()
         stack.callback(asyncio.ensure_future(credential.run()).cancel)
         config = with_new_run_id(_confirmed(await fetch_bootstrap(options, "", time.monotonic)), private)
+        if options.replicas is not None:
+            stack.callback(asyncio.ensure_future(ReplicaPoller(options).run()).cancel)
         node = _node(config["node"], is_serving=await is_still_serving(private))
         relay = Relay(node, _Connections(config, options).stream, shared)
         relay.on_listeners = partial(remember_servers, private)

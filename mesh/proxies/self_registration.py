@@ -17,7 +17,7 @@ from msgspec.structs import replace as changed
 from mesh.admission.labels import PROXY_TYPE, ZONE_EGRESS_LISTENER, ZONE_INGRESS_LISTENER
 from mesh.documents.codec import to_document
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.resource import ENV, MESH, ORIGIN, PROTOCOL_TAG, PROXYLESS, ZONE, Resource
+from mesh.resource import ENV, MESH, ORIGIN, PROTOCOL_TAG, PROXYLESS, TARGET_PORT_TAG, ZONE, Resource
 
 Pair = tuple[str, str]
 
@@ -79,7 +79,9 @@ LABELS: Mapping[str, Rule] = MappingProxyType(
 )
 """The labels that need no token: the write replaces or refuses other values than the control plane's, unless the proxy
 sets them."""
-TAGS: Mapping[str, Rule] = MappingProxyType({ZONE: Rule.CONTROL_PLANE, PROTOCOL_TAG: Rule.PROXY})
+TAGS: Mapping[str, Rule] = MappingProxyType(
+    {ZONE: Rule.CONTROL_PLANE, PROTOCOL_TAG: Rule.PROXY, TARGET_PORT_TAG: Rule.PROXY}
+)
 """The same for tags."""
 
 

@@ -168,7 +168,7 @@ def _offers(proxy: Resource, group: str, *, only_ready: bool) -> Iterator[set[Pa
     for inbound in networking.inbound:
         counts = inbound.is_ready if only_ready else inbound.state != "Ignored"
         if counts and _group(proxy, inbound.service) == group:
-            yield labels | set((inbound.tags or {}).items()) | {("", str(inbound.port))}
+            yield labels | set((inbound.tags or {}).items()) | {("", str(inbound.target_port))}
 
 
 def _is_selected(reader: Reader, mesh: str, group: str, pair: Pair) -> bool:

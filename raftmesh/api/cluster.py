@@ -56,6 +56,23 @@ class ClusterStatus(Model, frozen=True, kw_only=True):
     pending: str | UnsetType = UNSET
 
 
+class ClusterAddresses(Model, frozen=True, kw_only=True):
+    """The response of `GET /cluster/addresses`.
+
+    Attributes:
+        api: The base URL of each replica's API over HTTPS.
+        api_ca_cert: The CA (PEM) that verifies the APIs.
+        proxies: The URL of each replica's data-plane port.
+        proxies_ca_cert: The CA (PEM) that verifies the data-plane ports.
+    """
+
+    cluster_id: str
+    api: list[str]
+    api_ca_cert: str
+    proxies: list[str]
+    proxies_ca_cert: str
+
+
 class Check(Model, frozen=True):
     """The result of one check. `name` says what was checked; unless the status is ok, `message` has the remedy."""
 
@@ -141,6 +158,7 @@ class DiscardedRecords(Model, frozen=True):
 
 
 GET_CLUSTER = Endpoint("GET /cluster", NO_BODY, ClusterStatus)
+GET_ADDRESSES = Endpoint("GET /cluster/addresses", NO_BODY, ClusterAddresses)
 GET_CHECKS = Endpoint("GET /cluster/checks", NO_BODY, ReplicaChecks)
 GET_PROGRESS = Endpoint("GET /cluster/progress", NO_BODY, ClusterProgress)
 TRANSFER_LEADER = Endpoint("POST /cluster/transfer-leader", LeaderTransfer, ClusterStatus)

@@ -29,7 +29,7 @@ from cp.api.schemas import (
 )
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import USER, read_revocations
-from cp.enrollment.addresses import published_url
+from cp.enrollment.addresses import published_url, replica_urls, server_ca
 from cp.http_errors import Problem, not_valid
 from cp.net.request_body import read_json
 from cp.pki.certificates.kept_certificate import kept_certificate
@@ -44,12 +44,14 @@ from mesh.records.tokens import IssuedToken
 from raftmesh.api.cluster import (
     ADD_MEMBER,
     CREATE_REPLICA_TOKEN,
+    GET_ADDRESSES,
     GET_CLUSTER,
     GET_PROGRESS,
     PROMOTE_MEMBER,
     REMOVE_MEMBER,
     TAKE_SNAPSHOT,
     TRANSFER_LEADER,
+    ClusterAddresses,
     ClusterMember,
     ClusterProgress,
     ClusterStatus,
@@ -126,6 +128,20 @@ async def get_cluster(context: Context) -> ClusterStatus:
         stale_reason=context.live.stale_reason,
         members=members,
         version=cluster_version(context.live.view),
+    )
+
+
+@route(GET_ADDRESSES, right=Right.READ, scope=Scope.SHARED, tag="cluster")
+async def get_addresses(context: Context) -> ClusterAddresses:
+    """The URLs at which clients and proxies reach each replica, and the CAs that verify them."""
+    config = context.config
+    view = context.live.view
+    return ClusterAddresses(
+        cluster_id=(await context.store.status()).cluster_id,
+        api=await replica_urls(config, context.store, view, "api"),
+        api_ca_cert=await asyncio.to_thread(server_ca, config, "api"),
+        proxies=await replica_urls(config, context.store, view, "proxies"),
+        proxies_ca_cert=await asyncio.to_thread(server_ca, config, "proxies"),
     )
 
 

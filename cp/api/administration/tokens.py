@@ -11,6 +11,7 @@ import orjson
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.issued_tokens import join_tokens
 from cp.api.issued_tokens.recording import TITLE, default_lifetime_s
 from cp.api.issued_tokens.signing import recorded_token
 from cp.api.requests.auth import user_of
@@ -144,9 +145,11 @@ async def issue_join_token(request: web.Request, context: Context) -> web.Respon
     )
     token_valid_s = token_valid_s or default_lifetime_s(context, user, TOKEN_VALID_S)
     join = Join(claims, token_valid_s, uses, prefix, config.multizone.zone.name)
-    return await _token_response(
-        request, context, of_dataplanes(claims["Mesh"]), join_claims(join), valid_s or VALID_S
+    keys = of_dataplanes(claims["Mesh"])
+    token = await join_tokens.issue_join_token(
+        request, context, "proxy", keys, join_claims(join), valid_s or VALID_S
     )
+    return web.Response(text=token, content_type="text/plain")
 
 
 @route(

@@ -143,7 +143,9 @@ class Names:
                 continue
             if not {*selector.tags, *selector.labels} <= pairs or selector.name not in ("", dataplane.name):
                 continue
-            for service_port in (each for each in facts.ports if each.target in (port, inbound.section)):
+            for service_port in (
+                each for each in facts.ports if each.target in (inbound.target_port, inbound.section)
+            ):
                 yield Target(
                     facts.kind, mesh, facts.display_name, facts.namespace, service_port.number, self._zone, ""
                 )

@@ -19,7 +19,7 @@ from typing import Any
 
 import yaml
 
-from dp.control_plane import BALANCED_FEATURE
+from dp.control_plane import BALANCED_FEATURE, DISCOVERY_FEATURE
 from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
 from dp.envoy.token_file import TAP, token_filters
@@ -112,13 +112,18 @@ class Parameters:
         return "system_ads" if NAMING_FEATURE in self.features else "ads_cluster"
 
     @property
+    def replicas(self) -> int:
+        """The number of control planes to prepare for. A runner that discovers them may find a full cluster later."""
+        return max(len(self.addresses), 3 if DISCOVERY_FEATURE in self.features else 1)
+
+    @property
     def reports_cluster(self) -> str:
         """For the reports of health and traffic. In the ADS cluster, each would go to the next control plane, on a
         connection of its own."""
         if BALANCED_FEATURE in self.features:
             return REPORTS_CLUSTER
         reports = self.load_reports or self.stats_interval_s
-        return REPORTS_CLUSTER if reports and len(self.addresses) > 1 else self.ads_cluster
+        return REPORTS_CLUSTER if reports and self.replicas > 1 else self.ads_cluster
 
     @property
     def access_log_cluster(self) -> str:
@@ -201,11 +206,11 @@ def _calls_service(p: Parameters) -> dict[str, Any]:
         INTERVAL_HEADER: f"{p.stats_interval_s:g}",
     }
     named = [{"key": key, "value": value} for key, value in headers.items()]
-    if "envoyGrpc" in service and len(p.addresses) > 1:
+    if "envoyGrpc" in service and p.replicas > 1:
         # Without a quorum all replicas are ejected, and each attempt goes to a random one.
         service["retryPolicy"] = {
             "retryOn": "connect-failure",
-            "numRetries": 4 * len(p.addresses),
+            "numRetries": 4 * p.replicas,
             "retryBackOff": {"baseInterval": "0.025s", "maxInterval": "0.250s"},
         }
     return service | {"initialMetadata": [*service.get("initialMetadata", ()), *named], "timeout": "10s"}

@@ -25,6 +25,7 @@ from cp.proxies.server.refusals import Refusals
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from mesh.resource import Resource, ResourceKey
+from raftmesh.api.transport.join_token import credential_of
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from xds.server.addresses import plain_address
@@ -54,7 +55,8 @@ class Enroller:
 
     async def handle(self, request: web.Request) -> web.Response:
         """Return the HTTP handler."""
-        token = token_in(request.headers)
+        # A runner of an earlier release sends the whole join token.
+        token = credential_of(token_in(request.headers))
         mesh = str(unverified_claims(token).get("Mesh", ""))
         name = ""
 

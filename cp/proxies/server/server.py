@@ -23,6 +23,7 @@ from cp.proxies.server.balance import Balancer, send_away_while_cut_off
 from cp.proxies.server.bootstrap import Bootstrap, Settings
 from cp.proxies.server.enrollment import Enroller
 from cp.proxies.server.refusals import RecordingAuthenticator, Refusals
+from cp.proxies.server.replica_list import ReplicaList
 from cp.proxies.server.runner_reports import RunnerReports
 from cp.proxies.server.stream_authorization import BootstrapAdmission, TokenAdmission
 from cp.proxies.server.token_renewal import TokenRenewal
@@ -196,6 +197,10 @@ class Proxies:
         app.middlewares.append(_audit_refusals(RefusalLog()))
         app.add_routes(Enroller(self._config, self._store, self._live, self.refusals).routes())
         app.add_routes(RunnerReports(self._store, self._live, self._admission).routes())
+        replicas = ReplicaList(
+            self._config, self._store, self._live, self._admission.token_id, self._connections
+        )
+        app.add_routes(replicas.routes())
         self._server = DpServer(
             self._ads,
             app,

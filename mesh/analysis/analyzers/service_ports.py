@@ -68,7 +68,7 @@ def _ports(dataplane: Resource[Dataplane]) -> dict[str, set[int]]:
     ports: dict[str, set[int]] = {}
     for inbound in dataplane.spec.networking.inbound if dataplane.spec.networking is not None else ():
         if inbound.service and inbound.state != "Ignored":
-            ports.setdefault(inbound.service, set()).add(inbound.port)
+            ports.setdefault(inbound.service, set()).add(inbound.target_port)
     return ports
 
 

@@ -14,7 +14,7 @@ from mesh.kinds import checks
 from mesh.kinds.base import Duration, Labels, Model, Tags, UInt32
 from mesh.kinds.checks import Errors
 from mesh.kinds.common import EnvoyAdmin, Loading
-from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG, section_of
+from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, TARGET_PORT_TAG, ZONE_TAG, section_of, target_port_of
 
 InboundState = Literal["Ready", "NotReady", "Ignored"]
 
@@ -75,6 +75,11 @@ class Inbound(Model):
     def app_protocol(self) -> str:
         """The protocol of the application: that of the field, else of the tag, else tcp."""
         return self.protocol or (self.tags or {}).get(PROTOCOL_TAG) or "tcp"
+
+    @property
+    def target_port(self) -> int:
+        """The number by which a MeshService refers to it: the tag `raftmesh.io/target-port`, or else the port."""
+        return target_port_of(self.tags or {}, self.port)
 
     @property
     def section(self) -> str:
@@ -290,6 +295,8 @@ def _inbound(path: str, inbound: Inbound, networking: Networking) -> Errors:
         yield FieldError(checks.key(f"{path}.tags", SERVICE_TAG), "tag has to exist")
     if PROTOCOL_TAG in tags and (error := checks.protocol_error(tags[PROTOCOL_TAG])):
         yield FieldError(checks.key(f"{path}.tags", PROTOCOL_TAG), f'tag "{PROTOCOL_TAG}" {error}')
+    if TARGET_PORT_TAG in tags and not target_port_of(tags, 0):
+        yield FieldError(checks.key(f"{path}.tags", TARGET_PORT_TAG), "must be a port between 1 and 65535")
     yield from checks.tag_set(f"{path}.tags", tags)
     if inbound.protocol and (error := checks.protocol_error(inbound.protocol)):
         yield FieldError(f"{path}.protocol", error)

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
+import time
 from typing import Any
+
+import click
 
 from raftmesh.api.transactions import Put
 from raftmesh.cli.command import command
@@ -10,10 +14,15 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import show
-from raftmesh.cli.parameters import output_option, reason_option
+from raftmesh.cli.parameters import DURATION, output_option, reason_option
 from raftmesh.client.client import Client
 from raftmesh.client.errors import NotFound
 
+_PERMISSION = "allow-all"
+_ALLOWED = f'The MeshTrafficPermission "{_PERMISSION}" lets all services of this zone call each other.'
+_DENIED = "Calls are denied until a MeshTrafficPermission allows them."
+_POLL_S = 0.2
+_IDENTITY_READY_S = 60.0
 _IDENTITY_SPEC = {
     "selector": {"dataplane": {"matchLabels": {}}},
     # The default path needs the label kuma.io/workload, which many Dataplanes lack.
@@ -27,16 +36,28 @@ _IDENTITY_SPEC = {
 
 @command("init")
 @mesh_option()
+@click.option("--allow-all", is_flag=True, help="let all services of this zone call each other")
+@click.option(
+    "--wait",
+    "wait_s",
+    type=DURATION,
+    default="0s",
+    help="how long to wait for a control plane that is starting, e.g. 1m",
+)
 @reason_option
 @output_option()
 @connection_options
-def init(mesh: str, reason: str, output: str, connection: Connection) -> None:
+def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, connection: Connection) -> None:
     """Create a mesh with mTLS, or add mTLS to one without proxies.
 
     Each zone generates its own CA, whose key stays there. Calls are denied until a MeshTrafficPermission allows them.
     """
     client = connection.client()
-    client.index()  # the replica must not be behind
+    _wait_until_ready(client, wait_s)
+    if allow_all and client.call("GET", "/config").body.get("mode") == "global":
+        raise CommandError(
+            "--allow-all: each zone has a trust domain of its own; on Global, write a permission for them"
+        )
     documents: list[dict[str, Any]] = []
     try:
         stored = client.get("Mesh", mesh).document
@@ -44,18 +65,59 @@ def init(mesh: str, reason: str, output: str, connection: Connection) -> None:
         documents.append({"type": "Mesh", "name": mesh, "meshServices": {"mode": "Exclusive"}})
     else:
         if client.list("MeshIdentity", mesh=mesh):
-            show(output, {"written": False}, f'nothing to do: mesh "{mesh}" has a MeshIdentity')
+            if allow_all and _allow_all(client, mesh, reason):
+                show(output, {"written": True}, _ALLOWED)
+            else:
+                show(output, {"written": False}, f'nothing to do: mesh "{mesh}" has a MeshIdentity')
             return
         _require_unused(client, stored)
     documents.append({"type": "MeshIdentity", "mesh": mesh, "name": "main", "spec": _IDENTITY_SPEC})
     creations = [Put(document, if_version=0) for document in documents]
     client.transact(creations, reason=reason or "initialization of the mesh")
+    if allow_all:
+        _allow_all(client, mesh, reason)
     message = (
         f'mesh "{mesh}" has mTLS; its services are spiffe://{mesh}.ZONE.mesh.local/service/NAME\n'
-        "Calls are denied until a MeshTrafficPermission allows them.\n"
+        f"{_ALLOWED if allow_all else _DENIED}\n"
         f"With several zones, run `raftmesh mesh trust-zones --mesh {mesh}` on Global."
     )
     show(output, {"written": True}, message)
+
+
+def _wait_until_ready(client: Client, wait_s: float) -> None:
+    """Return once the replica is not behind, and has created its first mesh. Raises CommandError."""
+    deadline = time.monotonic() + wait_s
+    while time.monotonic() < deadline:
+        try:
+            if client.list("Mesh"):
+                break
+        except CommandError as error:
+            if error.status not in (0, 503):
+                raise
+        time.sleep(_POLL_S)
+    client.index()
+
+
+def _allow_all(client: Client, mesh: str, reason: str) -> bool:
+    """Allow the trust domain of the mesh's identity. Returns False if the permission exists. Raises CommandError."""
+    with contextlib.suppress(NotFound):
+        client.get("MeshTrafficPermission", _PERMISSION, mesh=mesh)
+        return False
+    deadline = time.monotonic() + _IDENTITY_READY_S
+    while True:
+        status = client.get("MeshIdentity", "main", mesh=mesh).document.get("status") or {}
+        if status.get("trustDomain"):
+            break
+        if time.monotonic() >= deadline:
+            raise CommandError(
+                '--allow-all: the MeshIdentity "main" is not ready; see `raftmesh doctor`, and repeat this'
+            )
+        time.sleep(_POLL_S)
+    clients = {"spiffeID": {"type": "Prefix", "value": f"spiffe://{status['trustDomain']}/"}}
+    spec = {"rules": [{"default": {"allow": [clients]}}]}
+    permission = {"type": "MeshTrafficPermission", "mesh": mesh, "name": _PERMISSION, "spec": spec}
+    client.transact([Put(permission, if_version=0)], reason=reason or "initialization of the mesh")
+    return True
 
 
 def _require_unused(client: Client, mesh: dict[str, Any]) -> None:

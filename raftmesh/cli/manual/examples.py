@@ -55,8 +55,10 @@ explain dataplane web-1 localhost:8081 connectTimeout  # the rule behind one val
 suggest permissions --since 14d > permissions.yaml  # allow only the callers that were seen
 cp run  # one replica, with its data in /var/lib/raftmesh
 cp run --config /etc/raftmesh/config.yaml  # a replica of a cluster
-dp run -d web-1.yaml --dataplane-token-file token --ca-cert-file ca.pem --cp-address https://cp-1:5678  # a proxy
-dp install web --port 8080 --token-file token --ca-cert-file ca.pem --cp-address https://cp-1:5678  # under systemd
+dp run backend --port 8080  # a proxy for a process on the machine of a replica
+dp run web --outbound 10001=backend:8080 --join-token-file web.join  # a client on another machine
+dp run -d web-1.yaml --dataplane-token-file token --ca-cert-file ca.pem --cp-address https://cp-1:5678  # as kuma-dp
+dp install web --port 8080 --join-token-file web.join  # under systemd
 dp wait --timeout 1m  # before an application that needs its proxy
 dp drain --work-dir /run/web-proxy  # before the application stops
 dp version  # of the runner, without a control plane

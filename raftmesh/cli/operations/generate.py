@@ -185,7 +185,9 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
     metavar="FILE|-",
     help="for Dataplanes with this one's type, labels and tags",
 )
-@click.option("--service", help="for sidecars of this service, as `dp install` creates them")
+@click.option(
+    "--service", help="for sidecars of this service, as `dp run SERVICE` and `dp install` create them"
+)
 @var_option
 @mesh_option("", _MESH_HELP)
 @click.option("--uses", default=1, metavar="N", help="how many machines may join (default: 1)")

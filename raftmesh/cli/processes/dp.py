@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import os
 import signal
 import sys
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -40,8 +42,10 @@ from raftmesh.cli.kuma.recorded import KUMA_DP, entries_of
 from raftmesh.cli.output import is_terminal, show
 from raftmesh.cli.parameters import FILE, output_option, pass_flags
 from raftmesh.cli.processes import dp_host
+from raftmesh.cli.processes.dp_access import with_control_plane
 from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
 from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
+from raftmesh.cli.processes.dp_service import ServiceFlags, check_flags, dataplane_of, log_ports, with_address
 from raftmesh.cli.processes.dp_variables import read_variables, with_variables
 from raftmesh.version import BASED_ON_KUMA, PRODUCT, version
 
@@ -143,7 +147,9 @@ def options_from(flags: RunFlags) -> Options:
     mesh = resource.get("mesh", "") if resource else flags.mesh
     mesh = mesh or ("default" if flags.proxy_type == SIDECAR else "")
     if not name:
-        raise BadInput("--name: required without --dataplane-file")
+        raise BadInput(
+            "--name: required without --dataplane-file or SERVICE; try `raftmesh dp run backend --port 8080`"
+        )
     token = _token(flags)
     variables = read_variables()
     ca_cert = variables.control_plane_ca_cert.encode() or None
@@ -163,6 +169,7 @@ def options_from(flags: RunFlags) -> Options:
         token=token,
         token_file=str(Path(flags.dataplane_token_file).absolute()) if flags.dataplane_token_file else "",
         join_token_file=str(Path(flags.join_token_file).absolute()) if flags.join_token_file else "",
+        join_token=flags.join_token.strip() or None,
         state_dir=Path(flags.state_dir).absolute() if flags.state_dir else None,
         work_dir=_work_dir(flags, mesh, name),
         access_log_dir=_access_log_dir(flags, _work_dir(flags, mesh, name)),
@@ -225,12 +232,16 @@ def _for_pod(options: Options, flags: RunFlags) -> Options:
 
 def _token(flags: RunFlags) -> str:
     path = flags.dataplane_token_file
-    if flags.join_token_file and (path or flags.dataplane_token):
-        raise BadInput("--join-token-file excludes --dataplane-token-file and --dataplane-token")
-    if flags.join_token_file and not (flags.dataplane_file or flags.dataplane):
-        raise BadInput("--join-token-file: needs --dataplane-file")
-    if flags.join_token_file and flags.proxy_type != SIDECAR:
-        raise BadInput(f"--join-token-file: a proxy of type {flags.proxy_type} needs a zone token instead")
+    if flags.join_token and flags.join_token_file:
+        raise BadInput("--join-token and --join-token-file are mutually exclusive")
+    if flags.join_token or flags.join_token_file:
+        option = "--join-token" if flags.join_token else "--join-token-file"
+        if path or flags.dataplane_token:
+            raise BadInput(f"{option} excludes --dataplane-token-file and --dataplane-token")
+        if not (flags.dataplane_file or flags.dataplane):
+            raise BadInput(f"{option}: needs --dataplane-file, or the name of a service")
+        if flags.proxy_type != SIDECAR:
+            raise BadInput(f"{option}: a proxy of type {flags.proxy_type} needs a zone token instead")
     if not path:
         return flags.dataplane_token
     content = read_limited(path, TOKEN_FILE_BYTES_MAX, "--dataplane-token-file")
@@ -253,16 +264,35 @@ def _port(port: int | None) -> int | None:
     return port
 
 
+def complete_options(service: str | None, described: ServiceFlags, flags: RunFlags) -> Options:
+    """Return the options of the runner, with all that a join token or the API provides. Raises RunnerError."""
+    check_flags(service, described, flags)
+    has_addresses = bool(flags.cp_addresses or read_variables().control_plane_url)
+    connect = partial(with_control_plane, has_addresses=has_addresses, discovers=flags.discover_replicas)
+    if service is None:
+        return connect(with_variables(options_from(flags)))
+    flags = replace(flags, dataplane=json.dumps(dataplane_of(service, described, flags)))
+    options = with_variables(options_from(flags))
+    options = connect(options, complete=partial(with_address, flags=flags))
+    log_ports(options, flags)
+    return options
+
+
 @dp.command("run")
+@click.argument("service", required=False, help="the name of the service, instead of --dataplane-file")
+@pass_flags(ServiceFlags, "described")
 @pass_flags(RunFlags)
 @pass_flags(LogFlags, "log_flags")
-def run_proxy(flags: RunFlags, log_flags: LogFlags) -> None:
-    """Bootstrap and supervise one Envoy."""
+def run_proxy(service: str | None, described: ServiceFlags, flags: RunFlags, log_flags: LogFlags) -> None:
+    """Bootstrap and supervise one Envoy.
+
+    With SERVICE, flags describe the proxy, and its token comes from a join token or from the API.
+    """
     try:
         start_logging(log_flags)
         for variable in variables_without_effect(os.environ):
             log.warning("%s: has no effect: `raftmesh dp run` does not have this setting", variable)
-        options = with_variables(options_from(flags))
+        options = complete_options(service, described, flags)
         if flags.proxyless or flags.proxyless_dir:
             from dp.proxyless import runner
 

@@ -48,9 +48,18 @@ class RunFlags:
         "--cp-address",
         multiple=True,
         metavar="URL",
-        help="the URL of a control plane; can be repeated (default: https://localhost:5678)",
+        help="the URL of a control plane; can be repeated (default: from the join token, else https://localhost:5678)",
     )
-    name: str = _flag("--name", variables="DATAPLANE_NAME", help="name of the proxy (default: from the file)")
+    discover_replicas: bool | None = flag(
+        "--discover-replicas/--no-discover-replicas",
+        default=None,
+        help="learn all replicas, and follow their changes (default: if a join token or the API gave the addresses)",
+    )
+    name: str = _flag(
+        "--name",
+        variables="DATAPLANE_NAME",
+        help="name of the proxy (default: from the file, or SERVICE-HOST-PORT)",
+    )
     mesh: str = _flag(
         "-m", "--mesh", variables="DATAPLANE_MESH", help="mesh of the proxy (default: from the file)"
     )
@@ -196,16 +205,23 @@ class RunFlags:
     )
 
     # What is kept on disk
+    join_token: str = _flag(
+        "--join-token",
+        variables="DATAPLANE_JOIN_TOKEN",
+        metavar="TOKEN",
+        help="from `raftmesh generate join-token`; it names the control plane, and gives the proxy a token of its own",
+    )
     join_token_file: str = _flag(
         "--join-token-file",
         type=FILE,
-        help="instead of a token: a join token, with which the proxy obtains one of its own at its first start",
+        help="a file with the join token; prefer it, since other users can see arguments",
     )
     state_dir: str = _flag(
         "--state-dir",
         type=FILE,
         metavar="DIR",
-        help="where the renewed token is kept (default: --cache-dir, $STATE_DIRECTORY, or beside the token file)",
+        help="where the renewed token is kept (default: --cache-dir, $STATE_DIRECTORY, beside the token file, "
+        "or ~/.local/state/raftmesh/dp)",
     )
     cache_dir: str = _flag(
         "--cache-dir",

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 import sys
 import time
 from collections.abc import Iterable, Sequence
@@ -26,6 +25,8 @@ from raftmesh.cli.command import command
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import Progress, show
 from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
+from raftmesh.cli.processes.dp_access import read_join_token
+from raftmesh.cli.processes.dp_dataplane import PORT_SYNTAX, name_on_host, parse_labels, parse_ports
 from raftmesh.cli.processes.dp_flags import SECONDS
 
 if TYPE_CHECKING:
@@ -50,16 +51,15 @@ class InstallFlags:
         "--port",
         multiple=True,
         required=True,
-        metavar="[SERVICE=]PORT[/PROTOCOL]",
+        metavar=PORT_SYNTAX,
         help="a port on which the service listens, such as 8080 or etcd-peer=2380/tcp; can be repeated",
     )
     protocol: str = flag("--protocol", default="http", help="http (default), http2, grpc, tcp, kafka")
     cp_addresses: Sequence[str] = flag(
         "--cp-address",
         multiple=True,
-        required=True,
         metavar="URL",
-        help="port 5678 of a replica; can be repeated",
+        help="port 5678 of a replica; can be repeated (default: from the join token)",
     )
     token_file: str = flag(
         "--token-file",
@@ -67,11 +67,18 @@ class InstallFlags:
         default="",
         help="a token for this proxy (raftmesh generate dataplane-token)",
     )
+    join_token: str = flag(
+        "--join-token",
+        default="",
+        envvar=["RAFTMESH_DATAPLANE_JOIN_TOKEN"],
+        metavar="TOKEN",
+        help="instead, a join token for its service, which also names the control plane (raftmesh generate join-token)",
+    )
     join_token_file: str = flag(
         "--join-token-file",
         type=FILE,
         default="",
-        help="instead, a join token for its service (raftmesh generate join-token)",
+        help="a file with the join token; prefer it, since other users can see arguments",
     )
     ca_cert_file: str = flag("--ca-cert-file", type=FILE, default="", help="CA of the control planes (PEM)")
     mesh: str = flag("-m", "--mesh", default="default", help="the name of the mesh")
@@ -122,13 +129,25 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
     from dp.host.service import check_other, create_user, remove, start, systemctl_path, write_files
     from dp.transparent_proxy.installation import DEFAULT_USER, user_id
 
-    exclusive({"--token-file": flags.token_file, "--join-token-file": flags.join_token_file}, required=True)
+    tokens = {
+        "--token-file": flags.token_file,
+        "--join-token-file": flags.join_token_file,
+        "--join-token": flags.join_token,
+    }
+    exclusive(tokens, required=True)
     require_root()
     systemctl_path()
+    # The file may have been deleted after the first installation.
+    if os.path.exists(flags.join_token_file) or (flags.join_token_file and not flags.cp_addresses):
+        flags = replace(
+            flags, join_token=token_in_file(flags.join_token_file, "--join-token-file", may_be_pipe=True)
+        )
     installation = installation_from(service, flags)
     check_owned_by_root(installation.program)
     is_there = check_other(installation)
-    installation = replace(installation, token=token_to_install(installation, flags.join_token_file))
+    installation = replace(
+        installation, token=token_to_install(installation, flags.join_token_file, flags.join_token)
+    )
     check_control_plane(options_of(installation))
     create_user()
     check_program(installation.program, user_id(DEFAULT_USER))
@@ -151,20 +170,21 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
 
 def installation_from(service: str, flags: InstallFlags) -> Installation:
     """Return what is to be installed. Raises BadInput."""
-    from dp.host.checks import is_loopback, route_to
+    from dp.host.checks import is_loopback, own_address, route_to, routes_to
     from dp.host.service import Installation
     from dp.transparent_proxy.settings import merge_settings
     from mesh.documents.codec import decode, to_document
 
-    addresses = check_addresses(flags.cp_addresses)
-    ca_cert = (
-        read_limited(flags.ca_cert_file, TOKEN_FILE_BYTES_MAX, "--ca-cert-file")
-        if flags.ca_cert_file
-        else None
+    join_token = read_join_token(
+        flags.join_token, "--join-token-file" if flags.join_token_file else "--join-token"
     )
+    addresses = check_addresses(flags.cp_addresses or (join_token.addresses if join_token else ()))
+    ca_cert = join_token.ca_cert.encode() if join_token else None
+    if flags.ca_cert_file:
+        ca_cert = read_limited(flags.ca_cert_file, TOKEN_FILE_BYTES_MAX, "--ca-cert-file")
     token = token_in_file(flags.token_file, "--token-file", may_be_pipe=True) if flags.token_file else ""
-    routes = [route_to(address) for address in addresses]
-    address = flags.address or routes[0].own
+    routes = [route_to(address) for address in addresses] if flags.cp_addresses else routes_to(addresses)
+    address = flags.address or own_address(addresses)
     if is_loopback(address):
         raise BadInput(
             f"--address: specify this host's address for other proxies, as {address} only works on this host"
@@ -173,8 +193,8 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
     document = {
         "type": "Dataplane",
         "mesh": flags.mesh,
-        "name": flags.name or f"{service}-{os.uname().nodename.partition('.')[0].lower()}",
-        "labels": _labels(flags.labels),
+        "name": flags.name or name_on_host(service),
+        "labels": parse_labels(flags.labels),
         "networking": networking,
     }
     try:
@@ -187,7 +207,7 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         "dns": {"enabled": True, "tcp": True},
         "inbound": {
             "excludePorts": _ports(flags.exclude_inbound_ports, own),
-            "protectPorts": [inbound["port"] for inbound in networking["inbound"]],
+            "protectPorts": _protected_ports(networking["inbound"]),
             "preserveClientAddress": flags.preserve_client_address,
         },
         "outbound": {"excludePorts": _ports(flags.exclude_outbound_ports, own)},
@@ -200,46 +220,25 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         ca_cert=ca_cert,
         redirection=merge_settings([{"redirect": redirect}]),
         has_cache=not flags.no_cache,
+        discovers_replicas=not flags.cp_addresses,
     )
 
 
 def _networking(service: str, address: str, flags: InstallFlags) -> dict[str, Any]:
     """Return the `networking` of the Dataplane. Raises BadInput."""
-    inbounds: list[dict[str, Any]] = []
-    for text in flags.ports:
-        match = re.fullmatch(r"(?:(?P<service>[^=]+)=)?(?P<port>[0-9]{1,5})(?:/(?P<protocol>\w+))?", text)
-        if match is None:
-            raise BadInput(f"--port {text!r}: must be [SERVICE=]PORT[/PROTOCOL], such as 8080 or 5432/tcp")
-        port = int(match["port"])
-        if any(inbound["port"] == port for inbound in inbounds):
-            raise BadInput(f"--port {port}: is specified twice; remove one of them")
-        tags = {
-            "kuma.io/service": match["service"] or service,
-            "kuma.io/protocol": match["protocol"] or flags.protocol,
-        }
-        inbounds.append({"port": port, "tags": tags})
-
-    own_services = [inbound["tags"]["kuma.io/service"] for inbound in inbounds]
-    # A proxy calls others as the service of its first inbound.
-    if own_services[0] != service:
-        raise BadInput(
-            f"--port {flags.ports[0]}: the first port must belong to {service}; specify that one first"
-        )
-
+    ports = parse_ports(service, flags.ports, flags.protocol)
+    inbounds = [port.inbound() for port in ports]
     networking: dict[str, Any] = {"address": address, "inbound": inbounds}
     called_by_address = set(flags.direct_access)
     if not flags.no_peer_access:
-        called_by_address.update(own_services)
+        called_by_address.update(port.service for port in ports)
     if called_by_address:
         networking["transparentProxying"] = {"directAccessServices": sorted(called_by_address)}
     return networking
 
 
-def _labels(pairs: Sequence[str]) -> dict[str, str]:
-    for pair in pairs:
-        if not all(pair.partition("=")):
-            raise BadInput(f"--label {pair!r}: must be KEY=VALUE, such as app=web")
-    return dict(pair.split("=", 1) for pair in pairs)
+def _protected_ports(inbounds: Sequence[dict[str, Any]]) -> list[int]:
+    return [inbound[field] for inbound in inbounds for field in ("port", "servicePort") if field in inbound]
 
 
 def _ports(given: str, others: Iterable[int]) -> str:
@@ -261,7 +260,7 @@ def options_of(installation: Installation) -> Options:
     )
 
 
-def token_to_install(installation: Installation, join_token_file: str) -> str:
+def token_to_install(installation: Installation, join_token_file: str, join_token: str = "") -> str:
     """Return the given token, or the one that a join token gives; its renewal if the running proxy has one.
 
     So the same command can be repeated, even after that token has expired. Raises RunnerError.
@@ -273,11 +272,12 @@ def token_to_install(installation: Installation, join_token_file: str) -> str:
 
     options = replace(options_of(installation), work_dir=installation.path(WORK_DIR))
     token, renewed = installation.token, options.current_token()
-    if join_token_file:
+    if join_token_file or join_token:
         directory = installation.path(DIRECTORY)
         directory.mkdir(mode=0o755, parents=True, exist_ok=True)
         file = StateFile([Place(directory / file_name(options))])
-        token = asyncio.run(Credential(replace(options, join_token_file=join_token_file), file).obtain())
+        options = replace(options, join_token_file=join_token_file, join_token=join_token)
+        token = asyncio.run(Credential(options, file).obtain())
     token_id = unverified_claims(token).get("jti")
     return renewed if token_id and token_id == unverified_claims(renewed).get("jti") else token
 

@@ -20,7 +20,7 @@ from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.identity import caller_name, zone_of_proxy
 from mesh.proxies.serving import ClosedPorts, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
-from mesh.resource import SERVICE_TAG
+from mesh.resource import SERVICE_TAG, target_port_of
 from xds.engine import Context, derivation
 from xds.model.inputs.client import Redirect
 from xds.model.inputs.facts import Pairs, pairs, protocol_of
@@ -49,6 +49,10 @@ class InboundFacts:
     @property
     def service(self) -> str:
         return dict(self.tags).get(SERVICE_TAG, "")
+
+    @property
+    def target_port(self) -> int:
+        return target_port_of(dict(self.tags), self.port)
 
 
 @dataclass(frozen=True, slots=True)

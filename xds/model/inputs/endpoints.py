@@ -48,7 +48,7 @@ class Selector:
             return True
         if isinstance(self.target, str):
             return inbound.named and inbound.section == self.target
-        return inbound.port == self.target
+        return inbound.target_port == self.target
 
 
 class Endpoint(NamedTuple):

@@ -25,6 +25,7 @@ from dp.errors import BootstrapRefused, NoControlPlane
 from dp.host.service import WORK_DIR, Installation
 from dp.options import Options
 from mesh.records import REFUSAL
+from raftmesh.api.transport.join_token import credential_of
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from, token_to_install
 from raftstore.errors import UnknownOutcome
 from tests.support.cli.arguments import parse_flags
@@ -53,7 +54,7 @@ class Plane:
     async def join_token(self, **body: Any) -> str:
         answer = await self.api.call("POST", "/tokens/join", {"dataplane": dataplane("web-0")} | body)
         assert answer.status == 200, answer.text
-        return answer.text
+        return credential_of(answer.text)
 
     async def post(self, path: str, token: str, body: Any = None) -> tuple[int, str]:
         headers = {"Authorization": token}

@@ -1,0 +1,87 @@
+"""Asks the control plane for its replicas at intervals (cp/proxies/server/replica_list.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import random
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from typing import Final, NamedTuple
+
+from dp.control_plane import REPLICAS_PATH, post_json, tls_context
+from dp.errors import BadInput
+from dp.http.client import Failed
+from dp.options import Options, check_addresses
+from mesh.tasks.backoff import Backoff
+from mesh.tasks.concurrency import hedge
+
+log = logging.getLogger("raftmesh.dp")
+
+REPLICAS_MAX: Final = 64
+# The next replica is asked as well if none has responded within this time.
+HEDGE_S: Final = 1.0
+PAUSE_S_MIN: Final = 1.0
+RETRY_S_MAX: Final = 30.0
+
+
+class Listing(NamedTuple):
+    """The URLs of the replicas, and the seconds after which to ask again."""
+
+    addresses: tuple[str, ...]
+    refresh_s: float
+
+
+class ReplicaPoller:
+    """Keeps `options.replicas` current."""
+
+    def __init__(self, options: Options) -> None:
+        assert options.replicas is not None
+        self._options = options
+        self._known = options.replicas
+        self._context = tls_context(options)
+
+    async def run(self, after_poll: Callable[[], Awaitable[None]] | None = None) -> None:
+        """Poll until cancelled."""
+        backoff = Backoff(PAUSE_S_MIN, RETRY_S_MAX)
+        while True:
+            listing = None
+            try:
+                listing = await self.poll()
+                if after_poll is not None:
+                    await after_poll()
+            except Exception:
+                log.exception("control plane: failed to update the list of its replicas; retrying")
+            if listing is not None:
+                backoff.succeeded()
+            await asyncio.sleep(max(listing.refresh_s, PAUSE_S_MIN) if listing else backoff.failed())
+
+    async def poll(self) -> Listing | None:
+        """Ask once, and adopt the listed replicas that are usable. Returns None if no replica has listed any."""
+        known = self._known.addresses
+        listing = None
+        requests = (self._ask(address) for address in random.sample(known, len(known)))
+        async with aclosing(hedge(requests, HEDGE_S)) as responses:
+            async for listing in responses:
+                if listing is not None:
+                    break
+        if listing is None:
+            return None
+        # A new replica must be reachable from here, have a certificate of the CA, and accept this proxy's token.
+        new = [address for address in listing.addresses if address not in known]
+        probes = dict(zip(new, await asyncio.gather(*map(self._ask, new)), strict=True))
+        self._known.update([address for address in listing.addresses if address in known or probes[address]])
+        return listing
+
+    async def _ask(self, address: str) -> Listing | None:
+        headers = {"Authorization": self._options.current_token()}
+        try:
+            response = await post_json(self._context, address, REPLICAS_PATH, {}, headers)
+            if response.status != 200:
+                raise Failed(f"status {response.status}")
+            body = json.loads(response.body)
+            return Listing(check_addresses(body["addresses"][:REPLICAS_MAX]), float(body["refreshIn"]))
+        except (Failed, BadInput, ValueError, KeyError, TypeError) as error:
+            log.debug("control plane: %s did not list its replicas: %s", address, error)
+            return None

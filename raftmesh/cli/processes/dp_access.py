@@ -1,0 +1,186 @@
+"""Finds the control plane and the token of a proxy whose flags do not name them (ADR 193).
+
+They come from a join token, from the state of an earlier start, or from the API that other commands use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from dp.control_plane import DISCOVERY_FEATURE
+from dp.credentials.credential import Credential
+from dp.credentials.issuer import Issuer, load_issuer, save_issuer, write_state
+from dp.credentials.renewal import Outcome, Renewer
+from dp.credentials.state import file_name, state_file
+from dp.discovery.known_replicas import KnownReplicas
+from dp.errors import BadInput, BootstrapRefused, NoControlPlane
+from dp.options import Options, check_addresses, token_in_file
+from raftmesh.api.transport.join_token import InvalidJoinToken, JoinToken, is_join_token, parse_join_token
+
+log = logging.getLogger("raftmesh.dp")
+
+TOKEN_LIFETIME = "720h"
+# A replica that was started in the same script needs some seconds.
+API_WAIT_S = 30.0
+API_PAUSE_S = 0.5
+API_TIMEOUT_S = 10.0
+_USE_JOIN_TOKEN = "pass --join-token with the output of `raftmesh generate join-token --service SERVICE`"
+
+Complete = Callable[[Options], Options]
+"""Completes the Dataplane, once the addresses of the control plane are known."""
+
+
+def read_join_token(text: str, option: str) -> JoinToken | None:
+    """Parse a join token. Returns None for one of an earlier release, which has no addresses. Raises BadInput."""
+    if not text or (text.startswith("eyJ") and not is_join_token(text)):
+        return None
+    try:
+        return parse_join_token(text, "proxy")
+    except InvalidJoinToken as error:
+        raise BadInput(f"{option}: {error}") from None
+
+
+def with_control_plane(
+    options: Options, *, has_addresses: bool, discovers: bool | None = None, complete: Complete | None = None
+) -> Options:
+    """Return the options with the addresses, the CA and the token that their flags lack.
+
+    Args:
+        has_addresses: Whether the user gave addresses. These take precedence, and so does a given CA.
+        discovers: Whether to learn the other replicas; None to do so only if the addresses are found here.
+        complete: For a Dataplane that flags describe. Only such a proxy asks the API for a token.
+
+    Raises:
+        RunnerError: The join token is malformed, or the API is unreachable or refuses.
+    """
+    has_token = bool(options.token or options.token_file)
+    lacks_addresses = bool(options.join_token or (options.join_token_file and not has_addresses))
+    if has_token or not (complete or lacks_addresses):
+        options = _with_discovery(options) if discovers else options
+        return complete(options) if complete else options
+    if discovers is None:
+        discovers = not (has_addresses or options.skip_verify)
+    options = _with_state_dir(options)
+    kept = load_issuer(_state_path(options, ".issuer"))
+
+    def connected_to(addresses: Sequence[str], ca_cert: str) -> Options:
+        located = replace(
+            options,
+            cp_addresses=options.cp_addresses if has_addresses else check_addresses(addresses),
+            ca_cert=options.ca_cert or ca_cert.encode() or None,
+        )
+        located = _with_discovery(located) if discovers else located
+        return complete(located) if complete else located
+
+    if not options.enrolls and not (kept and kept.is_enrolled):
+        return _with_token_from_api(options, kept, connected_to)
+    text = options.join_token or ""
+    # A join token is best deleted after its use.
+    if options.join_token_file and os.path.exists(options.join_token_file):
+        text = token_in_file(options.join_token_file, "--join-token-file", may_be_pipe=True)
+    if not os.path.isfile(options.join_token_file):
+        options = replace(options, join_token=text)  # a pipe can be read only once
+    if issuer := read_join_token(text, options.join_option) or kept:
+        return connected_to(issuer.addresses, issuer.ca_cert)
+    return connected_to(options.cp_addresses, "")
+
+
+def _given_state_dir(options: Options) -> Path | str:
+    return options.state_dir or options.cache_dir or os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
+
+
+def _state_path(options: Options, suffix: str) -> Path:
+    base = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
+    directory = _given_state_dir(options) or Path(base, "raftmesh", "dp")
+    return Path(directory, file_name(options)).with_suffix(suffix).absolute()
+
+
+def _with_state_dir(options: Options) -> Options:
+    issuer_file = _state_path(options, ".issuer")
+    state_dir = options.state_dir if _given_state_dir(options) else issuer_file.parent
+    return replace(options, issuer_file=issuer_file, state_dir=state_dir)
+
+
+def _with_discovery(options: Options) -> Options:
+    if options.skip_verify or options.in_pod:
+        raise BadInput("--discover-replicas: cannot be combined with --skip-verify or --pod; omit it")
+    ca_cert = (options.ca_cert or b"").decode(errors="replace")
+    replicas = KnownReplicas(_state_path(options, ".replicas"), options.cp_addresses, ca_cert)
+    return replace(options, replicas=replicas, features={**options.features, DISCOVERY_FEATURE: True})
+
+
+def _with_token_from_api(
+    options: Options, kept: Issuer | None, connected_to: Callable[[Sequence[str], str], Options]
+) -> Options:
+    """Use the token of the last start if it still fits; otherwise ask the API for one."""
+    path = _state_path(options, ".token")
+    fallback = None
+    if kept and path.exists():
+        token = token_in_file(str(path), "--state-dir")
+        former = replace(connected_to(kept.addresses, kept.ca_cert), token=token, token_file=str(path))
+        outcome = asyncio.run(_check_token(former)) if former.resource == kept.dataplane else Outcome.REFUSED
+        if outcome is Outcome.VALID:
+            return former
+        # The runner waits longer for a control plane, and may have a cache.
+        if outcome is not Outcome.REFUSED:
+            fallback = former
+    try:
+        issued = _ask_api(connected_to, 0.0 if fallback else min(API_WAIT_S, options.bootstrap_timeout_s))
+    except (NoControlPlane, BootstrapRefused):
+        if fallback is None:
+            raise
+        return fallback
+    write_state(path, issued.token)
+    save_issuer(issued)
+    return replace(issued, token_file=str(path))
+
+
+async def _check_token(options: Options) -> Outcome:
+    newest = await Credential(options, state_file(replace(options, cache_dir=None))).obtain()
+    return (await Renewer(options).renew(newest)).outcome
+
+
+def _ask_api(connected_to: Callable[[Sequence[str], str], Options], wait_s: float) -> Options:
+    """Return the options with a new token. Raises NoControlPlane, BootstrapRefused, BadInput."""
+    # A runner that has its token does not pay for these imports.
+    from raftmesh.api.cluster import GET_ADDRESSES
+    from raftmesh.api.transport.urls import is_confidential
+    from raftmesh.client.client import connect
+    from raftmesh.client.errors import Error, Unreachable
+
+    client = connect(timeout_s=API_TIMEOUT_S)
+    if not all(map(is_confidential, client.addresses)):
+        raise BadInput(
+            f"the API at {client.addresses[0]} has no TLS; use https (port 5682), or {_USE_JOIN_TOKEN}"
+        )
+    deadline = time.monotonic() + wait_s
+    is_logged = False
+    while True:
+        try:
+            cluster = client.request(GET_ADDRESSES)
+            if not cluster.proxies:
+                raise BadInput(
+                    f"{client.last_url} is Global, which serves no proxies; run this command in a zone"
+                )
+            options = connected_to(cluster.proxies, cluster.proxies_ca_cert)
+            body = {"dataplane": options.resource, "validFor": TOKEN_LIFETIME}
+            return replace(options, token=str(client.call("POST", "/tokens/dataplane", body=body).body))
+        except Error as error:
+            is_unreachable = isinstance(error, Unreachable)
+            # A new replica responds with 404 until it has created the mesh `default`.
+            if not (is_unreachable or error.status in (404, 503)) or time.monotonic() >= deadline:
+                if is_unreachable:
+                    remedy = f"start one with `raftmesh cp run`, or, if it is on another machine, {_USE_JOIN_TOKEN}"
+                    raise NoControlPlane(f"{error}; {remedy}") from None
+                remedy = f"; or {_USE_JOIN_TOKEN}" if error.status in (401, 403) else ""
+                raise BootstrapRefused(f"the API issued no token for this proxy: {error}{remedy}") from None
+            if not is_logged:
+                log.warning("token: waiting up to %g s for the API: %s", wait_s, error)
+            is_logged = True
+        time.sleep(API_PAUSE_S)

@@ -1,0 +1,201 @@
+"""`raftmesh dp run SERVICE`: a proxy for a process of this machine, described by flags (ADR 193)."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import logging
+import socket
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from dp.errors import BadInput, Busy
+from dp.options import Options
+from mesh.formats.dns_names import is_1035_label
+from mesh.proxies.types import SIDECAR
+from raftmesh.cli.parameters import flag
+from raftmesh.cli.processes.dp_dataplane import (
+    LOOPBACK,
+    OUTBOUND_SYNTAX,
+    PORT_SYNTAX,
+    inbounds_beside,
+    name_on_host,
+    parse_labels,
+    parse_outbound,
+    parse_ports,
+)
+from raftmesh.cli.processes.dp_flags import RunFlags
+
+log = logging.getLogger("raftmesh.dp")
+
+BYPASS_PROBE_S = 0.2
+
+
+@dataclass(frozen=True)
+class ServiceFlags:
+    """The flags that describe the Dataplane of SERVICE."""
+
+    ports: Sequence[str] = flag(
+        "--port",
+        multiple=True,
+        metavar=PORT_SYNTAX,
+        help="a port of SERVICE, such as 8080 or 5432/tcp; 8080:8081 if this instance listens on 127.0.0.1:8081; "
+        "can be repeated",
+    )
+    protocol: str = flag(
+        "--protocol", default="", help="of these ports: http (default), http2, grpc, tcp, kafka"
+    )
+    outbounds: Sequence[str] = flag(
+        "--outbound",
+        multiple=True,
+        metavar=OUTBOUND_SYNTAX,
+        help="a port on 127.0.0.1 that leads to another service, such as 10001=backend:8080; can be repeated",
+    )
+    labels: Sequence[str] = flag(
+        "--label",
+        multiple=True,
+        metavar="K=V",
+        help="a label by which policies select the proxy; can be repeated",
+    )
+    address: str = flag(
+        "--address", default="", help="this host's address for other proxies (default: detected)"
+    )
+    listen_ports: Sequence[int] = flag(
+        "--listen-port",
+        type=int,
+        multiple=True,
+        metavar="PORT",
+        help="where other proxies reach this one, once for each --port (default: 28080 for an application on 8080)",
+    )
+
+
+def check_flags(service: str | None, described: ServiceFlags, flags: RunFlags) -> None:
+    """Raise BadInput if a flag would have no effect, with or without a service."""
+    if service is None:
+        if any(vars(described).values()):
+            raise BadInput(
+                "--port, --protocol, --outbound, --label, --address and --listen-port: need the name of a service, "
+                "as in `raftmesh dp run backend --port 8080`"
+            )
+        return
+    if not is_1035_label(service):
+        raise BadInput(
+            "SERVICE: must be a DNS label of lowercase letters, digits and dashes, such as backend"
+        )
+    excluded = {
+        "--dataplane-file": flags.dataplane_file,
+        "--dataplane": flags.dataplane,
+        "--dataplane-var": flags.dataplane_var,
+        "--proxy-type": flags.proxy_type != SIDECAR,
+        "--pod": flags.pod,
+    }
+    if given := [name for name, value in excluded.items() if value]:
+        raise BadInput(f"{', '.join(given)}: cannot be combined with SERVICE; omit one of them")
+    if described.protocol and not described.ports:
+        raise BadInput("--protocol: needs --port")
+    if described.listen_ports and not _has_own_ports(flags):
+        raise BadInput("--listen-port: has no effect with --transparent-proxy or --proxyless; omit it")
+    if described.outbounds and flags.proxyless:
+        raise BadInput("--outbound: needs an Envoy; omit it, or --proxyless")
+    if _has_own_ports(flags) and not (described.ports or described.outbounds or flags.bind_outbounds):
+        raise BadInput(f"{service}: specify its port with --port, or a service that it calls with --outbound")
+
+
+def _has_own_ports(flags: RunFlags) -> bool:
+    """Return whether Envoy opens the inbound ports itself, beside those of the application."""
+    return not (flags.transparent_proxy or flags.transparent_proxy_config or flags.proxyless)
+
+
+def dataplane_of(service: str, described: ServiceFlags, flags: RunFlags) -> dict[str, Any]:
+    """Return the Dataplane; its address is "" until `with_address` has detected one. Raises BadInput."""
+    ports = parse_ports(service, described.ports, described.protocol or "http")
+    outbounds = [parse_outbound(text) for text in described.outbounds]
+    if _has_own_ports(flags):
+        inbounds = inbounds_beside(ports, described.listen_ports)
+    else:
+        inbounds = [port.inbound() for port in ports]
+    labels = parse_labels(described.labels)
+    if not ports:
+        # Without an inbound, this label gives the proxy its identity.
+        labels["kuma.io/workload"] = service
+    # Two instances on one machine cannot have the same local port, so it tells them apart.
+    local_ports = [port.app_port for port in ports] + [outbound["port"] for outbound in outbounds]
+    suffix = f"-{local_ports[0]}" if local_ports else ""
+    return {
+        "type": "Dataplane",
+        "mesh": flags.mesh or "default",
+        "name": flags.name or name_on_host(service) + suffix,
+        "labels": labels,
+        "networking": {"address": described.address, "inbound": inbounds, "outbound": outbounds},
+    }
+
+
+def with_address(options: Options, flags: RunFlags) -> Options:
+    """Complete the Dataplane with this host's address, and check its ports. Raises BadInput, Busy."""
+    from dp.host.checks import own_address
+
+    assert options.resource is not None
+    networking = dict(options.resource["networking"])
+    networking["address"] = networking["address"] or own_address(options.current_addresses())
+    # The Envoy of the previous runner may still have the ports.
+    if not options.keep_envoy:
+        inbounds = networking["inbound"] if _has_own_ports(flags) else []
+        if problems := list(_port_problems(networking["address"], inbounds, networking["outbound"])):
+            raise Busy("; ".join(problems))
+    return replace(options, resource={**options.resource, "networking": networking})
+
+
+def _port_problems(
+    address: str, inbounds: Sequence[Mapping[str, Any]], outbounds: Sequence[Mapping[str, Any]]
+) -> Iterator[str]:
+    """Yield why Envoy could not have its ports. It would silently share one with another Envoy (SO_REUSEPORT)."""
+    listeners = [("--listen-port", address, inbound["port"]) for inbound in inbounds]
+    listeners += [("--outbound", LOOPBACK, outbound["port"]) for outbound in outbounds]
+    applications = {(LOOPBACK, inbound["servicePort"]) for inbound in inbounds}
+    # The sockets stay open until the end, which also finds a port that two flags name.
+    with contextlib.ExitStack() as sockets:
+        for option, host, port in listeners:
+            if (host, port) in applications:
+                yield f"{option}: {host}:{port} is the application's own port; choose another one"
+                continue
+            try:
+                probe = sockets.enter_context(
+                    socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
+                )
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe.bind((host, port))
+                probe.listen()
+            except OSError as error:
+                if error.errno == errno.EADDRINUSE:
+                    yield f"{option}: {host}:{port} is in use; stop the process that has it, or choose another port"
+                elif error.errno == errno.EACCES:
+                    yield f"{option}: only root may listen on port {port}; choose one above 1023"
+                else:
+                    raise BadInput(
+                        f"--address {host}: {error.strerror}; specify an address of this host"
+                    ) from None
+
+
+def log_ports(options: Options, flags: RunFlags) -> None:
+    """Log where the proxy accepts calls, and warn if other machines can reach the application without it."""
+    from dp.host.checks import is_loopback
+
+    assert options.resource is not None
+    networking = options.resource["networking"]
+    address = networking["address"]
+    for inbound in networking["inbound"] if _has_own_ports(flags) else ():
+        app_port = inbound["servicePort"]
+        log.info(
+            "%s: passes calls from %s:%d to %s:%d", options.name, address, inbound["port"], LOOPBACK, app_port
+        )
+        if is_loopback(address) or app_port == inbound["port"]:
+            continue
+        with contextlib.suppress(OSError), socket.create_connection((address, app_port), BYPASS_PROBE_S):
+            log.warning(
+                "--port: the application also listens on %s:%d, where clients bypass mTLS and permissions; let it "
+                "listen only on %s",
+                address,
+                app_port,
+                LOOPBACK,
+            )

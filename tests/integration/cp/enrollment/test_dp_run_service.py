@@ -1,0 +1,120 @@
+"""How `raftmesh dp run SERVICE` finds its control plane and gets its token, up to the start of Envoy."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from cp.pki.certificates.x509 import self_signed
+from dp.control_plane import fetch_bootstrap
+from dp.credentials.credential import Credential
+from dp.credentials.state import state_file
+from dp.discovery.polling import ReplicaPoller
+from dp.errors import BadInput, BootstrapRefused, Busy, NoControlPlane
+from dp.options import Options
+from dp.ports import free_port, reserved_port
+from raftmesh.api.transport.join_token import JoinToken, parse_join_token
+from raftmesh.cli.access.claims import unverified_claims
+from raftmesh.cli.processes.dp import complete_options
+from raftmesh.cli.processes.dp_flags import RunFlags
+from raftmesh.cli.processes.dp_host import InstallFlags, installation_from, token_to_install
+from raftmesh.cli.processes.dp_service import ServiceFlags
+from tests.support.cli.arguments import parse_flags
+from tests.support.cp.worker import Api, ApiFactory
+
+
+@pytest.fixture
+async def api(make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Api:
+    api = await make_api(
+        RAFTMESH_GENERAL_WORK_DIR=str(tmp_path),
+        RAFTMESH_DP_SERVER_INTERFACE="127.0.0.1",
+        RAFTMESH_DP_SERVER_PORT=str(free_port()),
+        RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER="true",
+    )
+    await api.mesh()
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    monkeypatch.setenv("RAFTMESH_CP_ADDRESS", f"http://127.0.0.1:{api.worker.ports['apiServer.http.port']}")
+    return api
+
+
+async def join_token(api: Api, **fields: str) -> JoinToken:
+    body = {"mesh": "default", "tags": {"kuma.io/service": ["web"]}, **fields}
+    return parse_join_token((await api.call("POST", "/tokens/join", body)).text, "proxy")
+
+
+async def start(*flags: str, port: int = 0) -> Options:
+    """Return the options with the token for which the control plane has returned a bootstrap."""
+    arguments = ["dp", "run", "web", "--port", "8080", "--listen-port", str(port or free_port()), *flags]
+    parsed = parse_flags(ServiceFlags, *arguments), parse_flags(RunFlags, *arguments)
+    options = replace(await asyncio.to_thread(complete_options, "web", *parsed), refusals_s=0)
+    options = replace(options, token=await Credential(options, state_file(options)).obtain())
+    await fetch_bootstrap(options, "1.40.0", time.monotonic)
+    return options
+
+
+async def test_the_api_issues_another_token_only_if_the_kept_one_does_not_fit(api: Api) -> None:
+    port = free_port()
+    first = await start(port=port)
+    assert (await start(port=port)).token == first.token
+    labelled = await start("--label", "app=web", port=port)
+    assert labelled.token != first.token
+    await api.call(
+        "POST", "/tokens/revocations", {"type": "dataplane", "mesh": "default", "name": first.name}
+    )
+    assert (await start("--label", "app=web", port=port)).token != labelled.token
+
+
+async def test_a_restart_needs_no_join_token_and_a_second_instance_does(api: Api) -> None:
+    text = (await join_token(api)).text()
+    first = await start("--join-token", text)
+    assert (await start("--join-token", text)).token == (await start()).token == first.token
+    with pytest.raises(BootstrapRefused, match=r"^--join-token: .*limit of uses \(1\); generate another"):
+        await start("--join-token", text, "--name", "web-2")
+
+
+async def test_each_failure_is_named_and_costs_no_use(api: Api) -> None:
+    token = await join_token(api)
+    with pytest.raises(BadInput, match="incomplete or damaged"):
+        await start("--join-token", token.text()[:200])
+    with pytest.raises(BadInput, match="is for a zone, not for a proxy"):
+        await start("--join-token", replace(token, purpose="zone").text())
+    other_ca = self_signed("another cluster", ["127.0.0.1"], time.time()).certificate.decode()
+    with pytest.raises(BadInput, match="not from the token's cluster"):
+        await start("--join-token", replace(token, ca_cert=other_ca).text())
+    with reserved_port() as closed, pytest.raises(NoControlPlane, match=f"firewall.*:{closed}"):
+        unreachable = replace(token, addresses=(f"https://127.0.0.1:{closed}",))
+        await start("--join-token", unreachable.text(), "--bootstrap-timeout", "1ms")
+    with socket.create_server(("127.0.0.1", 0), reuse_port=True) as other_envoy:
+        port = other_envoy.getsockname()[1]
+        with pytest.raises(Busy, match=r"--listen-port: .* is in use.*--outbound: .* is in use"):
+            await start("--join-token", token.text(), "--outbound", f"{port}=db:5432", port=port)
+    await start("--join-token", token.text())
+
+
+async def test_without_an_api_the_join_token_is_suggested(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    with reserved_port() as closed, pytest.raises(NoControlPlane, match=r"cp run.*--join-token"):
+        monkeypatch.setenv("RAFTMESH_CP_ADDRESS", f"http://127.0.0.1:{closed}")
+        await start("--bootstrap-timeout", "1ms")
+
+
+async def test_only_a_proxy_learns_the_replicas(api: Api) -> None:
+    options = await start()
+    listing = await ReplicaPoller(options).poll()
+    assert listing is not None and listing.addresses == options.cp_addresses
+    assert await ReplicaPoller(replace(options, token="invalid")).poll() is None
+
+
+async def test_an_installation_needs_only_the_join_token(api: Api, tmp_path: Path) -> None:
+    text = (await join_token(api)).text()
+    arguments = f"dp install web --port 8080 --name web-1 --address 10.0.0.8 --join-token {text}"
+    installation = replace(
+        installation_from("web", parse_flags(InstallFlags, *arguments.split())), root=tmp_path
+    )
+    token = await asyncio.to_thread(token_to_install, installation, "", text)
+    assert unverified_claims(token)["Name"] == "web-1"
+    assert installation.discovers_replicas

@@ -1,0 +1,65 @@
+"""The Dataplane that the flags of `raftmesh dp run SERVICE` describe."""
+
+from __future__ import annotations
+
+import pytest
+
+from dp.errors import BadInput
+from mesh.admission.validation import validate
+from mesh.documents.codec import decode
+from mesh.proxies.identity import services_of
+from mesh.resource import Resource
+from raftmesh.cli.processes.dp_dataplane import parse_outbound
+from raftmesh.cli.processes.dp_flags import RunFlags
+from raftmesh.cli.processes.dp_service import ServiceFlags, check_flags, dataplane_of
+from tests.support.cli.arguments import parse_flags
+
+
+def described(text: str) -> Resource:
+    arguments = ["dp", "run", "web", "--address", "10.0.0.8", *text.split()]
+    flags = parse_flags(ServiceFlags, *arguments), parse_flags(RunFlags, *arguments)
+    check_flags("web", *flags)
+    dataplane = decode(dataplane_of("web", *flags))
+    assert not list(validate(dataplane))
+    return dataplane
+
+
+def test_instances_on_one_machine_differ_but_serve_the_same_port() -> None:
+    instances = [described(f"--port {port}") for port in ("8080", "8080:8081", "8080:28082")]
+    inbounds = [instance.spec.networking.inbound[0] for instance in instances]
+    assert len({instance.name for instance in instances}) == 3
+    assert [inbound.port for inbound in inbounds] == [28080, 28081, 18082]
+    assert {(inbound.target_port, inbound.section) for inbound in inbounds} == {(8080, "8080")}
+
+
+def test_a_redirected_proxy_has_the_port_of_its_service() -> None:
+    (inbound,) = described("--port 5432/tcp --transparent-proxy").spec.networking.inbound
+    assert (inbound.port, inbound.app_protocol, inbound.service_address) == (5432, "tcp", "")
+
+
+def test_a_pure_client_has_the_identity_of_its_service() -> None:
+    assert services_of(described("--outbound 10001=backend:8080")) == ("web",)
+
+
+def test_destinations_from_other_zones_are_selected_by_labels() -> None:
+    named = {"kuma.io/display-name": "db"}
+    assert parse_outbound("1=db@west:2")["backendRef"]["labels"] == named | {"kuma.io/zone": "west"}
+    assert parse_outbound("1=MeshMultiZoneService/db:2")["backendRef"]["labels"] == named
+
+
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        ("", "specify its port"),
+        ("--port 70000", "between 1 and 65535"),
+        ("--port 80 --port 81 --listen-port 1080", "once for each --port"),
+        ("--port 80 -d web.yaml", "cannot be combined with SERVICE"),
+        ("--port 80 --listen-port 1080 --transparent-proxy", "has no effect"),
+        ("--outbound backend", "such as 10001=backend:8080"),
+        ("--outbound 1=Mesh/backend:80", "the kind must be"),
+        ("--outbound 1=backend:80 --protocol tcp", "needs --port"),
+    ],
+)
+def test_wrong_flags_are_named(flags: str, message: str) -> None:
+    with pytest.raises(BadInput, match=message):
+        described(flags)

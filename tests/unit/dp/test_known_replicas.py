@@ -1,0 +1,21 @@
+"""The replicas that a runner keeps."""
+
+from pathlib import Path
+
+from dp.discovery.known_replicas import KnownReplicas
+
+FIRST, SECOND, BALANCER = (f"https://{host}:5678" for host in ("cp-1", "cp-2", "balancer"))
+
+
+def test_a_removed_replica_is_forgotten_and_a_load_balancer_is_not(tmp_path: Path) -> None:
+    known = KnownReplicas(tmp_path / "replicas", [FIRST, BALANCER], "ca")
+    for members in ([FIRST, SECOND], [SECOND], []):
+        known.update(members)
+    restarted = KnownReplicas(tmp_path / "replicas", [FIRST, BALANCER], "ca")
+    assert known.addresses == restarted.addresses == (SECOND, BALANCER)
+
+
+def test_the_replicas_of_another_cluster_are_not_used(tmp_path: Path) -> None:
+    KnownReplicas(tmp_path / "replicas", [FIRST], "ca").update([SECOND])
+    assert KnownReplicas(tmp_path / "replicas", [FIRST], "another ca").addresses == (FIRST,)
+    assert KnownReplicas(tmp_path / "replicas", [BALANCER], "ca").addresses == (BALANCER,)
