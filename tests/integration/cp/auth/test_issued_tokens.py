@@ -10,6 +10,7 @@ import pytest
 
 from cp.auth import tokens
 from mesh.records import ISSUED_TOKEN
+from raftmesh.cli.access.claims import unverified_claims
 from raftstore.errors import Unavailable
 from raftstore.types import Delete, Key, Txn
 from tests.support.cli.running import Cli, cli
@@ -70,7 +71,7 @@ async def test_revoking_a_user_ends_all_that_descends_from_the_user(
     history = (await api.get("/history")).text
     assert len(listed.splitlines()) == 1 + 5
     for token in (join, *proxies):
-        token_id = tokens.unverified_claims(token)["jti"]
+        token_id = unverified_claims(token)["jti"]
         assert token_id in listed
         assert token_id in [line["id"] for line in audited(caplog, "token-issued")]
         assert token.rpartition(".")[2] not in history + caplog.text
@@ -117,7 +118,7 @@ async def test_only_administrators_choose_lifetimes_and_names_freely(api: Api) -
         assert (refusal.status, reason in refusal.text) == (403, True), refusal.text
         await issue(api, {}, token_type, **body)
     await issue(api, bob, "user", name="bob:ci", validFor="1h")
-    claims = tokens.unverified_claims(await issue(api, ann, "dataplane", **WEB))
+    claims = unverified_claims(await issue(api, ann, "dataplane", **WEB))
     assert claims["exp"] - claims["iat"] == 30 * 86_400
     assert (await api.call("POST", "/tokens/revocations", {"issuedBy": "bob"}, headers=ann)).status == 403
 
@@ -176,7 +177,7 @@ async def test_revoking_an_instance_warns_of_its_join_token(api: Api, cli: Cli) 
     async def warnings(name: str) -> str:
         return (await cli("revoke", "dataplane", name, "--zone=default", api=api)).err
 
-    join_id = tokens.unverified_claims(await issue(api, {}, "join", **WEB))["jti"]
+    join_id = unverified_claims(await issue(api, {}, "join", **WEB))["jti"]
     assert join_id in await warnings("web-1")
     assert join_id not in await warnings("db-1")
     await cli("revoke", "token", "--id", join_id, api=api)
