@@ -49,7 +49,7 @@ def certificate_builder(
     not_before_s: float,
     not_after_s: float,
 ) -> x509.CertificateBuilder:
-    """Return a certificate without extensions, with a random serial number. Times are Unix seconds."""
+    """Return a builder with a random serial number and the subject key identifier. Times are Unix seconds."""
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -58,6 +58,7 @@ def certificate_builder(
         .serial_number(x509.random_serial_number())
         .not_valid_before(datetime.datetime.fromtimestamp(not_before_s, datetime.UTC))
         .not_valid_after(datetime.datetime.fromtimestamp(not_after_s, datetime.UTC))
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 

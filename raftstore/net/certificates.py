@@ -92,12 +92,10 @@ def create_ca(directory: Path | str, *, days: int = CA_DAYS, key_path: Path | st
         raise BadCertificate(f"{directory / CA_CERT} or {CA_KEY} already exists; it will not be overwritten")
     key = new_ec_key() if key_path is None else _load_key(Path(key_path))
     subject = common_name("raftmesh cluster CA")
-    identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     certificate = (
         _builder(subject, subject, key.public_key(), days)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage("key_cert_sign", "crl_sign"), critical=True)
-        .add_extension(identifier, critical=False)
         .sign(key, hashes.SHA256())
     )
     _write_pair(directory / CA_CERT, certificate, directory / CA_KEY, key)

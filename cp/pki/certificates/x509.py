@@ -43,6 +43,8 @@ SELF_SIGNED_SKEW_S = 300
 warnings.filterwarnings("ignore", message="Parsed a (negative )?serial number")
 
 _PEM = serialization.Encoding.PEM
+# RFC 8813 forbids keyEncipherment for elliptic-curve keys.
+_TLS_KEY_USAGES = {"ecdsa": ("digital_signature",), "rsa": ("digital_signature", "key_encipherment")}
 
 
 class InvalidCa(Exception):
@@ -122,7 +124,7 @@ class Ca:
         builder = (
             certificate_builder(x509.Name([]), self.certificate.subject, private.public_key(), begin, end)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(key_usage("digital_signature", "key_encipherment"), critical=True)
+            .add_extension(key_usage(*_TLS_KEY_USAGES[key]), critical=True)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
             # Critical, as there is no subject (RFC 5280, 4.2.1.6).
             .add_extension(x509.SubjectAlternativeName(names), critical=True)
@@ -132,7 +134,7 @@ class Ca:
                 x509.AuthorityKeyIdentifier(self._key_id, None, None), critical=False
             )
         chain = builder.sign(self._key, hashes.SHA256()).public_bytes(_PEM) + self._intermediates
-        return Leaf(Pair(chain, private_pem(private, is_traditional=True)), begin, end)
+        return Leaf(Pair(chain, private_pem(private)), begin, end)
 
 
 def new_ca(
@@ -153,12 +155,10 @@ def new_ca(
             x509.NameAttribute(NameOID.COMMON_NAME, name[:64]),
         ]
     )
-    identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     builder = (
         certificate_builder(subject, subject, key.public_key(), now_s - SKEW_S, now_s + lifetime_s)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage("key_cert_sign", "crl_sign"), critical=True)
-        .add_extension(identifier, critical=False)
     )
     if uri:
         names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
@@ -184,6 +184,7 @@ def self_signed(
             subject, subject, key.public_key(), now_s - SELF_SIGNED_SKEW_S, now_s + SELF_SIGNED_S
         )
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(key_usage("key_cert_sign", *_TLS_KEY_USAGES[key_type]), critical=True)
         .add_extension(x509.ExtendedKeyUsage([usage]), critical=False)
     )
     if names:

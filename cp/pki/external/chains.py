@@ -63,7 +63,7 @@ def verify_chain(response: bytes, key: PrivateKey, uris: Sequence[str], roots: b
         raise ExternalError(f"the certificate is valid only from {period}; check the clocks")
     path = _path(leaf, others, _parsed(roots, "what the mesh trusts (conf.cert)"), now_s)
     return Leaf(
-        Pair(_pem(path[:-1]), private_pem(key, is_traditional=True)),
+        Pair(_pem(path[:-1]), private_pem(key)),
         max(each.not_valid_before_utc for each in path).timestamp(),
         min(each.not_valid_after_utc for each in path).timestamp(),
     )

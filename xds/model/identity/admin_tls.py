@@ -73,10 +73,23 @@ def admin_tls(ctx: Context, proxy: ResourceKey) -> AdminTls | None:
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
         .add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(_authority_key_id(issuer, signer), critical=False)
         .sign(signer, hashes.SHA256(), ecdsa_deterministic=True)
     )
     pem = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
     return AdminTls(certificate=certificate.public_bytes(Encoding.PEM), key=pem, ca=certificates[0])
+
+
+def _authority_key_id(
+    issuer: x509.Certificate, signer: ec.EllipticCurvePrivateKey
+) -> x509.AuthorityKeyIdentifier:
+    """Return the issuer's own key identifier if it has one: other tools compute it in other ways."""
+    try:
+        key_id = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+    except (x509.ExtensionNotFound, ValueError):
+        key_id = x509.SubjectKeyIdentifier.from_public_key(signer.public_key())
+    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id)
 
 
 @lru_cache(maxsize=2)
