@@ -84,6 +84,7 @@ nav:
   - operations/backup.md
   - operations/proxies.md
   - operations/zones.md
+  - operations/zone-names.md
   - operations/*
   - Traffic:
     - traffic/*

@@ -32,6 +32,8 @@ class Feature(Enum):
     HIDDEN_MESHES = 3, "hiding other meshes"
     # An older leader would never write the next step.
     ROLLOUTS = 3, "a CA rotation or an identity migration"
+    # An older replica would take all resources for those of another zone.
+    ZONE_NAMING = 3, "naming a running zone"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version

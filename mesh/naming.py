@@ -18,7 +18,10 @@ from typing import Any, NamedTuple
 from mesh.limits import NAME_CHARS_MAX
 from mesh.registry import KINDS
 from mesh.resource import (
+    ENVOY_ZONE,
+    ORIGIN,
     SERVICE_TAG,
+    UNNAMED_ZONE,
     Resource,
     display_name_in,
     namespace_in,
@@ -87,6 +90,17 @@ def identifier_of(resource: Resource, section: str = "") -> Kri:
 def kri_of(resource: Resource, section: str = "") -> str:
     """Return the KRI of a resource. Raises KeyError for a kind without a short name."""
     return str(identifier_of(resource, section))
+
+
+def envoy_zone_in(labels: Mapping[str, str]) -> str:
+    """Return the zone in the names of Envoy's resources. Naming a cluster does not change it for its own proxies."""
+    is_kept = ENVOY_ZONE in labels and labels.get(ORIGIN) == "zone"
+    return UNNAMED_ZONE if is_kept else zone_in(labels)
+
+
+def envoy_identifier_of(resource: Resource) -> Kri:
+    """Return the identifier after which Envoy's clusters, listeners and secrets for a resource are named."""
+    return identifier_of(resource)._replace(zone=envoy_zone_in(resource.labels))
 
 
 def short_name(kind: str) -> str:
@@ -183,7 +197,7 @@ def snis(resource: Resource) -> list[dict[str, Any]]:
     """Return the server name of each port of a destination, as the API returns it; [] without ports."""
     match = getattr(resource.spec, "match", None)
     ports = (match,) if match is not None else getattr(resource.spec, "ports", None) or ()
-    own = identifier_of(resource)
+    own = envoy_identifier_of(resource) if resource.kind == "MeshExternalService" else identifier_of(resource)
     return [{"port": p.port, "sni": sni(own, section_of(getattr(p, "name", None), p.port))} for p in ports]
 
 

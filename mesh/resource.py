@@ -42,6 +42,8 @@ ALLOW_UNENFORCED = "raftmesh.io/allow-unenforced"
 SERVING = (
     "raftmesh.io/serving"  # "false" on a ZoneIngress or MeshZoneAddress behind which no proxy takes traffic
 )
+ENVOY_ZONE = "raftmesh.io/envoy-zone"
+"""The zone in the names of Envoy's resources, if its cluster was named while it had proxies (ADR 191)."""
 K8S_NAMESPACE = "k8s.kuma.io/namespace"
 
 SERVICE_TAG = "kuma.io/service"
@@ -49,6 +51,9 @@ PROTOCOL_TAG = "kuma.io/protocol"
 TARGET_PORT_TAG = "raftmesh.io/target-port"
 EXTERNAL_SERVICE_TAG = "kuma.io/external-service-name"
 ZONE_TAG = "kuma.io/zone"
+
+UNNAMED_ZONE = "default"
+"""The zone of a cluster that has not been named."""
 
 CREDENTIAL = "credential"  # in the metadata of a proxy's insight: mesh/proxies/credential.py
 

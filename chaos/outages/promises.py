@@ -37,3 +37,7 @@ class BadInstancesAreAvoided(Violation):
 
 class CredentialsAreKept(Violation):
     """A fault of a runner's disk, or time that passed, locked a proxy out with no remedy at the control plane."""
+
+
+class NamingIsUnnoticed(Violation):
+    """Naming a running cluster cost a request or a connection, changed who has access, or did not last."""

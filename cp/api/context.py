@@ -23,6 +23,7 @@ from cp.pki.encryption.store import EncryptedStore
 from cp.pki.external.clients import ExternalCas
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.runtime.view.self_check import ViewCheck
@@ -74,3 +75,8 @@ class Context:
     def instance(self) -> str:
         """The unique name of this process among all replicas and workers."""
         return self.instance_id or f"{self.hostname}-{self.config.raft.node_id}-{os.getpid()}"
+
+    @property
+    def zone(self) -> str:
+        """The present name of this zone."""
+        return zone_name(self.config, self.live.view)

@@ -16,16 +16,35 @@ from collections.abc import Mapping
 from typing import Any
 
 from cp.auth.tokens import InvalidToken
+from mesh.admission.zone_naming import replace_zone
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.proxies.identity import PATH
 from mesh.proxies.types import SIDECAR, TYPE_OF_KIND
 from mesh.reader import Reader
-from mesh.resource import ORIGIN, SERVICE_TAG, WORKLOAD, Resource
+from mesh.records import ZONE_NAME
+from mesh.resource import ORIGIN, SERVICE_TAG, UNNAMED_ZONE, WORKLOAD, Resource
 
 Claims = Mapping[str, Any]
 IN_ZONE = "InZone"  # the claim `Zone` marks a zone token
 GATEWAY = "gateway"  # a type that Kuma's tokens do not have
+# A replica that lags, or whose clock is ahead, issues tokens for the former name a little longer.
+NAMING_MARGIN_S = 60
+
+
+def with_given_zone(claims: Claims, issued_s: object, reader: Reader) -> dict[str, Any]:
+    """Return the claims with this cluster's name in place of `default`, if they were issued before it was named.
+
+    Args:
+        issued_s: The token's claim `iat`, which renewals keep. A later token for `default` is for another cluster.
+    """
+    named = ZONE_NAME.get(reader)
+    if named is None or not isinstance(issued_s, int | float) or issued_s > named.named_s + NAMING_MARGIN_S:
+        return dict(claims)
+    return {
+        name: replace_zone(value, UNNAMED_ZONE, named.name, names_zones=name in (IN_ZONE, "Zone"))
+        for name, value in claims.items()
+    }
 
 
 def check_names(claims: Claims, mesh: str, name: str) -> None:

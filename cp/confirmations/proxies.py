@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 
 from cp.restore.epoch import CONFIRMED_MAX, epoch_number, epoch_of
 from cp.restore.reconnections import held_proxies
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp
 from mesh.kinds.observability.insights import HeldChanges
@@ -96,7 +97,7 @@ def _kept_proxies(config: Config, view: View) -> dict[str, list[Resource]]:
         return {}
     kept: dict[str, list[Resource]] = {}
     for mesh in ("", *(mesh.name for mesh in view.list("Mesh"))):
-        for key, _, hold in unreachable_proxies(view, mesh, config.multizone.zone.name):
+        for key, _, hold in unreachable_proxies(view, mesh, zone_name(config, view)):
             proxy = view.get(*key)
             # A pod's proxy is only deleted together with its pod.
             if hold is not None and proxy is not None and not is_pod(proxy):

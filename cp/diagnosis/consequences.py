@@ -35,6 +35,7 @@ from cp.observability.traffic.limits import CALLS_DEFAULT_S, ENDED_CALLS_MAX
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
 from cp.restore.reconnections import held_proxies
+from cp.runtime.settings.federation import zone_name
 from cp.write.analysis import add_warnings, context_of_plan, with_warnings
 from cp.write.impact import Impact, Impacts, effective_changes, may_change_listeners, may_end_calls, meshes_of
 from cp.write.operations import Result
@@ -178,7 +179,7 @@ async def review_plan(
         _effects, worker, seen, impact, plan.base, changes, meshes
     )
     if any(each.op != "add" for each in impact.proxies):
-        zone = worker.config.multizone.zone.name
+        zone = zone_name(worker.config, plan.base)
         review.unchecked = await asyncio.to_thread(lambda: list(gaps(seen, plan.base, meshes, zone)))
     return review, impact
 
@@ -365,7 +366,7 @@ def _effects(
     """Return the calls that would fail, and the drains in some meshes."""
     if impact.paths is None:
         return [], []
-    zone = worker.config.multizone.zone.name
+    zone = zone_name(worker.config, view)
     before = Reachability(view, impact.paths[0], zone)
     after = Reachability(view.with_changes(view.index, changes)[0], impact.paths[1], zone)
     return ended_calls(seen, before, after, zone), announce_drains(

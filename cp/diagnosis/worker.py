@@ -9,6 +9,7 @@ from cp.observability.traffic.service import Traffic
 from cp.pki.certificates.source_files import SourceFiles
 from cp.pki.encryption.store import EncryptedStore
 from cp.pki.external.clients import ExternalCas
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.queries.sending import ZoneQueries
@@ -53,4 +54,4 @@ class Worker(Protocol):
 
 def own_zone(worker: Worker) -> str:
     """Return the name of the local zone, or "" on Global."""
-    return "" if worker.config.mode == "global" else worker.config.multizone.zone.name
+    return "" if worker.config.mode == "global" else zone_name(worker.config, worker.live.view)

@@ -19,6 +19,7 @@ import msgspec
 
 from cp.auth.issued.records import is_key_removed, issuers_of, record_of, unrevoked, with_signing_key
 from cp.auth.proxy_binding import check_new, check_own, services_of
+from cp.auth.proxy_claims import with_given_zone
 from cp.auth.renewal import RENEWED
 from cp.auth.revocations import ISSUERS, KEPT_S, issuers_in
 from cp.auth.tokens import (
@@ -30,6 +31,7 @@ from cp.auth.tokens import (
     signed_with_newest,
     verify,
 )
+from mesh.admission.zone_naming import in_named_zone
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN, JOIN_TOKEN_USES, JOINED_NAME
 from mesh.records.values import JoinedName, JoinTokenUses
@@ -103,6 +105,9 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     own, join = verify_join_token(reader, mesh, token, now_s)
     if issuers := issuers_in(own):
         join = msgspec.structs.replace(join, claims=join.claims | {ISSUERS: issuers})
+    bound = with_given_zone({**join.claims, "Zone": join.zone}, own.get("iat"), reader)
+    join_zone = bound.pop("Zone")
+    join = msgspec.structs.replace(join, zone=join_zone, claims=bound)
     if join.zone != zone:
         raise CannotEnroll(f"the join token is for zone {join.zone!r}; generate one in zone {zone!r}")
     keys, digest = of_dataplanes(mesh), _digest(secret)
@@ -119,7 +124,7 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
         raise CannotEnroll(
             f"the join token has reached its limit of uses ({join.uses}); generate another one"
         )
-    _check_dataplane(reader, join, dataplane)
+    _check_dataplane(reader, join, in_named_zone(reader, dataplane))
     if not is_own and not is_free:
         raise CannotEnroll(
             f"another machine has joined as {name!r}; choose another name, or free this one with "

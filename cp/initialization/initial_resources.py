@@ -23,7 +23,7 @@ from cp.pki.certificates.provisioned_cas import (
 from cp.restore.epoch import awaits_keys, new_epoch
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import RetryLater
-from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens
+from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens, zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import is_strict
 from cp.write.provisioning import Absent, Need
@@ -34,7 +34,7 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.security.accessrole import ACCESS_ROLE_BINDING
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
-from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, ISSUED_TOKEN, KUBERNETES_COPIED
+from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, ISSUED_TOKEN, KUBERNETES_COPIED, ZONE_NAME
 from mesh.resource import ORIGIN, ResourceKey
 
 ADMIN_TOKEN = "admin-user-token"
@@ -67,7 +67,7 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
             yield from builtin_ca(reader, mesh)
             yield from external_roots(reader, mesh)
         if mesh and config.mode == "zone":
-            yield from identity_cas(reader, mesh, config.multizone.zone.name)
+            yield from identity_cas(reader, mesh, zone_name(config, reader))
         if is_federated(config, reader):
             yield from _local_key(config, reader, mesh)
 
@@ -103,7 +103,9 @@ class InitialResources:
         """Those that have not existed yet. A federated zone gets its meshes from Global."""
         for key, document in list(self._pending.items()):
             copies = (each for each in reader.list(key.kind) if SOURCE_KIND in each.labels)
-            if reader.get(*key) is not None or any(each.display_name == key.name for each in copies):
+            exists = reader.get(*key) is not None or any(copy.display_name == key.name for copy in copies)
+            # Naming the cluster has replaced its Zone.
+            if exists or (key.kind == "Zone" and ZONE_NAME.stored(reader) is not None):
                 del self._pending[key]
             elif not federated or key.kind != "Mesh":
                 yield Need(f"{key.kind} {key.name}", "", partial(_unchanged, document))

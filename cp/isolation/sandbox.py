@@ -23,6 +23,7 @@ import msgspec
 
 from cp.isolation.limits import SANDBOX_STALL_S, SANDBOX_WALL_S
 from cp.isolation.watchdog import Sampler, Stalled, run_ticks
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.services.core import Generators
 from mesh.view import View
@@ -144,7 +145,7 @@ def _derive(config: Config, experiment: Experiment, view: View) -> Iterator[tupl
     source = DerivedConfigSource(
         view,
         later=slices.append,
-        zone=config.multizone.zone.name,
+        zone=zone_name(config, view),
         restrict_outbound=config.defaults.restrict_outbound,
         log_dirs=config.defaults.access_log_dirs,
         breakers=breakers,

@@ -14,6 +14,7 @@ from prometheus_client import Counter
 
 from cp.proxies.lifecycle.connections import Connection, Connections
 from cp.runtime.metrics import Metrics
+from mesh.admission.zone_naming import current_name
 from xds.config_source import NodeInfo
 from xds.envoy.proxies.audit import Difference, audit, copy_held
 from xds.envoy.proxies.derived_config import DerivedConfigSource, demand_of
@@ -68,10 +69,11 @@ class Auditor:
         if source is None or source.engine.halted or snapshot is None:
             return []
         view, have = source.engine.view, copy_held(snapshot)
+        zone = current_name(view, self._zone)
         demand = demand_of(handle)
         try:
             differences = await asyncio.to_thread(
-                audit, view, node, self._zone, have, source.restrict_outbound, source.log_dirs, demand
+                audit, view, node, zone, have, source.restrict_outbound, source.log_dirs, demand
             )
         except Exception:
             log.exception("cannot audit the configuration of %s", node.id)

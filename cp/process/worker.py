@@ -66,6 +66,7 @@ from cp.runtime.view.self_check import ViewCheck
 from cp.runtime.view.unreadable import UnreadableRecords
 from cp.write.provisioning import Provisions
 from cp.write.writer import ResourceWriter
+from cp.zone_naming.workers import advance_source, require_stored_name
 from cp.zones.global_server import ZoneServer
 from cp.zones.queries.sending import ZoneQueries
 from cp.zones.queries.traffic import GlobalTraffic
@@ -98,6 +99,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.rollouts",
     "cp.services",
     "cp.write",
+    "cp.zone_naming",
     "cp.zones",
 )
 # This module has further COMPONENTS and CONTROLLER_PACKAGES. Other control planes do not pay for importing it.
@@ -274,6 +276,7 @@ class Worker:
         if self._api_server is not None:
             await self._api_server.bind_http()
         await self.live.catch_up()
+        require_stored_name(self.config, self.live.view)
         self.background.keep("leadership", self.leadership.run)
 
     def _log_warnings(self) -> None:
@@ -321,8 +324,8 @@ class Worker:
             self.metrics.gauge("watchdog_stalls", text, lambda: watchdog.stalls)
 
     def _collect_traffic(self) -> None:
-        zone, edges_max = self.config.multizone.zone.name, self.config.traffic.metrics_edges
-        self.metrics.registry.register(TrafficMetrics(self.traffic.collector, zone, edges_max))
+        edges_max = self.config.traffic.metrics_edges
+        self.metrics.registry.register(TrafficMetrics(self.traffic.collector, edges_max))
         self.traffic.start(self.background)
         self._stops.append(self.traffic.save)
 
@@ -357,13 +360,15 @@ class Worker:
             loop.call_soon,
             loop.call_later,
             identities=self._identities or issuer,
-            zone=self.config.multizone.zone.name,
+            zone=self.context.zone,
             restrict_outbound=self.config.defaults.restrict_outbound,
             log_dirs=self.config.defaults.access_log_dirs,
             demands=self._demands(),
         )
         unsubscribe = self.live.subscribe(
-            lambda view, changes, _: source.advance(*effective.follow(view, changes))
+            lambda view, changes, _: advance_source(
+                source, self.connections, *effective.follow(view, changes)
+            )
         )
         self._source = source
         self.metrics.registry.register(ProxyCertificates(issuer, self.live.clock.now))

@@ -7,6 +7,8 @@ the old issuer and the new one.
 from __future__ import annotations
 
 import base64
+import contextlib
+import dataclasses
 from collections.abc import Iterator
 from secrets import token_hex
 from typing import Any, NamedTuple
@@ -14,7 +16,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from cp.runtime.settings.federation import is_federated
+from cp.runtime.settings.federation import is_federated, zone_name
 from cp.runtime.settings.schema import Config
 from cp.write.operations import DeleteOp, Operation, PutOp
 from mesh.documents.codec import decode, to_document
@@ -23,7 +25,8 @@ from mesh.formats.go_templates import TemplateError
 from mesh.kinds.security.meshidentity import MANAGER, origin_of
 from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, Step, with_backend
 from mesh.naming import kri_of
-from mesh.proxies.identity import trust_domain
+from mesh.proxies.identity import is_cluster_domain, shared_trust_name, trust_domain
+from mesh.records import ZONE_NAME
 from mesh.resource import MANAGED_BY, Resource, ResourceKey
 from mesh.view import View
 
@@ -52,7 +55,7 @@ class MeshState(NamedTuple):
         """Create the state of a mesh, taking the control plane's mode and zone from its settings."""
         if config.mode == "global":
             return cls(view, mesh, "")
-        return cls(view, mesh, config.multizone.zone.name, is_federated(config, view))
+        return cls(view, mesh, zone_name(config, view), is_federated(config, view))
 
     @property
     def on_global(self) -> bool:
@@ -76,8 +79,14 @@ class MeshState(NamedTuple):
     def at(self, rollout: Rollout, step: Step) -> MeshState:
         """Return a simulated state in which a rollout step has been written, but no controller has reacted yet."""
         wanted = wanted_resources(self, replace(rollout, step=step))
-        changes = [(key, decode(document) if document else None) for key, document in wanted.items()]
+        changes = [(key, self._as_stored(document) if document else None) for key, document in wanted.items()]
         return self._replace(view=self.view.with_changes(self.view.index, changes)[0])
+
+    def _as_stored(self, document: Document) -> Resource:
+        """Return the resource of a document. A write keeps the status, which fixes a MeshIdentity's trust domain."""
+        resource = decode(document)
+        stored = self.view.get(*resource.key)
+        return resource if stored is None else dataclasses.replace(resource, status=stored.status)
 
 
 def next_step(rollout: Rollout) -> Rollout | None:
@@ -193,6 +202,38 @@ def missing_trusts(state: MeshState) -> Iterator[Document]:
     for identity in state.all("MeshIdentity"):
         if identity.origin != "zone":
             yield from filter(None, differences(state, shared_trusts(state, identity)).values())
+    yield from filter(None, differences(state, _trusts_of_zone_identities(state)).values())
+
+
+def _trusts_of_zone_identities(state: MeshState) -> Wanted:
+    """Return the MeshTrusts that share the CAs of the MeshIdentities which zones have written themselves."""
+    zone_of_identity = {
+        kri_of(identity): identity.zone for identity in state.all("MeshIdentity") if identity.origin == "zone"
+    }
+    bundles: dict[tuple[str, str], list[Document]] = {}
+    for trust in state.all("MeshTrust") if state.on_global else ():
+        domain = trust.spec.trust_domain
+        if zone_of_identity.get(origin_of(trust)) == trust.zone and _owns_domain(state, trust.zone, domain):
+            bundles.setdefault((domain, trust.zone), []).extend(document_of(trust)["spec"]["caBundles"])
+    wanted: Wanted = {}
+    for (domain, zone), ca_bundles in bundles.items():
+        key = ResourceKey("MeshTrust", state.mesh, shared_trust_name(domain, zone))
+        spec = {"trustDomain": domain, "caBundles": ca_bundles}
+        wanted[key] = _head(key) | {"labels": {MANAGED_BY: MANAGER}, "spec": spec}
+    return wanted
+
+
+def _owns_domain(state: MeshState, zone: str, domain: str) -> bool:
+    """Return whether a zone's CA may be trusted for a domain, without letting it impersonate others (ADR 192)."""
+    if domain == f"{state.mesh}.{zone}.mesh.local":
+        return True
+    if not is_cluster_domain(domain, state.mesh):
+        return False
+    claims = [trust for trust in state.all("MeshTrust") if trust.spec.trust_domain == domain]
+    # It stays with the zone for which it was shared first, also while that zone is away.
+    if shared := {trust.name for trust in claims if trust.origin != "zone"}:
+        return shared_trust_name(domain, zone) in shared
+    return all(trust.zone == zone for trust in claims)
 
 
 def _identity_resources(
@@ -210,6 +251,7 @@ def _identity_resources(
     announcer = key._replace(name=announcer_name(key.name))
     wanted: Wanted = {key: written, announcer: None}
     if is_announced:
+        identity = _with_fixed_domain(state, identity, stored)
         wanted[announcer] = _without(identity, "provider") | _head(announcer)
         if SOURCE_KIND in identity.get("labels", ()):
             # The announcer belongs to the log, so it must not have the labels of a copy from Kubernetes.
@@ -220,6 +262,18 @@ def _identity_resources(
         if trust.labels.get(MANAGED_BY) == MANAGER and _is_shared_trust_of(state, trust, key.name):
             wanted[trust.key] = None
     return wanted
+
+
+def _with_fixed_domain(state: MeshState, identity: Document, stored: Resource | None) -> Document:
+    """Return a MeshIdentity whose copies get its trust domain, even if the zone was named after it became ready."""
+    if stored is None or ZONE_NAME.stored(state.view) is None:
+        return identity
+    with contextlib.suppress(TemplateError):
+        fixed = trust_domain(stored, state.zone)
+        if fixed != trust_domain(dataclasses.replace(stored, status=None), state.zone):
+            spiffe_id = identity["spec"].get("spiffeID", {}) | {"trustDomain": fixed}
+            return identity | {"spec": identity["spec"] | {"spiffeID": spiffe_id}}
+    return identity
 
 
 def _is_shared_trust_of(state: MeshState, trust: Resource, identity: str) -> bool:

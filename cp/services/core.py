@@ -20,6 +20,7 @@ from dataclasses import dataclass, field, replace
 import msgspec
 
 from cp.runtime.reconciliation.work_queue import AT_ONCE, WorkQueue
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.services import ingresses, services
 from cp.services.addresses import Addresses
@@ -27,9 +28,9 @@ from cp.services.ingresses import is_served
 from cp.services.limits import CONNECTING_S, ROUND_KEYS, SLICE
 from cp.services.proxies import WORKLOAD_MANAGER, wanted_workload
 from cp.services.statuses import found_of, observe_service, status_of
+from cp.write.checks import control_plane_of
 from kds.link_status import epoch_of
 from mesh.admission.admit import complete
-from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import encode_value
 from mesh.hostnames import SELECTORS
 from mesh.kinds.common import EmptySpec
@@ -332,7 +333,7 @@ class Generators:
         if stored is not None:
             self._look_at_parts(key.mesh)
         services = self._of(key.mesh).engine.get(ingresses.services_of_part, key.mesh, key.name)
-        labels = {ORIGIN: "zone", ZONE: self._config.multizone.zone.name}
+        labels = {ORIGIN: "zone", ZONE: zone_name(self._config, self._view)}
         return Resource(*key, labels, ZoneServices(services)) if services else None
 
     def _look_at_parts(self, mesh: str) -> None:
@@ -364,7 +365,7 @@ class Generators:
         else:
             return stored
         if stored is None:
-            return complete(resource, ControlPlane(mode="zone", zone=self._config.multizone.zone.name))
+            return complete(resource, control_plane_of(self._config, self._view))
         return replace(resource, labels={k: v for k, v in resource.labels.items() if k != LEAVING})
 
     def _is_ours(self, stored: Resource) -> bool:
@@ -374,7 +375,7 @@ class Generators:
         return (is_of_pods or manager == MANAGERS.get(stored.kind)) and self._is_local(stored)
 
     def _is_local(self, stored: Resource) -> bool:
-        return stored.zone in ("", self._config.multizone.zone.name)
+        return stored.zone in ("", zone_name(self._config, self._view))
 
 
 def _first_labels(key: ResourceKey) -> dict[str, str]:

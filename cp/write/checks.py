@@ -7,7 +7,7 @@ from typing import Any, Protocol
 
 from cp.auth.roles import Edit
 from cp.http_errors import Problem, bad_request, not_valid
-from cp.runtime.settings.federation import is_federated
+from cp.runtime.settings.federation import is_federated, zone_name
 from cp.runtime.settings.schema import Config
 from cp.write.operations import PutOp
 from mesh.admission import custom_resources
@@ -18,6 +18,7 @@ from mesh.documents.ownership import SOURCE_KIND, is_from_kubernetes, where_to_c
 from mesh.errors import FieldError, Invalid
 from mesh.kinds.removed import REMOVED
 from mesh.reader import Reader
+from mesh.records import ZONE_NAME
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
@@ -37,9 +38,11 @@ class Allowed(Protocol):
 def control_plane_of(config: Config, reader: Reader) -> ControlPlane:
     """Return the facts about this control plane that admission needs."""
     zone = config.multizone.zone
+    named = ZONE_NAME.get(reader)
     return ControlPlane(
         mode=config.mode,
-        zone=zone.name,
+        zone=zone_name(config, reader),
+        keeps_envoy_names=named is not None and named.keeps_envoy_names,
         federated=is_federated(config, reader),
         origin_required=not zone.disable_origin_label_validation,
         compatibility=config.defaults.compatibility,

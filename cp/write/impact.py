@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from cp.limits import IMPACT_IDLE_S, IMPACT_PROXIES_MAX
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.plan import Plan
@@ -110,7 +111,7 @@ class Derivation:
 
     def __init__(self, view: View, config: Config, *, proxies_max: int = IMPACT_PROXIES_MAX) -> None:
         self.view = view
-        self._zone = config.multizone.zone.name
+        self._zone = zone_name(config, view)
         self._proxies_max = proxies_max
         self._source = DerivedConfigSource(
             view,
@@ -345,6 +346,8 @@ class Impacts:
         """Keys written between two views; None if the history does not reach that far, or has failures."""
         if view.index < before.index or any(each.lookup("failure_record") for each in (before, view)):
             return None
+        if zone_name(self._config, before) != zone_name(self._config, view):
+            return None  # a derivation is for one zone
         try:
             commits = self._live.history.after(before.index)
         except Compacted:

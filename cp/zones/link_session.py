@@ -12,6 +12,7 @@ import grpc.aio
 from msgspec.structs import replace
 
 from cp.runtime.provenance import wall_time
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.loader import redact_settings
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
@@ -68,7 +69,7 @@ class LinkSession:
         instance: str,
     ) -> None:
         self._config = config
-        self._zone = config.multizone.zone.name
+        self._zone = zone_name(config, live.view)
         self._store = store
         self._live = live
         self._encoder = encoder

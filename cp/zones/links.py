@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from cp.runtime.settings.federation import is_federated
+from cp.runtime.settings.federation import is_federated, zone_name
 from cp.runtime.settings.schema import Config
 from cp.zones.claims import waiting_rival
 from kds.takeover import why_refused
@@ -30,7 +30,7 @@ def known_links(config: Config, reader: Reader) -> Iterator[LinkStatus]:
         known |= {link.zone: link for link in LINK_STATUS.values(reader)}
         yield from (known[zone] for zone in sorted(known))
     elif is_federated(config, reader):
-        name = config.multizone.zone.name
+        name = zone_name(config, reader)
         yield LINK_STATUS.get(reader, name) or LinkStatus(name)
 
 

@@ -30,7 +30,7 @@ from cp.proxies.server.envoy_admin import CredentialFilter, EnvoyAdmin, target_o
 from cp.restore.epoch import awaits_keys
 from cp.runtime.provenance import ACTOR, wall_time
 from cp.runtime.reconciliation.leadership import Leadership
-from cp.runtime.settings.federation import TOKEN, is_federated
+from cp.runtime.settings.federation import TOKEN, is_federated, zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, Operation, PutOp
@@ -87,7 +87,6 @@ class ZoneSide:
         queries: ZoneQueryServer | None = None,
     ) -> None:
         self._config = config
-        self._zone = config.multizone.zone.name
         self._store = store
         self._live = live
         self._resources = resources
@@ -101,6 +100,10 @@ class ZoneSide:
         self._stopping = asyncio.Event()
         self._closed = asyncio.Event()
         self._closed.set()
+
+    @property
+    def _zone(self) -> str:
+        return zone_name(self._config, self._live.view)
 
     async def run(self, leadership: Leadership) -> None:
         """Keep the link while this replica is the leader, until cancelled.

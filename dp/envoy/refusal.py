@@ -19,6 +19,8 @@ log = logging.getLogger("raftmesh.dp")
 
 CHECK_S = 1.0
 CONFIRM_S = 2.0
+# A control plane may keep a stream open for 5 s, while it registers the proxy, and refuse it then.
+ADMITTED_AFTER_S = 7.0
 # How long an Envoy that has no configuration yet may be refused.
 PATIENCE_S = 10.0
 # The statuses: invalid argument, permission denied, failed precondition, unauthenticated; unknown from Kuma.
@@ -39,14 +41,18 @@ class Refusals:
     count: int = 0
     _last: str = ""
     _was_connected: bool = False
+    _interrupted_s: float = 0.0
 
     def observe(self, reasons: Sequence[str], is_connected: bool, now_s: float) -> None:
         """reasons: of the streams that were refused since the last call. is_connected: whether one is open now."""
         if reasons:
             self.first_s = self.first_s if self.count else now_s
             self.count, self._last = self.count + len(reasons), reasons[-1]
-        # A stream is open for a moment before it is refused.
-        if is_connected and self._was_connected and not reasons:
+        if reasons or not is_connected:
+            self._interrupted_s = now_s
+        # A stream is open for a while before it is refused, so a reported refusal ends only if one stays open.
+        has_lasted = not self.reason or now_s - self._interrupted_s >= ADMITTED_AFTER_S
+        if is_connected and self._was_connected and not reasons and has_lasted:
             self.count, self.reason = 0, ""
         elif not is_connected and self.count > 1 and now_s - self.first_s >= CONFIRM_S:
             self.reason = self._last

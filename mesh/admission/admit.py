@@ -17,6 +17,7 @@ from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.inbound_state import with_probed_states
 from mesh.admission.labels import ControlPlane
 from mesh.admission.validation import outbound_namespace_errors, validate
+from mesh.admission.zone_naming import in_named_zone
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.kinds.mesh import MESH, Mesh
@@ -81,6 +82,8 @@ def admit_document(
     except BadRequest as refused:
         return AdmissionResult(refusal=refused.detail)
     before = reader or NoResources()
+    sent = Sent(document, decoded)
+    decoded = in_named_zone(before, decoded)
     previous = before.get(*decoded.key)
     # First, as all other checks take time. What is stored may be written again: a running proxy registers anew.
     if (too_large := sizes.size_errors(decoded)) and not (previous and sizes.is_no_larger(decoded, previous)):
@@ -112,7 +115,7 @@ def admit_document(
         previous=previous,
         faults=tuple(errors),
         step=step,
-        sent=Sent(document, decoded),
+        sent=sent,
     )
 
 

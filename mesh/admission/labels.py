@@ -23,10 +23,12 @@ from mesh.registry import KINDS
 from mesh.resource import (
     DISPLAY_NAME,
     ENV,
+    ENVOY_ZONE,
     K8S_NAMESPACE,
     MESH,
     ORIGIN,
     POLICY_ROLE,
+    UNNAMED_ZONE,
     WORKLOAD,
     ZONE,
     Resource,
@@ -39,6 +41,7 @@ ZONE_INGRESS_LISTENER = "kuma.io/listener-zoneingress"
 ZONE_EGRESS_LISTENER = "kuma.io/listener-zoneegress"
 _ENVIRONMENT = "universal"
 _IMMUTABLE = (ORIGIN, ZONE, DISPLAY_NAME)
+_NAMED_IN_ENVOY = ("Dataplane", "MeshService", "MeshExternalService", "MeshIdentity")
 _NOT_A_WORKLOAD = (
     "must be a valid DNS-1035 label (at most 63 characters, matching regex "
     f"[a-z]([-a-z0-9]*[a-z0-9])?): {NOT_A_1035_LABEL}"
@@ -53,6 +56,7 @@ class ControlPlane:
     origin_required: off for `multizone.zone.disableOriginLabelValidation`.
     compatibility: the Kuma version that new meshes get.
     probes_services: off if `dpServer.hds.enabled` is false.
+    keeps_envoy_names: the zone was named while it was in use (ADR 191).
     system_namespace: on Kubernetes, that of the mesh's operators.
     """
 
@@ -62,6 +66,7 @@ class ControlPlane:
     origin_required: bool = True
     compatibility: KumaVersion = "2.14"
     probes_services: bool = True
+    keeps_envoy_names: bool = False
     system_namespace: str = SYSTEM_NAMESPACE
 
 
@@ -175,7 +180,15 @@ def compute_labels(resource: Resource, control_plane: ControlPlane) -> dict[str,
         labels |= _of_proxy(resource.spec)
     elif resource.kind in ("ZoneIngress", "ZoneEgress"):
         labels[PROXY_TYPE] = resource.kind.lower()
-    return labels
+    return with_envoy_zone(resource.kind, labels, control_plane)
+
+
+def with_envoy_zone(kind: str, labels: Mapping[str, str], control_plane: ControlPlane) -> dict[str, str]:
+    """Return labels that have ENVOY_ZONE exactly if the resource needs it, whatever a client has sent."""
+    computed = {label: value for label, value in labels.items() if label != ENVOY_ZONE}
+    if control_plane.keeps_envoy_names and kind in _NAMED_IN_ENVOY and labels.get(ORIGIN) == "zone":
+        computed[ENVOY_ZONE] = UNNAMED_ZONE
+    return computed
 
 
 def only_sent(labels: Mapping[str, str], document: Mapping[str, Any]) -> dict[str, str]:

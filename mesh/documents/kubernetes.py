@@ -11,7 +11,7 @@ from typing import Any
 from mesh.documents.json_form import plain, rfc3339
 from mesh.kinds.base import Kind
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, MESH, ORIGIN, ZONE, Resource
+from mesh.resource import DISPLAY_NAME, ENV, ENVOY_ZONE, K8S_NAMESPACE, MESH, ORIGIN, ZONE, Resource
 
 DEFAULT_MESH = "default"
 SECRET_TYPES = {"Secret": "system.kuma.io/secret", "GlobalSecret": "system.kuma.io/global-secret"}
@@ -30,7 +30,7 @@ CLUSTER_SCOPED = frozenset(
         "ZoneInsight",
     }
 )
-_OF_UNIVERSAL = frozenset({K8S_NAMESPACE, DISPLAY_NAME, ENV, ORIGIN, ZONE, "kuma.io/proxy-type"})
+_OF_UNIVERSAL = frozenset({K8S_NAMESPACE, DISPLAY_NAME, ENV, ORIGIN, ZONE, ENVOY_ZONE, "kuma.io/proxy-type"})
 """Labels that a control plane on Kubernetes computes anew."""
 
 

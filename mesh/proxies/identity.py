@@ -7,6 +7,7 @@ status is ready: before, it has no certificates.
 from __future__ import annotations
 
 import re
+import secrets
 
 from mesh.formats import go_templates
 from mesh.formats.go_templates import TemplateError
@@ -80,6 +81,21 @@ def trust_domain(identity: Resource[MeshIdentity, MeshIdentityStatus], zone: str
     if not is_trust_domain(domain):
         raise TemplateError(f"{domain[:300]!r} is not a trust domain; change spec.spiffeID.trustDomain")
     return domain
+
+
+def new_cluster_domain(mesh: str) -> str:
+    """Return a trust domain for a mesh of an unnamed cluster, which no other cluster and no zone has (ADR 192)."""
+    return f"{mesh}.{secrets.token_hex(4)}.cluster.mesh.local"
+
+
+def is_cluster_domain(domain: str, mesh: str) -> bool:
+    """Return whether a trust domain has the form of `new_cluster_domain`."""
+    return re.fullmatch(rf"{re.escape(mesh)}\.[0-9a-f]{{8}}\.cluster\.mesh\.local", domain) is not None
+
+
+def shared_trust_name(domain: str, zone: str) -> str:
+    """Return the name of the MeshTrust in which Global shares the CAs of a zone's own MeshIdentities."""
+    return f"{domain}-of-{zone}"
 
 
 def spiffe_id(identity: Resource[MeshIdentity], dataplane: Resource, zone: str) -> str:

@@ -17,7 +17,17 @@ from msgspec.structs import replace as changed
 from mesh.admission.labels import PROXY_TYPE, ZONE_EGRESS_LISTENER, ZONE_INGRESS_LISTENER
 from mesh.documents.codec import to_document
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.resource import ENV, MESH, ORIGIN, PROTOCOL_TAG, PROXYLESS, TARGET_PORT_TAG, ZONE, Resource
+from mesh.resource import (
+    ENV,
+    ENVOY_ZONE,
+    MESH,
+    ORIGIN,
+    PROTOCOL_TAG,
+    PROXYLESS,
+    TARGET_PORT_TAG,
+    ZONE,
+    Resource,
+)
 
 Pair = tuple[str, str]
 
@@ -73,7 +83,8 @@ FIELDS: Mapping[str, Mapping[str, Rule]] = MappingProxyType(
 
 LABELS: Mapping[str, Rule] = MappingProxyType(
     dict.fromkeys(
-        (ORIGIN, ZONE, MESH, ENV, PROXY_TYPE, ZONE_INGRESS_LISTENER, ZONE_EGRESS_LISTENER), Rule.CONTROL_PLANE
+        (ORIGIN, ZONE, ENVOY_ZONE, MESH, ENV, PROXY_TYPE, ZONE_INGRESS_LISTENER, ZONE_EGRESS_LISTENER),
+        Rule.CONTROL_PLANE,
     )
     | {PROXYLESS: Rule.PROXY}
 )

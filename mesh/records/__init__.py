@@ -28,6 +28,7 @@ from mesh.records.values import (
     JoinedName,
     JoinTokenUses,
     ServiceAccountKeys,
+    ZoneName,
 )
 
 # --- the cluster -------------------------------------------------------------------------------
@@ -108,6 +109,8 @@ LINK_POSITION = Record("zone-link-position.", Position, unreadable=Position(), d
 CONFIRMATION = Record("zone-link-allowed-deletions.", Allowed, deleted_with_zone=True)
 
 # --- in a zone -----------------------------------------------------------------------------------
+# Written once, by `raftmesh zone name` or `zone join` (cp/zone_naming/).
+ZONE_NAME = Record("zone-name", ZoneName, cached=1)
 # Written by `raftmesh zone join`. If a newer release has written it, the zone stays federated.
 GLOBAL_LINK = Record("zone-link-global", GlobalLink, unreadable=GlobalLink(()))
 # By shard: fingerprints of the states that a Global of Kuma has left behind (kds/apply/retired.py).

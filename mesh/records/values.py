@@ -124,3 +124,16 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
 def digest_of(resource: Resource) -> str:
     """Return a hash of what users write of a resource."""
     return hashlib.sha256(encode_value(replace(resource, status=None))).hexdigest()
+
+
+class ZoneName(msgspec.Struct, frozen=True):
+    """The name that was given to a running cluster, which was the zone `default` until then (ADR 191).
+
+    Attributes:
+        named_s: When it was given, in Unix seconds.
+        keeps_envoy_names: The cluster was in use, so the names of Envoy's resources still contain `default`.
+    """
+
+    name: str
+    named_s: float = 0.0
+    keeps_envoy_names: bool = False

@@ -201,6 +201,44 @@ class StoredCopies(Model, frozen=True):
     refused: list[RefusedCopy]
 
 
+class NameZone(Model, frozen=True):
+    """A request to name a cluster that is still the zone `default`. With `dryRun`, nothing is written."""
+
+    name: str
+    dry_run: bool = False
+
+
+class TrustDomainMove(Model, frozen=True):
+    """A MeshIdentity with the trust domain of all unnamed clusters, and the one that a rollout must replace it by."""
+
+    mesh: str
+    identity: str
+    successor: dict[str, Any]
+    old_domain: str
+    new_domain: str
+
+
+class ZoneNaming(Model, frozen=True):
+    """The name of a zone, and the effects of giving it.
+
+    Attributes:
+        is_given: The name is in the log, so the replicas need no setting.
+        changed: The number of resources that the request changes; 0 if the zone had the name already.
+        notices: Messages about the resources that mention the old or the new name.
+        moves: The rollouts that are needed before the zone joins Global.
+        meshes_in_rollout: The meshes whose rollouts must end first.
+    """
+
+    name: str
+    is_given: bool
+    changed: int = 0
+    notices: tuple[str, ...] = ()
+    moves: tuple[TrustDomainMove, ...] = ()
+    meshes_in_rollout: tuple[str, ...] = ()
+
+
+GET_ZONE_NAME = Endpoint("GET /zone-name", NO_BODY, ZoneNaming)
+NAME_ZONE = Endpoint("PUT /zone-name", NameZone, ZoneNaming)
 LIST_ZONE_LINKS = Endpoint("GET /zone-links", NO_BODY, ZoneLinks)
 GET_ZONE_LINK = Endpoint("GET /zone-links/{zone}", NO_BODY, ZoneLink)
 # The request is a patch: it has only those members of ZonePermissions that change.

@@ -23,6 +23,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     Kafka messages are counted. share: of a MeshGlobalRateLimit. original_source: whether Envoy connects to the
     application from the client's address. answers_checks: whether Envoy itself answers other proxies' liveness checks.
     requires_mtls: whether a binding policy forbids plain text, even if the proxy has no certificate.
+    envoy_zone: replaces the zone in the listener's tags, because Envoy drains a listener whose metadata changes.
     """
 
     facts: InboundFacts
@@ -42,6 +43,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     original_source: bool = False
     answers_checks: bool = False
     requires_mtls: bool = False
+    envoy_zone: str = ""
 
     @property
     def callers_mesh(self) -> str:

@@ -1,21 +1,25 @@
-"""Global and zones that come back with less than they had, copies of a zone, and zones with very many services."""
+"""Global and zones that come back with less than they had, and zones that are copied, named or very large."""
 
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
 from typing import Any
 
+from chaos import builders
 from chaos.harness.clusters import Cluster
-from chaos.harness.mesh import MESH, permission
-from chaos.harness.proxies import Proxy
+from chaos.harness.mesh import HIDING_KINDS, MESH, permission
+from chaos.harness.proxies import INBOUND_PORTS, REDIRECTION, STREAM_PATH, TCP, Proxy
 from chaos.harness.traffic import request
-from chaos.outages.promises import NeverBackwards, TenantsAreApart
+from chaos.outages.promises import NamingIsUnnoticed, NeverBackwards, TenantsAreApart
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import RigFailed, until
 
 CA = f"/meshes/{MESH}/secrets/{MESH}.ca-builtin-cert-ca"
+BACKENDS = ("backend", "backend" + TCP)
+OUTBOUND_PORTS = (20000, 20001)
 
 
 async def two_zones(rig: Rig) -> tuple[Cluster, Cluster, Cluster]:
@@ -189,3 +193,105 @@ async def many_sets_of_tags(rig: Rig) -> None:
     except RigFailed as error:
         rig.check(False, str(error))
     await rig.watch(5)
+
+
+async def _mesh_with_identity(cluster: Cluster, mesh: str) -> str:
+    """Create a mesh with `raftmesh mesh init`, and return its trust domain."""
+    exclusive = {"mode": "Exclusive"}
+    await cluster.put(builders.mesh(mesh, meshServices=exclusive, skipCreatingInitialPolicies=HIDING_KINDS))
+    await cluster.raftmesh("mesh", "init", f"--mesh={mesh}")
+    identity = await cluster.call("GET", f"/meshes/{mesh}/meshidentities/main")
+    return str(identity["spec"]["spiffeID"]["trustDomain"])
+
+
+async def _allow_web(cluster: Cluster, mesh: str, *domains: str) -> None:
+    allowed = [
+        {"spiffeID": {"type": "Exact", "value": f"spiffe://{domain}/service/web"}} for domain in domains
+    ]
+    rules = [{"default": {"allow": allowed}}]
+    await cluster.put(builders.policy("MeshTrafficPermission", "web", mesh=mesh, rules=rules))
+
+
+async def _caller_of_zone(rig: Rig, cluster: Cluster, name: str, mesh: str, zone: str) -> Proxy:
+    """Start a proxy whose outbounds, at OUTBOUND_PORTS, select the MeshServices of `backend` by their zone."""
+    caller = await rig.proxy(cluster, name, mesh=mesh, start=False)
+    outbounds = caller.document["networking"]["outbound"]
+    for local_port, service, port in zip(OUTBOUND_PORTS, BACKENDS, INBOUND_PORTS, strict=True):
+        labels = {"kuma.io/display-name": service, "kuma.io/zone": zone}
+        outbounds.append(
+            {"port": local_port, "backendRef": {"kind": "MeshService", "labels": labels, "port": port}}
+        )
+    await caller.start()
+    return caller
+
+
+async def _transparent_caller(rig: Rig, cluster: Cluster, name: str, mesh: str) -> Proxy:
+    """Start a proxy that calls the virtual IPs of `backend` at INBOUND_PORTS. Its listeners are named by KRIs."""
+    caller = await rig.proxy(cluster, name, mesh=mesh, start=False)
+    caller.document["labels"] = {"kuma.io/zone": "default"}
+    caller.document["networking"]["transparentProxying"] = {**REDIRECTION, "ipFamilyMode": "IPv4"}
+    caller.environ["KUMA_DATAPLANE_RUNTIME_UNIFIED_RESOURCE_NAMING_ENABLED"] = "true"
+    await caller.redirect()
+    await caller.start()
+    for service, port in zip(BACKENDS, INBOUND_PORTS, strict=True):
+        stored = await cluster.call("GET", f"/meshes/{mesh}/meshservices/{service}")
+        caller.virtual_ips[port] = stored["status"]["vips"][0]["ip"]
+    return caller
+
+
+async def _endless_response(caller: Proxy, port: int) -> socket.socket:
+    wire = await caller.connect(caller.virtual_ips.get(port, "127.0.0.1"), port)
+    wire.send(f"GET {STREAM_PATH} HTTP/1.1\r\nHost: rig\r\n\r\n".encode())
+    return wire
+
+
+def _was_still_open(wire: socket.socket) -> bool:
+    """Close a connection, and return whether its peer had not done so."""
+    with wire:
+        try:
+            while wire.recv(65536):
+                pass
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+        return False
+
+
+@scenario(
+    NamingIsUnnoticed,
+    broken={"envoy-names-change": {"cp.zone_naming.transaction:_KINDS_IN_USE": lambda kinds: ()}},
+    needs_root=True,
+)
+async def zone_is_named(rig: Rig) -> None:
+    """Three replicas are named while two proxies are cut off; then they are killed, and restored from a backup."""
+    cluster = await rig.cluster(settings={"workers": 2})
+    await rig.mesh(cluster, meshServices={"mode": "Exclusive"})
+    await _allow_web(cluster, "shop", await _mesh_with_identity(cluster, "shop"))
+    backends = {
+        MESH: await rig.proxy(cluster, "backend-1"),
+        "shop": await rig.proxy(cluster, "backend-2", mesh="shop"),
+    }
+    connections = []
+    for mesh, backend in backends.items():
+        no_timeout = {"targetRef": {"kind": "Mesh"}, "default": {"http": {"requestTimeout": "0s"}}}
+        await cluster.put(builders.policy("MeshTimeout", "a-stream", mesh=mesh, to=[no_timeout]))
+        explicit, transparent = await asyncio.gather(
+            _caller_of_zone(rig, cluster, f"web-{mesh}-1", mesh, "default"),
+            _transparent_caller(rig, cluster, f"web-{mesh}-2", mesh),
+        )
+        for caller, ports in ((explicit, OUTBOUND_PORTS), (transparent, INBOUND_PORTS)):
+            traffic = await rig.traffic(caller, "backend", backend, ports=ports)
+            connections += [await _endless_response(caller, port) for port in ports]
+    async with rig.cut([backends[MESH], explicit], cluster.replicas):
+        await cluster.raftmesh("zone", "name", "east", "--yes")
+        await rig.watch(8)
+    await rig.watch(15)
+    await cluster.restore(await cluster.backup())
+    await cluster.start()
+    await traffic.served_by(await rig.proxy(cluster, "backend-3", mesh="shop"))
+    await rig.watch(8)
+    proxies = (await cluster.call("GET", "/dataplanes"))["items"]
+    zones = [proxy["labels"]["kuma.io/zone"] for proxy in proxies]
+    rig.check(zones == ["east"] * 7, f"the proxies are in the zones {zones}")
+    are_open = [_was_still_open(wire) for wire in connections]
+    rig.check(all(are_open), f"connections were closed: {are_open}")
+    await cluster.raftmesh("doctor", "--wait=1m")

@@ -54,10 +54,10 @@ async def get_global_link(request: web.Request, context: Context) -> JoinedGloba
     zone = context.config.multizone.zone
     link = GLOBAL_LINK.get(await view_for(request, context))
     if context.config.mode == "zone" and zone.global_address:
-        return JoinedGlobal(zone.name, "settings", addresses_of(zone.global_address), cluster="")
+        return JoinedGlobal(context.zone, "settings", addresses_of(zone.global_address), cluster="")
     if link is None:
-        return JoinedGlobal(zone.name, "", addresses=(), cluster="")
-    return JoinedGlobal(zone.name, "join", link.addresses, link.cluster)
+        return JoinedGlobal(context.zone, "", addresses=(), cluster="")
+    return JoinedGlobal(context.zone, "join", link.addresses, link.cluster)
 
 
 @route(CHECK_GLOBAL_LINK, right=Right.OPERATE, tag="zones")
@@ -179,7 +179,7 @@ async def _read_link(request: web.Request, context: Context) -> tuple[GlobalLink
 
 async def _check(context: Context, link: GlobalLink, token: str) -> None:
     """Raises Problem if Global cannot be reached at one of the addresses, or does not admit the zone."""
-    zone = ZoneIdentity(name=context.config.multizone.zone.name, token=token)
+    zone = ZoneIdentity(name=context.zone, token=token)
     for url in link.addresses:
         try:
             await check_link(GlobalAddress(url, link.ca.encode(), link.skip_verify), zone)

@@ -99,9 +99,11 @@ async def get_config(request: web.Request, context: Context) -> Json:
     if is_scoped(request):
         # Commands need these. Others, such as the mappings of logins, may name any mesh.
         config = context.config
-        zone = {"name": config.multizone.zone.name}
+        zone = {"name": context.zone}
         return {"mode": config.mode, "environment": config.environment, "multizone": {"zone": zone}}
-    return redact_settings(context.config)
+    settings = redact_settings(context.config)
+    settings["multizone"]["zone"]["name"] = context.zone
+    return settings
 
 
 @route("GET /healthy", right=Right.NOTHING, response=obj({"status": TEXT}))

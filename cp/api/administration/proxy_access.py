@@ -196,7 +196,7 @@ def _resolve(
 ) -> tuple[Instance, Resource | None]:
     """Return the requested instance, and its Dataplane if that still exists. Raises Problem."""
     is_global = context.config.mode == "global"
-    own_zone = context.config.multizone.zone.name
+    own_zone = context.zone
     if not is_global and asked.zone not in ("", own_zone):
         raise bad_request(f"zone: must be this control plane's zone, {own_zone!r}", TITLE)
     matches = []

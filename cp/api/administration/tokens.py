@@ -144,7 +144,7 @@ async def issue_join_token(request: web.Request, context: Context) -> web.Respon
         user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims), f"{prefix}*"
     )
     token_valid_s = token_valid_s or default_lifetime_s(context, user, TOKEN_VALID_S)
-    join = Join(claims, token_valid_s, uses, prefix, config.multizone.zone.name)
+    join = Join(claims, token_valid_s, uses, prefix, context.zone)
     keys = of_dataplanes(claims["Mesh"])
     token = await join_tokens.issue_join_token(
         request, context, "proxy", keys, join_claims(join), valid_s or VALID_S

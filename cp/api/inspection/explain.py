@@ -29,6 +29,7 @@ from cp.api.routing import Json, JsonReply, route
 from cp.api.schemas import READ, SHADOW, TEXT, one_of, query
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter, not_found
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.view.history import History
 from mesh.documents.codec import rfc3339
 from mesh.kinds.mesh import MESH
@@ -159,7 +160,7 @@ def _question(request: web.Request, context: Context, view: View) -> _Question:
     config = context.config
     client = client_of(
         node,
-        zone=config.multizone.zone.name,
+        zone=zone_name(config, view),
         shadow=shadow,
         restrict_outbound=config.defaults.restrict_outbound,
         log_dirs=config.defaults.access_log_dirs,

@@ -24,6 +24,7 @@ from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_request, not_found, not_valid, too_many_rules
 from cp.net.responses import json_response
 from cp.runtime.costly_requests import within_budget
+from cp.runtime.settings.federation import zone_name
 from mesh.formats.go_templates import TemplateError
 from mesh.hostnames import SELECTORS, hostnames
 from mesh.kinds.mesh import MESH
@@ -101,7 +102,7 @@ async def get_layout(request: web.Request, context: Context) -> web.Response:
     """The inbounds and outbounds of a proxy."""
     view, dataplane = await _exclusive(request, context, "_layout")
     config = context.config
-    zone, restrict = config.multizone.zone.name, config.defaults.restrict_outbound
+    zone, restrict = zone_name(config, view), config.defaults.restrict_outbound
     return await _compute(partial(layout_document, view, dataplane, zone, restrict))
 
 

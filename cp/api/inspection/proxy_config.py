@@ -19,6 +19,7 @@ from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter, not_found
 from cp.net.responses import json_response
 from cp.pki.certificates.placeholders import Placeholders
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
@@ -106,7 +107,7 @@ def derive_config(view: View, node: NodeInfo, config: Config, *, shadow: bool) -
     source = DerivedConfigSource(
         view,
         identities=Placeholders(view),
-        zone=config.multizone.zone.name,
+        zone=zone_name(config, view),
         shadow=shadow,
         restrict_outbound=config.defaults.restrict_outbound,
         log_dirs=config.defaults.access_log_dirs,

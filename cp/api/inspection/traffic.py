@@ -123,7 +123,7 @@ async def list_calls(request: web.Request, context: Context) -> ObservedCalls:
     calls = await asyncio.to_thread(
         lambda: [call for zone in zones for call in call_documents(zones[zone], zone)]
     )
-    warnings = list(gaps(summary, view, meshes, context.config.multizone.zone.name))
+    warnings = list(gaps(summary, view, meshes, context.zone))
     return ObservedCalls(msgspec.convert(calls, list[ObservedCall]), coverage_document(summary), warnings)
 
 
@@ -153,13 +153,13 @@ async def list_suggestions(request: web.Request, context: Context) -> Suggestion
     if summary.observed_s():
         async with context.state(_DerivationLock):
             suggestion = await asyncio.to_thread(_suggest, context, what, summary, view, mesh)
-    warnings = list(gaps(summary, view, [mesh], context.config.multizone.zone.name))
+    warnings = list(gaps(summary, view, [mesh], context.zone))
     return Suggestions(suggestion.items, suggestion.notes, coverage_document(summary), warnings)
 
 
 def _suggest(context: Context, what: str, summary: Summary, view: View, mesh: str) -> Suggestion:
     paths = Derivation(view, context.config).paths([mesh])
-    return SUGGESTIONS[what](summary, Reachability(view, paths, context.config.multizone.zone.name), mesh)
+    return SUGGESTIONS[what](summary, Reachability(view, paths, context.zone), mesh)
 
 
 async def _summary(request: web.Request, context: Context, wanted: Query) -> Summary:

@@ -97,7 +97,7 @@ async def commit_guarded(request: web.Request, context: Context) -> JsonReply[Wr
     if "dryRun" in request.query:
         raise bad_parameter("dryRun", "is not a parameter of this path; use POST /transactions")
     operations, origin = await read_operations(request, context), origin_of(request, context)
-    allowed, zone = allowed_for(request, context), context.config.multizone.zone.name
+    allowed, zone = allowed_for(request, context), context.zone
     _expect_guards(context, TITLE)
     preview = await context.resources.check_with_view(
         lambda view: plan(

@@ -19,12 +19,13 @@ from typing import NamedTuple
 
 from cp.proxies.lifecycle.presence import registered_version
 from cp.runtime.provenance import ACTOR
+from cp.zone_naming.transaction import relabel
 from cp.zones.joining import JOINING, LEAVING
 from mesh.documents.label_selectors import EVERYTHING, Requirements
 from mesh.kinds.security.rollout import RECORD
 from mesh.overview import insight_of
 from mesh.proxies.types import TYPE_OF_KIND
-from mesh.records import GLOBAL_LINK, ISSUED_TOKEN
+from mesh.records import GLOBAL_LINK, ISSUED_TOKEN, ZONE_NAME
 from mesh.registry import CREDENTIAL_KINDS, KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -114,6 +115,8 @@ def why_not_undoable(commit: Commit) -> str:
     """Return why a commit cannot simply be reverted, as a predicate with the remedy; "" if it can."""
     if in_rollout(commit):
         return f"is a step of an identity migration or CA rotation; {WAY_BACK}"
+    if any(ZONE_NAME.matches(ResourceKey(*event.key)) for event in commit.events):
+        return "has named the zone, and a name cannot be changed"
     if any(
         each.cause in (JOINING, LEAVING) or GLOBAL_LINK.matches(ResourceKey(*each.key))
         for each in commit.events
@@ -136,7 +139,17 @@ def _writes(then: View, now: View, keys: list[ResourceKey]) -> list[ResourceKey]
 
     kinds = {kind.name for kind in KINDS.values() if kind.path and not kind.read_only}
     writable = (key for key in dict.fromkeys(keys) if key.kind in kinds)
-    return sorted((key for key in writable if differs(then.get(*key), now.get(*key))), key=rank)
+    return sorted((key for key in writable if differs(_earlier(then, now, key), now.get(*key))), key=rank)
+
+
+def _earlier(then: View, now: View, key: ResourceKey) -> Resource | None:
+    """Return the earlier version of a resource, with the name that the zone has been given since."""
+    resource = then.get(*key)
+    if ZONE_NAME.version(then) == ZONE_NAME.version(now):
+        return resource
+    if key.kind == "Zone":
+        return now.get(*key)
+    return resource and relabel(now, resource)
 
 
 def _registered(view: View, key: ResourceKey) -> bool:

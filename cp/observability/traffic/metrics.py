@@ -32,9 +32,8 @@ LABELS = (
 class TrafficMetrics(registry.Collector):
     """Publishes at most `edges_max` edges. One that is published stays so until it was idle for an hour."""
 
-    def __init__(self, collector: Collector, zone: str, edges_max: int) -> None:
+    def __init__(self, collector: Collector, edges_max: int) -> None:
         self._collector = collector
-        self._zone = zone
         self._edges_max = edges_max
         self._published: dict[Edge, int] = {}
 
@@ -93,7 +92,7 @@ class TrafficMetrics(registry.Collector):
             "mesh_traffic_latency_seconds", "Time to the response.", labels=LABELS
         )
         for (source, target), row in self._published.items():
-            labels, counts = [*source, self._zone, *map(str, target)], totals.get(row, Counter())
+            labels, counts = [*source, self._collector.zone, *map(str, target)], totals.get(row, Counter())
             events = {outcome: count & LANE for outcome, count in counts.items() if outcome.counts}
             statuses: Counter[str] = Counter()
             for outcome, count in events.items():
@@ -124,7 +123,7 @@ class TrafficMetrics(registry.Collector):
             for reason, count in (
                 _reasons(totals.get(row, Counter())).items() if target.kind == INBOUND else ()
             ):
-                counts[target.mesh, target.name, self._zone, str(target.port), reason] += count
+                counts[target.mesh, target.name, self._collector.zone, str(target.port), reason] += count
         for labels, count in list(counts.items())[: self._edges_max]:
             family.add_metric(labels, count)
         return family

@@ -15,6 +15,7 @@ from cp.observability.traffic import limits
 from cp.observability.traffic.edges import INBOUND, TAGGED, Source, Target
 from cp.observability.traffic.failures import Failure
 from mesh import naming
+from mesh.admission.zone_naming import current_name
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.pods import is_of_headless, name_in_zone
@@ -187,10 +188,10 @@ class Names:
             return None
         for key in self.lookup("by_display_name", _KINDS.get(short, ""), mesh, name):
             facts = destination(self, *key)
-            if facts is None or (facts.zone, facts.namespace) != (zone, namespace):
+            if facts is None or (facts.envoy_zone, facts.namespace) != (zone, namespace):
                 continue
             if (port := facts.section(section)) is not None:
-                home = (zone or self._zone) if facts.kind == "MeshService" else ""
+                home = (facts.zone or self._zone) if facts.kind == "MeshService" else ""
                 return Target(facts.kind, mesh, name, namespace, port.number, home, _protocol(port.protocol))
         return None
 
@@ -215,11 +216,16 @@ class NamesCache:
     """The results of Names for the newest view, each up to NAMES_CACHED_S old."""
 
     def __init__(self, view: Callable[[], View], zone: str) -> None:
-        self._view, self._zone = view, zone
+        self._view = view
+        self._configured_zone = zone
         self._known: dict[tuple[object, ...], Any] = {}
         self._unknown: set[tuple[str, str, str]] = set()  # only while the view stays the same
         self._unknown_index = self._cached_index = 0
         self._cached_at = 0.0
+
+    @property
+    def _zone(self) -> str:
+        return current_name(self._view(), self._configured_zone)
 
     def expire(self, now: float) -> None:
         """Forget what may be outdated."""

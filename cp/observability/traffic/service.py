@@ -100,7 +100,7 @@ class Traffic:
             else ()
         ):
             try:
-                self.collector.table.merge(decode_part(path.read_bytes()))
+                self.collector.merge(decode_part(path.read_bytes()))
                 self._has_restarted |= path == self._file
             except (OSError, ValueError) as error:
                 log.warning(
@@ -162,6 +162,7 @@ class Traffic:
 
     def respond(self, query: Query) -> bytes:
         """Return this worker's response to WORKER_TRAFFIC."""
+        self.collector.follow_name()
         key = replace(query, seen_after=query.seen_after // limits.SHARED_S)
         if key not in self._responses:
             if not (query.slot and self.collector.is_large()):
@@ -206,7 +207,7 @@ class Traffic:
             responses = await self._ask(Query(self.clock() - limits.CALLS_KEPT_S), self._ask_all)
             for data in chain(*responses.values()):
                 with contextlib.suppress(ValueError):
-                    self.collector.table.merge(decode_part(data))
+                    self.collector.merge(decode_part(data))
                 await asyncio.sleep(0)
 
     async def _ask(self, query: Query, ask: Callable[[Query], Awaitable[_Responses]]) -> _Responses:

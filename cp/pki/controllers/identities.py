@@ -8,6 +8,7 @@ from cp.pki.certificates.source_files import SourceFiles
 from cp.pki.controllers.identity_status import changes_of, generated_secrets
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Writes
+from cp.runtime.settings.federation import zone_name
 from mesh.resource import ResourceKey
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
@@ -38,7 +39,8 @@ class Identities:
 
     def reconcile(self, mesh: str, view: View, now: float) -> Writes | None:
         """Return the changes of a mesh, conditional on what they replace, and each MeshTrust by its identity."""
-        zone, now_s = self._context.config.multizone.zone.name, self._context.live.clock.now()
+        zone = zone_name(self._context.config, view)
+        now_s = self._context.live.clock.now()
         changes = list(changes_of(view, mesh, zone, self._files.read, now_s))
         if not changes:
             return None

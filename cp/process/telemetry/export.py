@@ -85,7 +85,7 @@ class Telemetry:
         config = self._context.config
         attributes: Mapping[str, str] = {
             "service.name": "raftmesh",
-            "service.namespace": config.multizone.zone.name if config.mode == "zone" else "global",
+            "service.namespace": self._context.zone if config.mode == "zone" else "global",
             "service.instance.id": f"{config.raft.node_id}/{self._number}",
             "service.version": version(),
             "host.name": self._context.hostname,

@@ -49,6 +49,7 @@ from cp.proxies.lifecycle.presence import (
 )
 from cp.proxies.lifecycle.served_proxies import disconnect_writes
 from cp.runtime.reconciliation.reconciler import Result, Writes
+from mesh.admission.zone_naming import current_name
 from mesh.kinds.proxies.pods import is_pod
 from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
 from mesh.proxies.credential import credential_in
@@ -170,7 +171,7 @@ class Departures:
         if now >= self._holds_until:
             self._holds, self._holds_until = {}, now + HOLDS_VALID_S
         if mesh not in self._holds:
-            unreachable = unreachable_proxies(view, mesh, self._zone)
+            unreachable = unreachable_proxies(view, mesh, current_name(view, self._zone))
             self._holds[mesh] = {each.key: each.hold if self._delays.holds else None for each in unreachable}
         return self._holds[mesh]
 
@@ -182,7 +183,7 @@ class Departures:
         last = newest(insight)
         if key in self._open_at:
             self._open[self._open_at.pop(key)] -= 1
-        if insight is None or (proxy is not None and proxy.zone not in ("", self._zone)):
+        if insight is None or (proxy is not None and proxy.zone not in ("", current_name(view, self._zone))):
             self._seen.pop(key, None)
             return None
         if (
@@ -221,7 +222,11 @@ class Departures:
 
     def _is_revoked_instance(self, proxy: Resource, view: View) -> bool:
         revoked = revoked_instances(view, proxy.mesh)
-        return bool(revoked) and instance_of(proxy.mesh, self._zone, proxy.name, proxy.labels).id in revoked
+        return (
+            bool(revoked)
+            and instance_of(proxy.mesh, current_name(view, self._zone), proxy.name, proxy.labels).id
+            in revoked
+        )
 
     def _lost(self, key: ResourceKey, insight: Resource, node_id: str, now: float) -> Result:
         """What to do about a stream that is open in the log."""

@@ -22,6 +22,7 @@ from cp.limits import INDEX_WAIT_S
 from cp.proxies.server.bootstrap import checked_dataplane, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
 from cp.proxies.server.refusals import Refusals
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from mesh.resource import Resource, ResourceKey
@@ -99,8 +100,9 @@ class Enroller:
 
     async def _enroll(self, token: str, dataplane: Resource, secret: str) -> str:
         """Decide on a view with everything that is committed, so that a revocation counts; again after a conflict."""
-        index, zone = await self._store.read_index(timeout_s=INDEX_WAIT_S), self._config.multizone.zone.name
+        index = await self._store.read_index(timeout_s=INDEX_WAIT_S)
         while await self._live.wait_for(index, INDEX_WAIT_S):
+            zone = zone_name(self._config, self._live.view)
             issued, txn = enroll(self._live.view, token, dataplane, secret, zone, int(self._live.clock.now()))
             if txn is None:
                 return issued

@@ -19,7 +19,15 @@ import orjson
 
 from cp.auth.pod_tokens import PodToken, PodTokens, check_name, is_proxy_of, not_found, pod_token
 from cp.auth.proxy_binding import WrittenBy, binding_of, check_new, check_own, check_stored
-from cp.auth.proxy_claims import Claims, check_names, check_origin, check_scope, check_zone, check_zone_proxy
+from cp.auth.proxy_claims import (
+    Claims,
+    check_names,
+    check_origin,
+    check_scope,
+    check_zone,
+    check_zone_proxy,
+    with_given_zone,
+)
 from cp.auth.renewal import lifetime_s
 from cp.auth.revocations import name_in
 from cp.auth.token_keys import Verifier, stream_verifier
@@ -37,8 +45,10 @@ from cp.proxies.lifecycle.presence import insight_key, version_kept
 from cp.proxies.lifecycle.registration import is_stored
 from cp.proxies.lifecycle.reported_admin import is_loopback
 from cp.runtime.audit import RefusalLog
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
+from mesh.admission.zone_naming import in_named_zone
 from mesh.documents.codec import decode, to_document
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.pods import claims_of_pods, is_pod
@@ -84,7 +94,7 @@ class TokenAdmission:
     ) -> None:
         authn = config.dp_server.authn
         self._live = live
-        self._zone = config.multizone.zone.name
+        self._config = config
         self._dataplanes = authn.dp_proxy.type != "none"
         self._zone_proxies = authn.zone_proxy.type != "none"
         self._of_dataplanes = stream_verifier(authn.dp_proxy.dp_token, "dpServer.authn.dpProxy.dpToken")
@@ -96,6 +106,10 @@ class TokenAdmission:
         self._renews = renews
         self._pods = pods
         self._refusal_log = RefusalLog()
+
+    @property
+    def _zone(self) -> str:
+        return zone_name(self._config, self._live.view)
 
     async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         try:
@@ -279,7 +293,7 @@ class TokenAdmission:
             written_by = WrittenBy.OPERATOR if verdict.by_operator else WrittenBy.PROXY
             check_stored(claims, binding, stored, view, written_by)
         if proxy.document is not None and not verdict.by_operator:
-            sent = _sent(proxy)
+            sent = in_named_zone(view, _sent(proxy))
             check_origin(sent)
             left_out = check_own(claims, binding, sent, view)
             if stored is None:
@@ -297,7 +311,7 @@ class TokenAdmission:
         if verdict.stored is not None:
             check_zone_proxy(self._zone, verdict.stored)
         if verdict.proxy.document is not None:
-            sent = _sent(verdict.proxy)
+            sent = in_named_zone(self._live.view, _sent(verdict.proxy))
             check_origin(sent)
             check_zone_proxy(self._zone, sent)
         return verdict._replace(claims=claims)
@@ -306,7 +320,8 @@ class TokenAdmission:
         is_open = isinstance(headers, AdmittedHeaders)
         token = _given(token_in(headers))
         now_s = self._clock() if self._clock else time_for(token, self._live.clock.bounds())
-        return tokens.verify(self._live.view, keys, token, now_s, is_open=is_open)
+        claims = tokens.verify(self._live.view, keys, token, now_s, is_open=is_open)
+        return with_given_zone(claims, claims.get("iat"), self._live.view)
 
 
 class BootstrapAdmission(NamedTuple):

@@ -8,8 +8,10 @@ zone is federated depends on the state, too, and is computed only here. The sett
 from __future__ import annotations
 
 from cp.runtime.settings.schema import Config
+from mesh.admission.zone_naming import current_name
 from mesh.reader import Reader
 from mesh.records import GLOBAL_LINK
+from mesh.resource import UNNAMED_ZONE
 
 TOKEN = (
     "zone-link-token"  # GlobalSecret: the zone token with which a zone that joined at runtime authenticates
@@ -19,6 +21,29 @@ TOKEN = (
 def addresses_of(text: str) -> tuple[str, ...]:
     """Return the URLs in `multizone.zone.globalAddress`, which are separated by commas."""
     return tuple(filter(None, (each.strip() for each in text.split(","))))
+
+
+def zone_name(config: Config, reader: Reader) -> str:
+    """Return the name of this zone. Do not keep it: a cluster that was never named can be named while it runs."""
+    return current_name(reader, config.multizone.zone.name)
+
+
+def name_conflict(config: Config, stored: str, *, is_given: bool) -> str:
+    """Return why a replica with these settings cannot serve the zone `stored`, with the remedy; "" if it can.
+
+    Args:
+        is_given: Whether the cluster was named while it ran. Its replicas then need no setting.
+    """
+    configured = config.multizone.zone.name
+    # On Kubernetes, the resources and their labels are derived from the API server again.
+    if config.mode != "zone" or config.on_kubernetes:
+        return ""
+    if configured == stored or (is_given and configured == UNNAMED_ZONE):
+        return ""
+    remedy = f"a name cannot be changed, so set it to {stored!r}"
+    if stored == UNNAMED_ZONE:
+        remedy = f"remove the setting, and name the running cluster with `raftmesh zone name {configured}`"
+    return f"multizone.zone.name: is {configured!r}, but this cluster's data belongs to the zone {stored!r}; {remedy}"
 
 
 def is_federated(config: Config, reader: Reader) -> bool:

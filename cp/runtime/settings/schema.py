@@ -198,8 +198,8 @@ class GlobalKds(Section, frozen=True):
 
 class ZoneSettings(Section, frozen=True):
     """global_address: URL of the global control plane, or several, separated by commas, which are tried in turn.
-    name: of this zone. disable_origin_label_validation: accept policies without the label `kuma.io/origin` in a
-    zone that has a Global."""
+    name: of this zone, from its first start on. With `default`, `raftmesh zone name` or `zone join` can name it later.
+    disable_origin_label_validation: accept policies without the label `kuma.io/origin` in a zone that has a Global."""
 
     name: str = "default"
     global_address: str = ""

@@ -25,6 +25,7 @@ from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.service import Traffic
 from cp.observability.traffic.summary import Summary
 from cp.runtime import queries
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.impact import Impact, Impacts
@@ -183,11 +184,15 @@ class ZoneChecks:
     """Answers Global's checks. A derivation goes on when Global gives up, so that the next check is quick."""
 
     def __init__(self, config: Config, live: LiveView, traffic: Traffic) -> None:
-        self._zone = config.multizone.zone.name
+        self._config = config
         self._live = live
         self._traffic = traffic
         self._impacts = Impacts(live, config)
         self._running = 0
+
+    @property
+    def _zone(self) -> str:
+        return zone_name(self._config, self._live.view)
 
     async def respond(self, check: _Check) -> _Result:
         """Return this zone's response to ENDED_CALLS. Raises CannotInspect."""

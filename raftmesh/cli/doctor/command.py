@@ -20,6 +20,7 @@ from pathlib import Path
 
 import click
 
+from raftmesh.api.zones import GET_ZONE_NAME
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor import bundle, pods, problems, proxies, replicas
@@ -29,6 +30,7 @@ from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
 from raftmesh.cli.output import Progress, is_terminal, pluralize, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, output_option
+from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.errors import Unreachable
 
@@ -183,6 +185,8 @@ def _of_cluster(
             results += answered[client].results
         except CommandError as error:
             results.append(_unanswered(address, "replicas", error, "warning" if may_be_stopped else "error"))
+    if answered and config and own_address:
+        results += _of_zone_name(config, next(iter(answered)))
     if answered and not may_be_stopped:
         results += replicas.compare(list(answered.values()))
     if answered and part is None:
@@ -206,6 +210,19 @@ def _unanswered(where: str, name: str, error: CommandError, status: Status = "er
     elif error.status in (401, 403) and "local token" not in str(error):
         remedy = "; run this on the machine of a replica, or with the token of an administrator"
     return CheckResult(where, name, status, f"{error}{remedy}")
+
+
+def _of_zone_name(path: Path, client: Client) -> list[CheckResult]:
+    """Return an error if a valid settings file contradicts the name of the running cluster."""
+    from cp.runtime.settings.federation import name_conflict
+    from cp.runtime.settings.loader import load
+
+    try:
+        zone = client.request(GET_ZONE_NAME)
+    except CommandError:
+        return []  # it is Global, or of an earlier release
+    conflict = name_conflict(load(path, os.environ).config, zone.name, is_given=zone.is_given)
+    return [CheckResult(str(path), "settings", "error", conflict)] if conflict else []
 
 
 def _of_file(path: Path) -> tuple[str, list[CheckResult]]:

@@ -8,6 +8,8 @@ from typing import Any
 
 import click
 
+from mesh.proxies.identity import new_cluster_domain
+from mesh.resource import UNNAMED_ZONE
 from raftmesh.api.transactions import Put
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
@@ -23,7 +25,7 @@ _ALLOWED = f'The MeshTrafficPermission "{_PERMISSION}" lets all services of this
 _DENIED = "Calls are denied until a MeshTrafficPermission allows them."
 _POLL_S = 0.2
 _IDENTITY_READY_S = 60.0
-_IDENTITY_SPEC = {
+_IDENTITY_SPEC: dict[str, Any] = {
     "selector": {"dataplane": {"matchLabels": {}}},
     # The default path needs the label kuma.io/workload, which many Dataplanes lack.
     "spiffeID": {"path": "/service/{{ .Service }}"},
@@ -71,13 +73,14 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
                 show(output, {"written": False}, f'nothing to do: mesh "{mesh}" has a MeshIdentity')
             return
         _require_unused(client, stored)
-    documents.append({"type": "MeshIdentity", "mesh": mesh, "name": "main", "spec": _IDENTITY_SPEC})
+    spec, domain = _identity_spec(client, mesh)
+    documents.append({"type": "MeshIdentity", "mesh": mesh, "name": "main", "spec": spec})
     creations = [Put(document, if_version=0) for document in documents]
     client.transact(creations, reason=reason or "initialization of the mesh")
     if allow_all:
         _allow_all(client, mesh, reason)
     message = (
-        f'mesh "{mesh}" has mTLS; its services are spiffe://{mesh}.ZONE.mesh.local/service/NAME\n'
+        f'mesh "{mesh}" has mTLS; its services are spiffe://{domain}/service/NAME\n'
         f"{_ALLOWED if allow_all else _DENIED}\n"
         f"With several zones, run `raftmesh mesh trust-zones --mesh {mesh}` on Global."
     )
@@ -118,6 +121,17 @@ def _allow_all(client: Client, mesh: str, reason: str) -> bool:
     permission = {"type": "MeshTrafficPermission", "mesh": mesh, "name": _PERMISSION, "spec": spec}
     client.transact([Put(permission, if_version=0)], reason=reason or "initialization of the mesh")
     return True
+
+
+def _identity_spec(client: Client, mesh: str) -> tuple[dict[str, Any], str]:
+    """Return the spec of the mesh's identity, and its trust domain as it is shown to the user."""
+    settings = client.call("GET", "/config").body
+    zone = "ZONE" if settings["mode"] == "global" else settings["multizone"]["zone"]["name"]
+    if zone != UNNAMED_ZONE:
+        return _IDENTITY_SPEC, f"{mesh}.{zone}.mesh.local"
+    # All unnamed clusters would have the same trust domain, and could not be federated without changing it.
+    domain = new_cluster_domain(mesh)
+    return _IDENTITY_SPEC | {"spiffeID": _IDENTITY_SPEC["spiffeID"] | {"trustDomain": domain}}, domain
 
 
 def _require_unused(client: Client, mesh: dict[str, Any]) -> None:

@@ -27,6 +27,7 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names
 from raftmesh.cli.operations import zone_join, zone_permissions
+from raftmesh.cli.operations.zone_name import name_command
 from raftmesh.cli.operations.zone_permissions import PermissionFlags
 from raftmesh.cli.output import pluralize, show
 from raftmesh.cli.parameters import LIFETIME, TABLE, Decorator, Parsed, output_option, pass_flags
@@ -65,6 +66,7 @@ def zone_group() -> None:
 for _command in (
     zone_join.join,
     zone_join.leave,
+    name_command,
 ):
     zone_group.add_command(_command)
 

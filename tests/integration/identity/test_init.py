@@ -9,15 +9,17 @@ import pytest
 
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
-from tests.support.identity.documents import MTLS
-from tests.support.identity.harness import command, presented
-from tests.support.identity.traffic import NEW_ID, Migrating
+from tests.support.identity.documents import MTLS, permission
+from tests.support.identity.harness import apply, command, presented
+from tests.support.identity.traffic import Migrating
 
 
 class Initialized(Migrating):
     async def prepare(self) -> None:
         assert await command(self.api, "init") == 0
-        await super().prepare()
+        (identity,) = self.worker.live.view.list("MeshIdentity")
+        self.web_id = f"spiffe://{identity.spec.spiffe_id.trust_domain}/service/web"
+        await apply(self, permission(self.web_id))
 
 
 @pytest.mark.process
@@ -27,7 +29,7 @@ async def test_the_first_calls_have_mtls() -> None:
         mesh = Initialized(Path(directory))
         try:
             await mesh.start({"meshServices": {"mode": "Exclusive"}})
-            assert NEW_ID in (await presented(mesh.proxies["web"])).values()
+            assert mesh.web_id in (await presented(mesh.proxies["web"])).values()
             assert (await mesh.request(mesh.inbounds["v1"])).status == 0
         finally:
             await mesh.close()

@@ -14,7 +14,8 @@ from dp.envoy.refusal import Refusals
         ("r....", "     "),  # the stream ended with its old token, and the control planes are away
         ("RRccc", "     "),  # one replica lacked the key
         ("rr...", "  !!!"),
-        ("rrrcrc.cc.", "  !!!!!!  "),
+        ("rrrcrc.ccccccc.", "  !!!!!!!!!!!  "),
+        ("rrrcccccrcccccr", "  !!!!!!!!!!!!!"),  # each stream is refused when its registration fails
         ("rccr..", "      "),
     ],
 )

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from mesh import naming
-from mesh.resource import WORKLOAD, ResourceKey, is_proxyless, namespace_in
+from mesh.resource import ENVOY_ZONE, WORKLOAD, ResourceKey, is_proxyless, namespace_in
 from xds.engine import Context, Query, derivation
 from xds.envoy.observability import admin, metrics, otel_pipes, probes, telemetry
 from xds.envoy.observability.mesh_metrics import mesh_metric_items
@@ -202,6 +202,7 @@ def _inbounds(
             original_source=preserves_address and not inbound.service_address,
             # At an HTTP port, a connection without a request does not reach the application anyway.
             answers_checks=client.separates_probes and not is_http(inbound.protocol),
+            envoy_zone=dict(facts.labels).get(ENVOY_ZONE, ""),
             counting=client.counting,
         )
 

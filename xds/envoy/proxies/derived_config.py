@@ -124,6 +124,7 @@ class DerivedConfigSource:
         self._lingering: dict[ConnectedProxy, int] = {}
         self._disconnects = 0
         self._zone = zone
+        self._awaits_named_view = False
         self._shadow = shadow
         self.restrict_outbound = restrict_outbound
         self.log_dirs = log_dirs
@@ -152,6 +153,8 @@ class DerivedConfigSource:
         Raises StreamRefused if this worker has reached its limit of proxies. Without `later`, this and `advance` raise
         ConfigTooLarge, after which the source is of no use; with it, the mesh is halted.
         """
+        if self._awaits_named_view:
+            raise StreamRefused("UNAVAILABLE", "the zone has just been named; connect again")
         mesh, _, name = node.id.partition(".")
         client = client_of(
             node,
@@ -184,6 +187,25 @@ class DerivedConfigSource:
         stream = ProxyStream(self, proxy, on_change)
         proxy.streams[stream] = None
         return stream
+
+    def rename_zone(self, zone: str, view: Reader, changes: Changes) -> None:
+        """Advance to the first view in which the zone has a new name. The caller has ended all streams.
+
+        A plan for one name and a view with the other would take all local services for remote ones. So the plans are
+        dropped first, and no proxy can connect until the engine has that view.
+        """
+        for proxy in list(self._proxies.values()):
+            for stream in list(proxy.streams):
+                stream.close()
+        for proxy in list(self._lingering):
+            self._forget(proxy)
+        self._zone = zone
+        self._awaits_named_view = True
+        self.advance(view, changes)
+        self.when_derived(self._admit_proxies)
+
+    def _admit_proxies(self) -> None:
+        self._awaits_named_view = False
 
     def _make_room(self) -> bool:
         """Whether there is room for one more proxy, if need be in place of one that has disconnected."""

@@ -12,6 +12,7 @@ from xds.envoy.plans.patched import unpatched
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.demands import Demands
 from xds.envoy.resources.on_demand import loaded_destinations, place_items
+from xds.model.inputs.facts import destination
 from xds.model.loading import directory
 from xds.types import LISTENER
 
@@ -49,8 +50,8 @@ def _places_by_listener(ctx: Context, mesh: str, zone: str) -> dict[str, tuple[P
     for address, places in directory(ctx, mesh, zone).places.items():
         by_name[_without_port(naming.outbound_listener_name(address, 0))] = places
         for place in places:
-            if place.kind and (resource := ctx.get(place.kind, mesh, place.name)) is not None:
-                by_name[_without_port(naming.kri_of(resource))] = (place,)
+            if place.kind and (facts := destination(ctx, place.kind, mesh, place.name)) is not None:
+                by_name[_without_port(facts.envoy_kri)] = (place,)
     return by_name
 
 

@@ -97,6 +97,18 @@ class MeshSources:
         for source in tuple(self._sources.values()):
             source.advance(view, changes)
 
+    @property
+    def zone(self) -> str:
+        """The zone for which configuration is derived."""
+        return str(self._options.get("zone", ""))
+
+    def rename_zone(self, zone: str, view: Reader, changes: Changes) -> None:
+        """See DerivedConfigSource.rename_zone."""
+        self.view = view
+        self._options["zone"] = zone
+        for source in tuple(self._sources.values()):
+            source.rename_zone(zone, view, changes)
+
     def when_derived(self, call: Call, meshes: Collection[str] | None = None) -> None:
         """Call a function once the newest view is derived for some meshes ("": zone proxies), or for all."""
         waiting = {mesh for mesh in (self._sources if meshes is None else meshes) if mesh in self._sources}

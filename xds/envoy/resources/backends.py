@@ -128,8 +128,8 @@ def cluster_name(facts: Destination, port: DestinationPort, profile: Profile) ->
 def shared_cluster_name(facts: Destination, port: DestinationPort, *, unified: bool) -> str:
     """Return the cluster of one port of a destination, at all proxies but builtin gateways."""
     if unified:
-        return with_section(facts.kri, port.section)
-    return naming.cluster_name(facts.identifier, port.number)
+        return with_section(facts.envoy_kri, port.section)
+    return naming.cluster_name(facts.envoy_identifier, port.number)
 
 
 class Backends:

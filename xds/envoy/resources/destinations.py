@@ -194,7 +194,7 @@ def _unplaced(
         return None
     if _uses(own, matched_routes, splits):
         backends.add_port(facts, port)
-    kri = with_section(facts.kri, port.section)
+    kri = with_section(facts.envoy_kri, port.section)
     outbound = Outbound(
         name="",
         address="",

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from mesh.naming import ALPN_CHECK, contextual
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
-from mesh.resource import SERVICE_TAG
+from mesh.resource import SERVICE_TAG, ZONE_TAG
 from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
@@ -71,17 +71,17 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     # Without HTTP, the statistics of permissions are named after the listener's address.
     address = "" if is_http(facts.protocol) or inbound.security is None else facts.address
     shared = _listener_body(ctx, _reduced(inbound, address, "", ((SERVICE_TAG, facts.service),)))
-    listener = msg(hcm.LISTENER).FromString(_listener_head(ctx, name, facts) + shared)
+    listener = msg(hcm.LISTENER).FromString(_listener_head(ctx, name, facts, inbound.envoy_zone) + shared)
     # At a TCP port, only the chain for liveness checks has HTTP.
     http = HttpDiscovery.MANAGER if is_http(facts.protocol) else HttpDiscovery.NONE
     return encode_listener(name, listener, SplitOptions(http))
 
 
 @derivation
-def _listener_head(ctx: Context, name: str, facts: InboundFacts) -> bytes:
+def _listener_head(ctx: Context, name: str, facts: InboundFacts, envoy_zone: str) -> bytes:
     """The fields of a listener that depend on no policy."""
     draft = hcm.listener(name, facts.address, facts.port, "INBOUND")
-    hcm.set_tags(draft, facts.tags)
+    hcm.set_tags(draft, {**dict(facts.tags), ZONE_TAG: envoy_zone} if envoy_zone else facts.tags)
     return serialized(hcm.LISTENER, draft)
 
 

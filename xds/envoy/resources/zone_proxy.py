@@ -160,7 +160,7 @@ def _ports(ctx: Context, mesh: str, *kinds: str) -> Iterator[tuple[Destination, 
         facts = destination(ctx, kind, mesh, name) if kind in kinds else None
         if facts is not None:
             for port in facts.ports:
-                yield facts, port, with_section(facts.kri, port.section)
+                yield facts, port, with_section(facts.envoy_kri, port.section)
 
 
 def _ingress(

@@ -23,7 +23,7 @@ from mesh.kinds.base import Model
 from mesh.kinds.policy_structs import Match, SpiffeIDMatch
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import workload_of_service
-from mesh.kinds.security.meshidentity import MESH_IDENTITY
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
 from mesh.naming import domain_prefix, service_id
 from mesh.policy.matching.destination import resolve
 from mesh.policy.merging.inbound import from_entries, inbound_rules
@@ -31,7 +31,7 @@ from mesh.policy.merging.last_match import Clients, are_exact, chosen_clients, s
 from mesh.policy.merging.subset import Subset, subset_of
 from mesh.policy.values import MESH, Entry, Item, TargetRef, target_of
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
-from mesh.proxies.identity import services_of, trust_domain
+from mesh.proxies.identity import services_of, shared_trust_name, trust_domain
 from xds.engine import Context, derivation
 from xds.model.identity.server_identities import identities_of, mesh_services_of_tag
 from xds.model.identity.spiffe import spiffe_ids_of, trusts
@@ -347,6 +347,9 @@ def _domains_of(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
     for identity in MESH_IDENTITY.list(ctx, mesh):
         with contextlib.suppress(TemplateError):
             domains |= set() if identity.zone else {trust_domain(replace(identity, status=None), zone)}
+    for trust in MESH_TRUST.list(ctx, mesh):
+        if trust.display_name == shared_trust_name(trust.spec.trust_domain, zone):
+            domains.add(trust.spec.trust_domain)
     return tuple(domain_prefix(domain) for domain in sorted(domains))
 
 

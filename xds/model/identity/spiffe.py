@@ -12,11 +12,20 @@ from typing import NamedTuple
 from mesh import naming
 from mesh.formats.pem import certificates_in
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST, origin_of
 from mesh.kinds.security.revoked_instances import RevokedInstance, revoked_instances
 from mesh.kinds.security.rollout import rollout_of
 from mesh.proxies.coverage import allows_plain_text
-from mesh.proxies.identity import announced_ids, identities_selecting, identity_for, is_in_use, valid_id
+from mesh.proxies.identity import (
+    announced_ids,
+    identities_selecting,
+    identity_for,
+    is_cluster_domain,
+    is_in_use,
+    valid_id,
+)
+from mesh.records import ZONE_NAME
+from mesh.resource import UNNAMED_ZONE
 from xds.engine import Context, derivation
 from xds.model.identity.tls import SPIRE_BUNDLE, Security, mesh_security
 from xds.model.inputs.cross_mesh_listeners import mesh_roots
@@ -47,13 +56,14 @@ def spiffe_of(ctx: Context, mesh: str, name: str, zone: str) -> Spiffe | None:
         identity = announcing[0]  # a zone that catches up may have only a part of a step
     if identity is None:
         return None
+    secret = str(naming.envoy_identifier_of(identity))
     if not is_in_use(identity):
         settings = mesh_facts(ctx, mesh)
-        return None if settings and settings.ca else Spiffe(naming.kri_of(identity), identity.name, "")
+        return None if settings and settings.ca else Spiffe(secret, identity.name, "")
     own, provider, timeout = valid_id(identity, dataplane, zone), identity.spec.provider, ""
     if provider.type == "Spire" and own:
         timeout = (provider.spire and provider.spire.agent and provider.spire.agent.timeout) or SPIRE_TIMEOUT
-    return Spiffe(naming.kri_of(identity), identity.name, own, timeout)
+    return Spiffe(secret, identity.name, own, timeout)
 
 
 @derivation
@@ -70,9 +80,17 @@ def trusts(ctx: Context, mesh: str) -> tuple[tuple[str, bytes], ...]:
     What is no certificate is left out: Envoy would refuse the whole bundle.
     """
     by_domain: dict[str, list[bytes]] = {}
-    for resource in MESH_TRUST.list(ctx, mesh):
+    resources = MESH_TRUST.list(ctx, mesh)
+    issued_here = {
+        trust.spec.trust_domain for trust in resources if trust.origin == "zone" and origin_of(trust)
+    }
+    for resource in resources:
+        domain = resource.spec.trust_domain
+        # Another zone may have claimed this cluster's own domain at Global before this one joined (ADR 192).
+        if resource.origin == "global" and domain in issued_here and is_cluster_domain(domain, mesh):
+            continue
         pems = [bundle.pem.value.encode() for bundle in resource.spec.ca_bundles if bundle.pem is not None]
-        by_domain.setdefault(resource.spec.trust_domain, []).extend(pems)
+        by_domain.setdefault(domain, []).extend(pems)
     if by_domain and (roots := mesh_roots(ctx, mesh)):
         by_domain.setdefault(mesh, []).append(roots)
     return tuple((domain, b"".join(certificates_in(*by_domain[domain]))) for domain in sorted(by_domain))
@@ -88,7 +106,14 @@ def security_of(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -
 @derivation
 def revoked_in(ctx: Context, mesh: str) -> tuple[RevokedInstance, ...]:
     """Return the revoked instances of a mesh. Revoking a token changes the same Secret, but not this result."""
-    return tuple(revoked_instances(ctx, mesh).values())
+    revoked = dict(revoked_instances(ctx, mesh))
+    named = ZONE_NAME.get(ctx) if revoked else None
+    for entry in tuple(revoked.values()):
+        # The instance may have kept a certificate from before the zone was named.
+        if named is not None and entry.instance.zone == named.name:
+            former = entry.instance._replace(zone=UNNAMED_ZONE)
+            revoked.setdefault(former.id, entry._replace(instance=former))
+    return tuple(revoked.values())
 
 
 def _security(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -> Security | None:

@@ -105,7 +105,7 @@ def _sans(security: Security, destination: Destination) -> Iterable[str]:
 
 def readable_sni(destination: Destination, port: DestinationPort) -> str:
     """Return the server name of a port that is made from the parts of its KRI."""
-    return naming.sni(destination.identifier, port.section)
+    return naming.sni(destination.sni_identifier, port.section)
 
 
 def readable_snis(destination: Destination, port: DestinationPort) -> tuple[str, ...]:
@@ -115,7 +115,7 @@ def readable_snis(destination: Destination, port: DestinationPort) -> tuple[str,
     """
     number = str(port.number)
     numbers = () if any(each.section == number for each in destination.ports) else (number,)
-    return tuple(naming.sni(destination.identifier, section) for section in (port.section, *numbers))
+    return tuple(naming.sni(destination.sni_identifier, section) for section in (port.section, *numbers))
 
 
 def hashed_sni(destination: Destination, port: DestinationPort) -> str:

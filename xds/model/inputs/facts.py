@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from mesh.kinds.mesh import MESH, restricts_outbound
 from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
 from mesh.kinds.services.meshservice import MESH_SERVICE
-from mesh.naming import Kri, identifier_of, short_name
+from mesh.naming import Kri, envoy_zone_in, identifier_of, short_name
 from mesh.proxies import mtls_rollout
 from mesh.proxies.unreachable import with_unreachable_label
 from mesh.resource import Resource, is_proxyless
@@ -120,6 +120,7 @@ class Destination:
 
     name: the stored name. display_name, zone: of its origin. vips: its addresses for transparent proxying.
     identities: (type, value) pairs that its proxies may present. local: whether its proxies are in this zone.
+    envoy_zone: the zone in the names of its clusters and listeners; by default `zone`.
     """
 
     kind: str
@@ -135,11 +136,27 @@ class Destination:
     hostnames: tuple[str, ...] = ()
     identities: Pairs = ()
     tls_ready: bool = True
+    envoy_zone: str = ""
 
     @property
     def identifier(self) -> Kri:
-        """The parts of its KRI, from which its server names and the names of its clusters are made."""
+        """The parts of its KRI."""
         return Kri(short_name(self.kind), self.mesh, self.zone, self.namespace, self.display_name, "")
+
+    @property
+    def envoy_identifier(self) -> Kri:
+        """The identifier after which its clusters, listeners and route configurations are named."""
+        return self.identifier._replace(zone=self.envoy_zone or self.zone)
+
+    @property
+    def envoy_kri(self) -> str:
+        """The same as text."""
+        return self.kri if self.envoy_zone == self.zone else str(self.envoy_identifier)
+
+    @property
+    def sni_identifier(self) -> Kri:
+        """The identifier in its server names. Only its own zone knows an external service, and must agree on these."""
+        return self.envoy_identifier if self.kind == "MeshExternalService" else self.identifier
 
     def port(self, number: int | None) -> DestinationPort | None:
         """Return the port with a number; without a number, the only or first port."""
@@ -177,7 +194,20 @@ def destination(ctx: Context, kind: str, mesh: str, name: str) -> Destination | 
         hostnames=_hostnames(resource),
         identities=_identities(resource),
         tls_ready=_tls_ready(resource),
+        envoy_zone=_envoy_zone(ctx, resource),
     )
+
+
+def _envoy_zone(ctx: Context, resource: Resource) -> str:
+    zone = envoy_zone_in(resource.labels)
+    if zone == resource.zone:
+        return zone
+    # Another zone may really be called `default`, and two destinations must not share a cluster.
+    for key in ctx.lookup("by_display_name", resource.kind, resource.mesh, resource.display_name):
+        namesake = ctx.get(*key)
+        if namesake is not None and namesake.zone == zone:
+            return resource.zone
+    return zone
 
 
 def _ports(resource: Resource) -> Iterable[DestinationPort]:

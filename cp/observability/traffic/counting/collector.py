@@ -30,11 +30,13 @@ from cp.observability.traffic.edges import (
 )
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.names import Names, NamesCache, inbound_of, places_of, source_of, tagged_service
+from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
+from mesh.admission.zone_naming import alias_of_default
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.types import KIND_OF_TYPE, type_in
 from mesh.records.loading import Caller, Place, caller_of, is_on_demand
-from mesh.resource import SERVICE_TAG, Resource
+from mesh.resource import SERVICE_TAG, UNNAMED_ZONE, Resource
 from mesh.tasks.token_bucket import TokenBucket
 from mesh.view import View
 from xds.config_source import NodeInfo
@@ -150,9 +152,28 @@ class Collector:
         self.on_calls: Callable[[Caller, Mapping[Place, float]], object] = lambda caller, calls: None
         self._config = config
         self._view = view
-        self._zone = config.multizone.zone.name
-        self._names = NamesCache(view, self._zone)
+        self._names = NamesCache(view, config.multizone.zone.name)
         self._started = clock()
+        self._zone_of_table = config.multizone.zone.name
+
+    @property
+    def zone(self) -> str:
+        return zone_name(self._config, self._view())
+
+    def merge(self, part: Part) -> None:
+        """Learn the calls that another worker or an earlier process has seen, perhaps before the zone was named."""
+        self.follow_name()
+        self.table.merge(part)
+        if name := alias_of_default(self._view()):
+            self.table.rename_zone(UNNAMED_ZONE, name)
+
+    def follow_name(self) -> None:
+        """Keep the observed calls when the zone is named, because write checks and suggestions rely on them."""
+        zone = self.zone
+        if zone != self._zone_of_table:
+            self.table.rename_zone(self._zone_of_table, zone)
+            self._names = NamesCache(self._view, zone)
+            self._zone_of_table = zone
 
     # --- statistics ------------------------------------------------------------------------------
 
@@ -265,6 +286,7 @@ class Collector:
 
     def _begin(self, key: ProxyKey, seconds: float) -> tuple[Reporter, Reader, float] | None:
         self.reports += 1
+        self.follow_name()
         proxy, now = self._view().get(*key), self.clock()
         if proxy is None or proxy.spec.networking is None:
             self.reporters.pop(key, None)
@@ -282,7 +304,7 @@ class Collector:
         self.lost += missing
         return (
             reporter,
-            Reader(proxy, reporter.source, self._zone, partial(self._target, proxy), self._names.host_name),
+            Reader(proxy, reporter.source, self.zone, partial(self._target, proxy), self._names.host_name),
             start,
         )
 
@@ -309,14 +331,14 @@ class Collector:
         target = self._names.target(mesh, cluster, zone)
         if target is not None or (source := self.source_of(proxy.key)) is None:
             return target
-        gone = Target(TAGGED, mesh, tagged_service(cluster), zone=self._zone)
+        gone = Target(TAGGED, mesh, tagged_service(cluster), zone=self.zone)
         declared = ((each.tags or {}).get(SERVICE_TAG) for each in proxy.spec.networking.outbound)
         was_called = any(self.table.has(source, gone._replace(protocol=each)) for each in ("http", "tcp"))
         return gone if was_called or gone.name in declared else None
 
     def _of_cluster(self, reader: Reader, cluster: str, zone: str, outcome: Outcome) -> list[Key]:
         proxy, source = reader.proxy, reader.service
-        target = None if source is None else inbound_of(proxy, source, cluster, self._zone)
+        target = None if source is None else inbound_of(proxy, source, cluster, self.zone)
         target = target or reader.target(proxy.mesh, cluster, zone)
         if target is not None and source is None and target.kind != "MeshExternalService":
             target = target._replace(protocol="tcp")  # a zone proxy only sees connections
@@ -335,6 +357,7 @@ class Collector:
     def expire(self) -> None:
         """Forget old counts, and the proxies that have not reported for long."""
         now = self.clock()
+        self.follow_name()
         self.table.expire_counts(now)
         for key in [
             key for key, each in self.reporters.items() if abs(now - each.due) > limits.REPORTER_KEPT_S
@@ -353,6 +376,7 @@ class Collector:
 
     def snapshot(self) -> Collector:
         """Return a copy of this moment, whose `respond` may run in another thread."""
+        self.follow_name()
         collector, now = copy.copy(self), self.clock()
         collector.clock, collector.table = lambda: now, self.table.snapshot(now)
         collector.reporters = {key: copy.copy(each) for key, each in self.reporters.items()}
@@ -403,7 +427,7 @@ class Collector:
     def _add_names(self, part: Part) -> None:
         """Add what the view knows, and the join needs: who has an address, who serves what, who has which identity."""
         view, proxies = self._view(), self._proxies()
-        placed = cache(partial(self._names.placed, Names(view, self._zone)))
+        placed = cache(partial(self._names.placed, Names(view, self.zone)))
         identities: dict[Source, list[str]] = {}
         for source, target, values in part.edges():
             if target.kind == INBOUND:

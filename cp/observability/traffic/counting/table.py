@@ -154,6 +154,22 @@ class Table:
             if (row := self._row(source, target, values.first_seen, values.last_seen)) is not None:
                 self._last[row] = max(self._last[row], values.last_seen)
 
+    def rename_zone(self, old: str, new: str) -> None:
+        """Move the edges to destinations in one zone to another, with their counts."""
+        for source, target, row in list(self.edges()):
+            if target.zone != old:
+                continue
+            renamed = target._replace(zone=new)
+            rows = self._rows[source]
+            del rows[target]
+            self._targets.pop(target, None)
+            kept = rows.setdefault(self._targets.setdefault(renamed, renamed), row)
+            if kept != row:
+                # The edge was merged from a file or a lagging worker, so it has times but no counts.
+                self._first[kept] = min(self._first[kept], self._first[row])
+                self._last[kept] = max(self._last[kept], self._last[row])
+                self._free.append(row)
+
     def expire_counts(self, now: float) -> None:
         """Forget the counts before the last hour."""
         self._counts.expire(now)

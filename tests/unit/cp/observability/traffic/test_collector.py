@@ -11,6 +11,7 @@ from cp.observability.traffic.documents import traffic_document
 from cp.observability.traffic.edges import Query, Values, encode_part
 from cp.observability.traffic.metrics import TrafficMetrics
 from cp.observability.traffic.summary import summarise
+from cp.zone_naming.transaction import naming_changes
 from tests.support.cp.observability.traffic.zone import API, DB, START, Zone, load
 
 
@@ -98,7 +99,7 @@ def test_impossible_reports_are_left_out() -> None:
 
 def test_published_edges_are_limited_and_stay_the_same() -> None:
     zone = Zone()
-    metrics = TrafficMetrics(zone.collector, "default", 1)
+    metrics = TrafficMetrics(zone.collector, 1)
     for count, others in ((1, []), (2, [load(DB, 1000)])):
         zone.report(web=[load(API, 3, 2), *others])
         found = {
@@ -120,3 +121,15 @@ def test_coverage_names_what_was_not_observed() -> None:
         "some callers were observed for less than half of that time: job (1m)",
         "not all proxies of job are currently reporting",
     ]
+
+
+def test_observed_calls_follow_the_name_of_the_zone() -> None:
+    zone = Zone()
+    zone.report(web=[load(API)])
+    saved = zone.collector.respond(Query())
+    first_seen = only(zone).first_seen
+    zone.view, _ = zone.view.with_changes(2, naming_changes(zone.view, "east", zone.now))
+    zone.report(web=[load(API)])
+    zone.collector.merge(saved)
+    assert [target.zone for _, target in zone.summary().edges] == ["east"]
+    assert only(zone).first_seen == first_seen

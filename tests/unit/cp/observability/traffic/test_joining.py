@@ -114,7 +114,7 @@ def test_percentiles_come_from_the_buckets_of_all_reports() -> None:
         zone.count(web=report_of())
     samples = {
         each.name: each.value
-        for family in TrafficMetrics(zone.collector, "default", 9).collect()
+        for family in TrafficMetrics(zone.collector, 9).collect()
         for each in family.samples
     }
     assert samples["mesh_traffic_latency_seconds_count"] == 10

@@ -1,0 +1,9 @@
+"""Gives a running cluster, which has been the zone `default` so far, its name (ADR 191).
+
+proposal.py       decides on a request, with the next three
+transaction.py    the one transaction that stores the name and relabels all resources
+checks.py         what must be corrected first, and what the operator should know
+identities.py     the MeshIdentities whose trust domain every unnamed cluster has (ADR 192)
+workers.py        how a worker follows the name, and refuses a setting that contradicts it
+controller.py     relabels what a lagging replica writes afterwards
+"""

@@ -1,0 +1,52 @@
+"""Global shares the CA of a zone's own MeshIdentity only for a trust domain that no other zone has."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from chaos.builders import mesh, policy
+from chaos.stored_resources import resource, view_of
+from cp.pki.certificates.x509 import new_ca
+from cp.rollouts.steps import MeshState, missing_trusts
+from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE
+from xds.engine import Engine
+from xds.model.identity.spiffe import trusts
+
+RANDOM = "default.0123abcd.cluster.mesh.local"
+
+
+def published(zone: str, domain: str) -> list[dict[str, Any]]:
+    """Return a zone's MeshIdentity and its MeshTrust."""
+    labelled = {"labels": {ORIGIN: "zone", ZONE: zone, DISPLAY_NAME: "main"}}
+    pem = new_ca(zone, 1_000_000, 3600, key_type="ecdsa").certificate.decode()
+    trust = policy("MeshTrust", zone, trustDomain=domain, caBundles=[{"type": "Pem", "pem": {"value": pem}}])
+    status = {"origin": {"kri": f"kri_mid_default_{zone}__main_"}}
+    return [policy("MeshIdentity", zone) | labelled, trust | labelled | {"status": status}]
+
+
+def shared(*stored: Any) -> list[dict[str, Any]]:
+    return list(missing_trusts(MeshState(view_of([mesh(), *stored]), "default", "")))
+
+
+def test_own_domains_are_shared() -> None:
+    assert len(shared(*published("east", RANDOM), *published("west", "default.west.mesh.local"))) == 2
+
+
+def test_other_domains_are_not_shared() -> None:
+    for domain in ("default", "default.default.mesh.local", "default.west.mesh.local", "example.com"):
+        assert not shared(*published("east", domain))
+    assert not shared(*published("east", RANDOM), *published("west", RANDOM))
+
+
+def test_a_domain_stays_with_its_first_zone() -> None:
+    first = resource(shared(*published("east", RANDOM))[0], is_global=True)
+    assert not shared(first, *published("west", RANDOM))
+    assert shared(first, *published("west", RANDOM), *published("east", RANDOM))[0]["name"] == first.name
+
+
+def test_a_zone_trusts_no_other_ca_for_its_own_domain() -> None:
+    foreign = resource(shared(*published("west", RANDOM))[0], is_global=True)
+    own = [mesh(), *published("east", RANDOM)]
+    assert Engine(view_of([*own, foreign])).get(trusts, "default") == Engine(view_of(own)).get(
+        trusts, "default"
+    )

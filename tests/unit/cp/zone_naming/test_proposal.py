@@ -1,0 +1,210 @@
+"""Naming a cluster: what changes, what stays, and what is refused."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from chaos.builders import dataplane, mesh, mesh_service, policy
+from chaos.stored_resources import resource, view_of
+from chaos.workloads.features import POLICIES, PORT, RESOURCES, REVOKED_INSTANCE, other_resources
+from cp.auth.proxy_claims import with_given_zone
+from cp.http_errors import Problem
+from cp.proxies.server.bootstrap_config import NAMING_FEATURE
+from cp.rollouts.initial_steps import between_identities
+from cp.rollouts.steps import MeshState
+from cp.runtime.settings.loader import load
+from cp.runtime.settings.ports import Unusable
+from cp.runtime.settings.schema import Config
+from cp.write.checks import control_plane_of
+from cp.zone_naming.identities import pending_moves
+from cp.zone_naming.proposal import propose
+from cp.zone_naming.transaction import naming_changes
+from cp.zone_naming.workers import require_stored_name
+from mesh.admission.admit import admit_document
+from mesh.features import version_record
+from mesh.kinds.security.revoked_instances import revoked_instances
+from mesh.proxies.identity import announced_ids
+from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE
+from mesh.view import View
+from xds.engine import Engine
+from xds.envoy.explain.config_dump import derive_snapshot
+from xds.model.inputs.client import Client
+from xds.model.inputs.facts import destination
+from xds.types import LISTENER
+
+Json = dict[str, Any]
+NAMED_S = 1000
+MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
+BACKEND = {"kind": "MeshService", "labels": {DISPLAY_NAME: "backend", ZONE: "default"}, "port": PORT}
+WEB = dataplane(
+    "web",
+    protocol="http",
+    labels={"kuma.io/workload": "backend"},
+    networking={"outbound": [{"port": 2000, "backendRef": BACKEND}]},
+)
+OLD_ID = "spiffe://default.default.mesh.local/workload/backend"
+
+
+def unnamed(*documents: Json) -> View:
+    base = [mesh(mtls=MTLS, meshServices={"mode": "Exclusive"}), WEB, mesh_service("backend", PORT)]
+    return view_of([version_record(), *base, *documents], "default")
+
+
+def named(view: View) -> View:
+    return view.with_changes(view.index + 1, naming_changes(view, "east", NAMED_S))[0]
+
+
+def refusal(view: View, name: str = "east") -> str:
+    try:
+        propose(Config(), view, name, "ada", NAMED_S)
+    except Problem as problem:
+        return problem.detail
+    return ""
+
+
+def identity(**spiffe_id: str) -> Json:
+    bundled = {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True}
+    provider = {"type": "Bundled", "bundled": bundled}
+    selector: Json = {"dataplane": {"matchLabels": {}}}
+    document = policy("MeshIdentity", "main", selector=selector, provider=provider, spiffeID=spiffe_id)
+    return document | {"status": {"trustDomain": "default.default.mesh.local"}}
+
+
+def denial_of(*zones: str) -> Json:
+    entries = [
+        {"targetRef": {"kind": "MeshSubset", "tags": {ZONE: zone}}, "default": {"action": "Deny"}}
+        for zone in zones
+    ]
+    return policy("MeshTrafficPermission", "denial", from_=entries)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("unified", [False, True])
+@pytest.mark.parametrize("issuers", [[], [identity()]])
+def test_no_envoy_resource_is_renamed_and_no_listener_is_drained(unified: bool, issuers: list[Json]) -> None:
+    policies = [policy(kind, "any", **spec) for kind, spec in POLICIES.items() if kind != "MeshJWT"]
+    before = unnamed(*issuers, *policies, *other_resources(RESOURCES))
+
+    features = frozenset([NAMING_FEATURE] if unified else [])
+
+    def outline(view: View, zone: str) -> object:
+        snapshot = derive_snapshot(Engine(view), "default", "web", Client(zone=zone, features=features))
+        assert snapshot is not None
+        listeners = [whole.split.listener for whole in snapshot[LISTENER].values() if whole.split]
+        assert len(listeners) == 2
+        return {type_url: set(resources) for type_url, resources in snapshot.items()}, listeners
+
+    assert outline(named(before), "east") == outline(before, "default")
+
+
+def test_a_former_document_is_admitted_as_what_is_stored() -> None:
+    view = named(unnamed())
+    sent = WEB | {"labels": WEB["labels"] | {ZONE: "default"}}
+    admitted = admit_document(sent, control_plane_of(Config(), view), view)
+    assert not admitted.faults and admitted.resource is not None
+    assert admitted.resource == view.get("Dataplane", "default", "web")
+    assert admitted.resource.spec.networking.outbound[0].backend_ref.labels[ZONE] == "east"
+
+
+def test_a_former_denial_still_denies() -> None:
+    view = named(unnamed())
+    admitted = admit_document(denial_of("default"), control_plane_of(Config(), view), view).resource
+    assert admitted is not None and admitted.spec == resource(denial_of("default", "east")).spec
+
+
+def test_another_zone_may_be_called_default() -> None:
+    labels = {ORIGIN: "global", ZONE: "default", DISPLAY_NAME: "backend"}
+    remote = resource(mesh_service("backend-copy", PORT) | {"labels": labels})
+    view, _ = named(unnamed()).with_changes(3, [(remote.key, remote)])
+    admitted = admit_document(WEB, control_plane_of(Config(), view), view).resource
+    assert admitted is not None
+    assert admitted.spec.networking.outbound[0].backend_ref.labels[ZONE] == "default"
+    local = Engine(view).get(destination, "MeshService", "default", "backend")
+    assert local is not None and local.envoy_zone == "east"
+
+
+def test_a_role_follows_the_name() -> None:
+    def role(zone: str) -> Json:
+        when = [{"dpToken": {"tags": [{"name": ZONE, "value": zone}]}}]
+        return {
+            "type": "AccessRole",
+            "name": "a",
+            "rules": [{"access": ["GENERATE_DATAPLANE_TOKEN"], "when": when}],
+        }
+
+    (stored,) = named(unnamed(role("default"))).list("AccessRole")
+    assert stored.spec == resource(role("east")).spec
+
+
+def test_a_revoked_instance_stays_revoked() -> None:
+    view = named(unnamed(*other_resources([REVOKED_INSTANCE])))
+    assert {entry.instance.zone for entry in revoked_instances(view, "default").values()} == {
+        "default",
+        "east",
+    }
+
+
+def test_only_earlier_tokens_for_default_are_for_this_zone() -> None:
+    def claims(zone: str) -> Json:
+        return {"Mesh": "default", "InZone": zone, "Zone": zone, "Tags": {ZONE: [zone]}}
+
+    view = named(unnamed())
+    assert with_given_zone(claims("default"), NAMED_S, view) == claims("east")
+    assert with_given_zone(claims("west"), NAMED_S, view) == claims("west")
+    for issued_s in (NAMED_S + 3600, None):
+        assert with_given_zone(claims("default"), issued_s, view) == claims("default")
+
+
+def test_all_blockers_are_named_at_once() -> None:
+    spec = {"selector": {"meshService": {}}, "template": "{{ .DisplayName }}.{{ .Zone }}.example"}
+    rego = {"rego": {"inlineString": 'package app\nallow := contains(input.tags, "kuma.io/zone=default")'}}
+    detail = refusal(
+        unnamed(
+            denial_of("default"),
+            identity(path="/{{ .Zone }}"),
+            {"type": "HostnameGenerator", "name": "zoned", "spec": spec},
+            policy("MeshOPA", "zoned", default={"appendPolicies": [rego]}),
+        )
+    )
+    for text in ("with kuma.io/zone: east", "mesh.local/default", "backend.default.example", "zone=east"):
+        assert text in detail
+
+
+def test_clients_must_be_treated_alike_under_both_names() -> None:
+    assert refusal(unnamed(denial_of("east")))
+    assert not refusal(unnamed(denial_of("default", "east")))
+
+
+def test_a_common_trust_domain_needs_permissions_for_its_successor() -> None:
+    rules = [{"default": {"deny": [{"spiffeID": {"type": "Exact", "value": OLD_ID}}]}}]
+    view = unnamed(identity(), policy("MeshTrafficPermission", "web", rules=rules))
+    assert "add spiffe://default.east.mesh.local/workload/backend" in refusal(view)
+
+
+def test_a_name_is_given_once() -> None:
+    view = named(unnamed())
+    assert propose(Config(), view, "east", "ada", NAMED_S)[1] is None
+    assert "already the zone 'east'" in refusal(view, "west")
+
+
+def test_a_setting_must_not_contradict_the_log() -> None:
+    def start(view: View, name: str) -> None:
+        require_stored_name(load(None, {"KUMA_MULTIZONE_ZONE_NAME": name}).config, view)
+
+    start(View.empty(), "east")
+    start(named(unnamed()), "east")
+    start(named(unnamed()), "default")
+    with pytest.raises(Unusable, match="raftmesh zone name east"):
+        start(unnamed(), "east")
+    with pytest.raises(Unusable, match="set it to 'east'"):
+        start(named(unnamed()), "west")
+
+
+def test_clients_accept_both_trust_domains_while_certificates_change() -> None:
+    state = MeshState(named(unnamed(identity())), "default", "east")
+    (move,) = pending_moves(state.view, "east")
+    issuing = state.at(between_identities(state, move.identity, move.successor), "issue")
+    (proxy,) = issuing.all("Dataplane")
+    assert announced_ids(issuing.view, proxy, "east") == (OLD_ID, OLD_ID.replace(".default.", ".east."))
