@@ -64,6 +64,9 @@ async def run_path(harness: MeshHarness, path: Path, scenarios: Sequence[Scenari
     began = time.monotonic()
     await deployment.start()
     results = await asyncio.gather(*map(passes, scenarios))
+    if not all(results):
+        # A status alone does not tell which proxy lost the request, or why.
+        print(*await deployment.error_counters(), sep="\n")
     await deployment.close()
     print(f"{path}: {sum(results)} of {len(results)} in {time.monotonic() - began:.0f} s", flush=True)
     return results

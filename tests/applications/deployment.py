@@ -28,6 +28,16 @@ GATEWAY = "edge"
 _INBOUND_OFFSET = 10_000
 # Shows that the path works. It has a service of its own, so that an on-demand client has not yet loaded the others.
 _CANARY = NGINX.dedicated("canary")
+_ERROR_COUNTERS = (
+    "upstream_cx_connect_fail",
+    "upstream_cx_destroy_remote_with_active_rq",
+    "upstream_cx_none_healthy",
+    "upstream_cx_protocol_error",
+    "upstream_rq_503",
+    "keepalive_timeout",
+    "watchdog_miss",
+    "watchdog_mega_miss",
+)
 
 
 class Deployment:
@@ -122,6 +132,15 @@ class Deployment:
                 counters = await machine.admin("/stats?filter=listener_manager.listener_(modified|removed)")
                 updates += sum(map(int, re.findall(r": (\d+)", counters)))
         return updates
+
+    async def error_counters(self) -> list[str]:
+        """Return the counters of lost requests and stalled threads that are not zero, as `proxy: name: value`."""
+        lines = []
+        for machine in self._machines:
+            if isinstance(machine, Proxy) and machine.process.running:
+                counters = await machine.admin(f"/stats?usedonly&filter=({'|'.join(_ERROR_COUNTERS)})$")
+                lines += [f"{machine.name}: {counter}" for counter in counters.splitlines()]
+        return lines
 
     async def until_applied(self) -> None:
         """Wait until all Dataplanes have what was written so far: until they have a cluster that is written now."""
