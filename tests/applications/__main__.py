@@ -66,7 +66,8 @@ async def run_path(harness: MeshHarness, path: Path, scenarios: Sequence[Scenari
     results = await asyncio.gather(*map(passes, scenarios))
     if not all(results):
         # A status alone does not tell which proxy lost the request, or why.
-        print(*await deployment.error_counters(), sep="\n")
+        for counter in await deployment.error_counters():
+            print(counter)
     await deployment.close()
     print(f"{path}: {sum(results)} of {len(results)} in {time.monotonic() - began:.0f} s", flush=True)
     return results

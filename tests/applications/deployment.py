@@ -33,10 +33,9 @@ _ERROR_COUNTERS = (
     "upstream_cx_destroy_remote_with_active_rq",
     "upstream_cx_none_healthy",
     "upstream_cx_protocol_error",
-    "upstream_rq_503",
     "keepalive_timeout",
-    "watchdog_miss",
-    "watchdog_mega_miss",
+    "workers.watchdog_miss",
+    "workers.watchdog_mega_miss",
 )
 
 

@@ -147,7 +147,9 @@ _ETCD = ("etcd", "--data-dir=$DIR/data", "--listen-client-urls=http://0.0.0.0:$P
 
 NODE = Server("node", "http", command(*_NODE))
 NODE_HTTP2 = Server("node-http2", "http2", command(*_NODE, "http2"))
-GUNICORN = Server("gunicorn", "http", command(*_GUNICORN))
+# A pause that outlasts gunicorn's default of 2 s loses the requests on pooled connections, in whichever scenario is
+# running (docs/concepts/transparency.md). `server_closes_idle_connections` covers short keep-alive timeouts.
+GUNICORN = Server("gunicorn", "http", command(*_GUNICORN, "--keep-alive=75"))
 UVICORN = Server("uvicorn", "http", command(*_UVICORN, "--lifespan=off", "--no-access-log", "web:asgi"))
 NGINX = Server("nginx", "http", nginx(f"listen $PORT; root {PROGRAMS}; location = /ok {{ return 200 ok; }}"))
 GRPC = Server("grpc", "grpc", command(sys.executable, str(PROGRAMS / "grpc_server.py"), "$PORT"))

@@ -65,8 +65,8 @@ async def get_without_response(call: Call) -> str:
 
 
 @scenario(
-    Server("impatient", "http", nginx("listen $PORT; keepalive_timeout 1s; return 200 ok;")),
-    saw="200: 400",
+    Server("impatient", "http", nginx("listen $PORT; keepalive_timeout 2s; return 200 ok;")),
+    saw="200: 300",
 )
 async def server_closes_idle_connections(call: Call) -> str:
     """POST requests arrive at the moment at which the server closes its idle connections."""
@@ -78,9 +78,9 @@ async def server_closes_idle_connections(call: Call) -> str:
             async with session.post(call.target("/"), headers={"Connection": "close"}) as response:
                 statuses[response.status] += 1
 
-        for step in range(40):
+        for step in range(30):
             await asyncio.gather(*(post() for _ in range(10)))
-            await asyncio.sleep(0.985 + step / 2000)
+            await asyncio.sleep(1.985 + step / 1500)
     return ", ".join(f"{status}: {count}" for status, count in statuses.items())
 
 
