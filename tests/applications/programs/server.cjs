@@ -20,6 +20,12 @@ const handlers = {
   reset(request) {
     request.socket.destroy();
   },
+  // Closes a connection that was idle for 2.5 s at the worst moment: when the next request has just been sent.
+  impatient(request, response) {
+    if (performance.now() - request.socket.lastUsedAt > 2500) return request.socket.destroy();
+    request.socket.lastUsedAt = performance.now();
+    response.end("ok");
+  },
   // Describes the request as it has arrived.
   async echo(request, response) {
     const hash = crypto.createHash("sha256");

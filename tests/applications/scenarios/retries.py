@@ -84,6 +84,16 @@ async def server_closes_idle_connections(call: Call) -> str:
     return ", ".join(f"{status}: {count}" for status, count in statuses.items())
 
 
+@scenario(NODE.dedicated("impatient"), saw="200 200 200")
+async def idle_close_always_collides(call: Call) -> str:
+    """The server closes an idle connection exactly when it is used again; with nginx, that is a matter of chance."""
+    statuses = []
+    for _ in range(3):
+        statuses.append(await call.curl("--data", "order", call.url("/impatient")))
+        await asyncio.sleep(3)
+    return " ".join(statuses)
+
+
 @scenario(NGINX.dedicated("pair"), saw="200: 40", paths={Path.TRANSPARENT, Path.GATEWAY})
 async def one_application_is_down(call: Call) -> str:
     """A second instance has a running sidecar, but its application does not listen."""
