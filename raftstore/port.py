@@ -89,6 +89,21 @@ class Store(Protocol):
 
 
 @runtime_checkable
+class Operable(Protocol):
+    """A store that can be operated (raftstore.replica.administration.Admin)."""
+
+    async def transfer(self, to: str) -> None: ...
+
+    async def add(self, node_id: str, address: str, voter: bool = True, replaces: str = "") -> str: ...
+
+    async def promote(self, node_id: str) -> str: ...
+
+    async def remove(self, node_id: str) -> str: ...
+
+    async def snapshot(self) -> int: ...
+
+
+@runtime_checkable
 class Workers(Protocol):
     """All workers of all replicas, for state that is not in the log. An embedded store has only one, and lacks this."""
 

@@ -37,7 +37,6 @@ class StoreConfig:
     election_*_s: seconds; see raftstore/consensus/raft_config.py.
     snapshot_entries, snapshot_bytes: how much is written to the log before the next snapshot.
     keep_entries: log entries kept before a snapshot, for followers that are behind.
-    shared_settings: text for replicas that join through this one; its owner defines the meaning.
     """
 
     node_id: str
@@ -54,7 +53,6 @@ class StoreConfig:
     snapshot_entries: int = limits.SNAPSHOT_ENTRIES
     snapshot_bytes: int = limits.SNAPSHOT_BYTES
     keep_entries: int = limits.SNAPSHOT_KEEP_ENTRIES
-    shared_settings: str = ""
 
     def __post_init__(self) -> None:
         try:

@@ -18,7 +18,6 @@ import msgspec
 from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 
-from cp.api.administration.cluster import Operable
 from cp.http_errors import Problem
 from cp.net.responses import error_response, json_response
 from cp.net.slow_clients import timed
@@ -35,7 +34,7 @@ from cp.runtime.view.unreadable import READABILITY
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
 from raftstore.errors import StoreError
-from raftstore.port import Store
+from raftstore.port import Operable, Store
 from raftstore.types import Put, SnapshotEnd, Txn
 
 log = logging.getLogger(__name__)

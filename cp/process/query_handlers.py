@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from cp.api.administration.checks import MEMBER_CHECKS, CheckRuns
 from cp.api.context import Context
 from cp.observability.tap.taps import TAP
 from cp.observability.traffic.service import WORKER_TRAFFIC
@@ -24,6 +25,7 @@ def worker_query_server(context: Context, unreadable: UnreadableRecords) -> Work
     server.serve(VIEW_INDEX, lambda _: context.live.view.index)
     server.serve(STALLED_CONTROLLERS, lambda _: context.state(Stalls).stalled_controllers())
     server.serve(READABILITY, unreadable.respond)
+    server.serve(MEMBER_CHECKS, CheckRuns(context).respond)
     server.serve(TAP, context.taps.respond)
     server.serve(WORKER_TRAFFIC, context.traffic.respond)
     return server

@@ -7,45 +7,33 @@ several processes do, but no socket between store and worker.
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
-import sys
 from pathlib import Path
 
 from cp.isolation.watchdog import Watchdog
 from cp.process.garbage_collection import configure_worker_gc
 from cp.process.locked import run_workers
 from cp.process.store import store_config, unusable_store
+from cp.process.supervisor import start_again
 from cp.process.worker import Worker
 from cp.runtime.settings.schema import Config
 from raftmesh.api.transport.local_token import new_token
 from raftstore.service.embedded import EmbeddedStore
 
 
-async def run_embedded(config: Config) -> None:
-    """Run store and worker on this loop until SIGTERM or SIGINT.
+async def run_embedded(config: Config, stop: asyncio.Event) -> None:
+    """Run store and worker on this loop until `stop`.
 
     Raises Unusable, or the error that ended the store: without it, the worker could only refuse requests.
     """
     configure_worker_gc(asyncio.get_running_loop())
-    stop = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stop.set)
     with unusable_store():
         store = await EmbeddedStore.open(store_config(config))
     try:
-        watchdog = Watchdog(Path(config.raft.data_dir) / "worker.activity", restart=_start_again)
+        watchdog = Watchdog(Path(config.raft.data_dir) / "worker.activity", restart=start_again)
         with watchdog.watching():
             await serve(stop, store, config, watchdog)
     finally:
         await store.close()
-
-
-def _start_again() -> None:
-    """Replace this process, which has no supervisor, by a new one with the same id. To the log it is a crash."""
-    arguments = [each for each in sys.orig_argv[1:] if each != "--recover-from-peers"]
-    command = [sys.executable, "-P", *arguments]
-    os.execv(command[0], command)
 
 
 async def serve(

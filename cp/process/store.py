@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 from collections.abc import Iterator
 
 from cp.runtime.settings.ports import StoreUnusable
 from cp.runtime.settings.schema import Config
-from cp.runtime.settings.shared import shared_settings
 from raftstore.errors import StoreError
 from raftstore.service.store_process import Exit, exit_of, run_store
 from raftstore.settings import BadConfig, StoreConfig
@@ -38,7 +36,7 @@ def store_config(config: Config, socket_path: str = "") -> StoreConfig:
             socket_path=socket_path,
             election_timeout_min_s=raft.election_timeout,
             election_timeout_max_s=raft.election_timeout * _ELECTION_SPREAD,
-            shared_settings=json.dumps(shared_settings(config)),
+            cluster_id=raft.cluster_id,
         )
     except (BadConfig, ValueError) as error:
         raise StoreUnusable(f"raft: {error}") from error

@@ -219,11 +219,20 @@ def run_directory() -> Iterator[str]:
         yield path
 
 
-async def supervise(config: Config) -> None:
-    """Run one replica as several processes until SIGTERM or SIGINT. Raises Unusable."""
+async def supervise(config: Config, stop: asyncio.Event) -> None:
+    """Run one replica as several processes until `stop`. Raises Unusable."""
     with run_directory() as run_dir:
         supervisor = Supervisor(config, run_dir)
-        loop = asyncio.get_running_loop()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, supervisor.stop)
-        await supervisor.run()
+        stopping = asyncio.create_task(stop.wait())
+        stopping.add_done_callback(lambda _: supervisor.stop())
+        try:
+            await supervisor.run()
+        finally:
+            stopping.cancel()
+
+
+def start_again() -> None:
+    """Replace this process, which has no supervisor, by a new one with the same ID and arguments."""
+    arguments = [argument for argument in sys.orig_argv[1:] if argument != "--recover-from-peers"]
+    command = [sys.executable, "-P", *arguments]
+    os.execv(command[0], command)

@@ -89,6 +89,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.enrollment",
     "cp.guards",
     "cp.isolation",
+    "cp.membership",
     "cp.observability.monitoring",
     "cp.pki.controllers",
     "cp.pki.encryption",

@@ -1,4 +1,4 @@
-"""The CA of the replicas, and the certificate that each of them issues to itself and renews.
+"""The CA of the replicas, from which each of them issues its own certificate.
 
 The CA's key never changes, so sidecars, zones and the API server keep trusting the control plane. Its certificate does:
 a new cluster gets a new one, whose hash is the cluster id, and before the newest expires another is appended.
@@ -7,29 +7,22 @@ a new cluster gets a new one, whose hash is the cluster id, and before the newes
 from __future__ import annotations
 
 import datetime
-import logging
 import tempfile
-from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from cp.pki.certificates.replica_certificate import is_due
 from raftstore.net.certificates import (
     CA_CERT,
     CA_KEY,
-    BadCertificate,
-    check_node,
     cluster_id,
     create_ca,
-    issue,
 )
 from raftstore.private_files import write_private
 
-log = logging.getLogger(__name__)
-
-REPLICA_DAYS = 90
 # A bundle of a webhook keeps earlier CAs, because replicas change their certificates one after the other.
 BUNDLE_CERTIFICATES_MAX = 6
 
@@ -66,24 +59,7 @@ def save_cluster_ca(directory: Path, ca: bytes, key: bytes) -> None:
 
 def renewed_ca(ca: bytes, key: bytes, now: datetime.datetime) -> bytes:
     """Return the bundle of the CA, with a further certificate if the newest is due."""
-    return ca + new_cluster_ca(key).ca if _is_due(x509.load_pem_x509_certificates(ca)[-1], now) else ca
-
-
-def issue_own(directory: Path, name: str, hosts: Sequence[str]) -> None:
-    """Issue the certificate of this replica. Raises BadCertificate, OSError."""
-    issue(directory, name, hosts, days=REPLICA_DAYS)
-
-
-def renew_own(directory: Path, name: str, hosts: Sequence[str], now: datetime.datetime) -> None:
-    """Issue the certificate of this replica again if it is due, or unusable. Raises BadCertificate, OSError."""
-    try:
-        check_node(directory, name, now)
-        if not _is_due(x509.load_pem_x509_certificate((directory / f"{name}.pem").read_bytes()), now):
-            return
-    except BadCertificate as error:
-        log.warning("%s", str(error).partition("; ")[0])
-    issue_own(directory, name, hosts)
-    log.info("renewed the certificate of this replica for %d days", REPLICA_DAYS)
+    return ca + new_cluster_ca(key).ca if is_due(x509.load_pem_x509_certificates(ca)[-1], now) else ca
 
 
 def completed_bundle(bundle: bytes, anchors: bytes) -> bytes:
@@ -99,9 +75,3 @@ def completed_bundle(bundle: bytes, anchors: bytes) -> bytes:
         : max(0, BUNDLE_CERTIFICATES_MAX - len(wanted))
     ]
     return b"".join(each.public_bytes(Encoding.PEM) for each in (*wanted, *earlier))
-
-
-def _is_due(certificate: x509.Certificate, now: datetime.datetime) -> bool:
-    """Whether two thirds of its lifetime have passed."""
-    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    return now >= end - (end - begin) / 3

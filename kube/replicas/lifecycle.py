@@ -9,6 +9,7 @@ import signal
 from dataclasses import replace
 from pathlib import Path
 
+from cp.pki.certificates import replica_certificate
 from cp.process.supervisor import Supervisor, run_directory
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config
@@ -80,7 +81,7 @@ async def prepare(pod: Pod) -> None:
         holds, cluster_id = volume.examine(data_dir)
         if holds is not Holds.MEMBER or not await _keeps_data(pod, cluster_id):
             await _get_data(pod, Holds.DAMAGED if holds is Holds.DAMAGED else Holds.EMPTY)
-        certificates.issue_own(tls_dir, pod.name, host_names(pod))
+        replica_certificate.issue_own(tls_dir, pod.name, host_names(pod))
     except OSError as error:
         raise Unusable(f"raft.dataDir, raft.tlsDir: cannot prepare the volume: {error}") from error
 

@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import cast
 
-from cp.api.administration.cluster import Operable
 from cp.pki.encryption.store import EncryptedStore
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from cp.runtime.reconciliation.reconciler import RetryLater
@@ -17,6 +16,7 @@ from kube.replicas.lifecycle import DRAIN_S
 from kube.replicas.pod import Pod
 from mesh.view import View
 from raftstore.errors import StoreError
+from raftstore.port import Operable
 
 log = logging.getLogger(__name__)
 

@@ -9,6 +9,7 @@ import logging
 from dataclasses import replace
 from pathlib import Path
 
+from cp.pki.certificates import replica_certificate
 from cp.pki.certificates.server_tls import server_files, trust_anchors
 from cp.pki.encryption.store import EncryptedStore
 from cp.runtime.reconciliation.controller import Context, Controller, Placement
@@ -43,7 +44,7 @@ async def reconcile(context: Context, task: str, view: View, now: float) -> floa
 
 async def _renew_certificate(context: Context, pod: Pod) -> None:
     tls_dir = Path(pod.config.raft.tls_dir)
-    await asyncio.to_thread(certificates.renew_own, tls_dir, pod.name, host_names(pod), _now())
+    await asyncio.to_thread(replica_certificate.renew_own, tls_dir, pod.name, host_names(pod), _now())
 
 
 async def _keep_record(context: Context, pod: Pod) -> None:

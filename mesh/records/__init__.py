@@ -26,6 +26,7 @@ from mesh.records.values import (
     Epoch,
     Failure,
     JoinedName,
+    JoiningReplica,
     JoinTokenUses,
     ServiceAccountKeys,
     ZoneName,
@@ -44,8 +45,10 @@ RESTORE_EPOCH = Record("restore-epoch.", Epoch, cached=4)
 ADMINISTRATORS_BOUND = Record("administrators-bound", bool)
 # By the number of the restore epoch: the log has the keys that Kubernetes Secrets kept (kube/replicas/keys.py).
 KEYS_RESTORED = Record("keys-restored.", bool)
-# By a hash of the certificate: the self-signed certificate of a single replica and its key, as PEM, for backups.
+# By a hash of the certificate: the self-signed certificate or CA of the servers and its key, as PEM, for backups.
 SERVER_CERTIFICATE = Record("server-certificate-", str)
+# By node ID, until the join is complete (cp/membership/).
+JOINING_REPLICA = Record("joining-replica.", JoiningReplica, unreadable=None)
 # By node ID: the URL of each of a replica's servers (cp/enrollment/addresses.py).
 REPLICA_URLS = Record("replica-urls.", dict[str, str], unreadable=None, cached=64)
 # By a hash of the key of the resource that cannot be derived (mesh/quarantine/failures.py).

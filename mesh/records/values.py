@@ -71,6 +71,22 @@ class JoinedName(msgspec.Struct, frozen=True):
     issued_s: int
 
 
+class JoiningReplica(msgspec.Struct, frozen=True):
+    """A replica that was admitted with a join token, and does not have its final role yet.
+
+    Attributes:
+        secret: The SHA-256 of a value that only this replica knows.
+        admitted_s: The time of its last request, in Unix seconds.
+        is_voter: Whether it is to become a voter.
+        replaces: The voter whose place it takes; "" for one that turns out to be lost, if any.
+    """
+
+    secret: str
+    admitted_s: int
+    is_voter: bool
+    replaces: str = ""
+
+
 class ServiceAccountKeys(msgspec.Struct, frozen=True):
     """What verifies the tokens of pods. keys: public JSON web keys by their id. audiences: of the API server."""
 

@@ -8,6 +8,8 @@ from msgspec import UNSET, Meta, UnsetType
 
 from raftmesh.api.endpoint import NO_BODY, Endpoint, Model
 
+# A request to join has about 2 KB.
+JOIN_BYTES_MAX = 64 * 1024
 CheckStatus = Literal["ok", "warning", "error"]
 Role = Literal["voter", "observer"]
 _Required = Annotated[str, Meta(min_length=1)]
@@ -118,23 +120,76 @@ class NewMember(Model, frozen=True, forbid_unknown_fields=True):
 
 
 class ReplicaTokenRequest(Model, frozen=True, forbid_unknown_fields=True):
-    """A request for a token with which one replica can join.
+    """A request for a token with which replicas can join.
 
     Attributes:
         node: The only replica id that may use it; "" for any.
         replaces: The dead voter that the new replica replaces.
+        uses: The number of replicas.
     """
 
     role: Role = "observer"
     node: str = ""
     replaces: str = ""
     valid_for: str = "1h"
+    uses: Annotated[int, Meta(ge=1, le=64)] = 1
 
 
 class ReplicaToken(Model, frozen=True):
-    """A token for `raftmesh cluster join`."""
+    """A token for `raftmesh cp run --join`. It is "", with status 202, while a single replica restarts as a member."""
 
     token: str
+
+
+class JoinRequest(Model, frozen=True):
+    """The request of a new replica.
+
+    Attributes:
+        token: The credential of the join token.
+        address: The HOST:PORT of its Raft port, at which it must answer a probe.
+        secret: A random value, by which a repeated request is recognized.
+        csr: Its certificate request, as PEM.
+    """
+
+    token: str
+    node_id: str
+    address: str
+    secret: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
+    csr: str
+    dry_run: bool = False
+
+
+class MemberCertificate(Model, frozen=True):
+    """A new replica's certificate and the cluster's CA, as PEM. `ca_key` is "" if an operator manages the CA."""
+
+    certificate: str
+    ca: str
+    ca_key: str
+
+
+class JoinResponse(Model, frozen=True, kw_only=True):
+    """The cluster, as a new replica needs to know it.
+
+    Attributes:
+        problems: The reasons why the replica is not admitted, with their remedies.
+        version: The cluster version.
+        voters: The Raft address of each voter, by ID.
+        connected: The same for the members that the responding replica can reach.
+        settings: The settings that the replica inherits, as the tree of a file.
+        host_settings: The paths of the files and secrets that it must have itself.
+        master_key: The ID of the key for encryption at rest that it must have, or "".
+        certificate: None unless it is admitted.
+    """
+
+    problems: list[str]
+    cluster_id: str
+    version: int
+    voters: dict[str, str]
+    connected: dict[str, str]
+    settings: dict[str, Any]
+    host_settings: list[str]
+    master_key: str
+    certificate: MemberCertificate | None = None
 
 
 class TakenSnapshot(Model, frozen=True):
@@ -160,12 +215,14 @@ class DiscardedRecords(Model, frozen=True):
 GET_CLUSTER = Endpoint("GET /cluster", NO_BODY, ClusterStatus)
 GET_ADDRESSES = Endpoint("GET /cluster/addresses", NO_BODY, ClusterAddresses)
 GET_CHECKS = Endpoint("GET /cluster/checks", NO_BODY, ReplicaChecks)
+GET_MEMBER_CHECKS = Endpoint("GET /cluster/members/{id}/checks", NO_BODY, ReplicaChecks)
 GET_PROGRESS = Endpoint("GET /cluster/progress", NO_BODY, ClusterProgress)
 TRANSFER_LEADER = Endpoint("POST /cluster/transfer-leader", LeaderTransfer, ClusterStatus)
 ADD_MEMBER = Endpoint("POST /cluster/members", NewMember, ClusterStatus)
 PROMOTE_MEMBER = Endpoint("POST /cluster/members/{id}/promote", NO_BODY, ClusterStatus)
 REMOVE_MEMBER = Endpoint("DELETE /cluster/members/{id}", NO_BODY, ClusterStatus)
 CREATE_REPLICA_TOKEN = Endpoint("POST /cluster/tokens", ReplicaTokenRequest, ReplicaToken)
+JOIN_CLUSTER = Endpoint("POST /cluster/join", JoinRequest, JoinResponse)
 TAKE_SNAPSHOT = Endpoint("POST /cluster/snapshot", NO_BODY, TakenSnapshot)
 FINISH_UPGRADE = Endpoint("POST /cluster/finish-upgrade", NO_BODY, FinishedUpgrade)
 DISCARD_UNREADABLE = Endpoint("POST /cluster/discard-unreadable", NO_BODY, DiscardedRecords)

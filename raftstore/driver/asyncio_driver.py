@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-import secrets
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
@@ -64,7 +63,6 @@ class AsyncioDriver:
         self.soon = self._loop.call_soon
         self.later = self._loop.call_later
         self.effort = time.perf_counter  # uvloop's own clock is constant within one iteration
-        self.secret = secrets.token_bytes
 
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000

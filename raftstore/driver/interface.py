@@ -23,7 +23,6 @@ class Lane(StrEnum):
     COMPACTION = "compaction"
     SENDING = "sending"  # snapshots to followers
     RECEIVING = "receiving"  # a snapshot from the leader
-    SIGNING = "signing"
 
 
 class Driver(Protocol):
@@ -41,10 +40,6 @@ class Driver(Protocol):
 
     def effort(self) -> float:
         """Seconds that also advance within one event-loop iteration, used to limit long computations."""
-        ...
-
-    def secret(self, count: int) -> bytes:
-        """`count` unpredictable bytes."""
         ...
 
     def soon(self, callback: Callable[[], object], /) -> object:

@@ -12,8 +12,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from msgspec.structs import replace
-
 from raftstore.consensus.leader_steps import LeaderSteps
 from raftstore.consensus.node import Node
 from raftstore.driver.interface import Driver, Links
@@ -106,14 +104,11 @@ class Membership:
         *,
         voter: bool,
         replaces: str = "",
-        others: Txn = Txn(()),
-        wait: bool = True,
     ) -> str:
         """Register `node_id` at "host:port". It becomes a voter once it has caught up, or else stays an observer.
 
         replaces: a member that is lost, and is removed by the same transaction; `node_id` becomes a voter.
-        others: further preconditions and writes of the same transaction. Returns what is still under
-        way after WAIT_S (or immediately, without `wait`), or "". Raises Refused, Unavailable, UnknownOutcome.
+        Returns what is still under way after WAIT_S, or "". Raises Refused, Unavailable, UnknownOutcome.
         """
         check_address(address)
         wanted = Wanted.VOTER if voter else Wanted.OBSERVER
@@ -123,7 +118,7 @@ class Membership:
                 return membership_record.replaced(record, voters, replaces, node_id, address)
             return membership_record.added(record, voters, node_id, address, wanted)
 
-        return await self._change(change, others, wait)
+        return await self._change(change)
 
     async def promote(self, node_id: str) -> str:
         """Let an observer vote once it has caught up. Returns and raises as add."""
@@ -149,8 +144,6 @@ class Membership:
     async def _change(
         self,
         make: Callable[[MembershipRecord, tuple[str, ...]], MembershipRecord],
-        others: Txn = Txn(()),
-        wait: bool = True,
     ) -> str:
         for _ in range(_ATTEMPTS):
             # This replica may be behind, and the change must be based on the current record.
@@ -158,17 +151,9 @@ class Membership:
             record, version = self.record, self._version
             precondition = VersionIs(RECORD_KEY, version) if version else Absent(RECORD_KEY)
             put = Put(RECORD_KEY, membership_record.encode(make(record, self._voters())))
-            txn = replace(
-                others,
-                preconditions=(precondition, *others.preconditions),
-                writes=(put, *others.writes),
-                cause="membership",
-            )
-            outcome = await self._requests.submitted(txn)
+            outcome = await self._requests.submitted(Txn((put,), (precondition,), cause="membership"))
             if outcome.applied:
-                return await self._wait() if wait else self._explained(self.pending())
-            if outcome.failed_precondition:
-                raise Refused("the join token has just been used or withdrawn: create another one")
+                return await self._wait()
         raise Unavailable("write conflict: the membership changed during all attempts; retry")
 
     async def _wait(self) -> str:

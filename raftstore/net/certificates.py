@@ -7,7 +7,7 @@ CAs have different ids.
 
 Files of a directory. All replicas may have the same copy, but without `ca.key`:
 
-    ca.pem ca.key          the CA; do not store ca.key on replicas
+    ca.pem ca.key          the CA; a replica needs ca.key only to issue certificates
     <node id>.pem .key     one replica
 
 `ca.pem` may contain several certificates. The first one determines the cluster id; the others are trusted too, so
@@ -80,18 +80,25 @@ def check_node_id(node_id: str) -> str:
     return node_id
 
 
-def create_ca(directory: Path | str, *, days: int = CA_DAYS, key_path: Path | str | None = None) -> str:
+def create_ca(
+    directory: Path | str,
+    *,
+    days: int = CA_DAYS,
+    key_path: Path | str | None = None,
+    subject: x509.Name | None = None,
+) -> str:
     """Create ca.pem and ca.key in `directory`; returns the id of the new cluster. Never overwrites files.
 
     key_path: the ca.key of an earlier cluster. Whoever trusts that cluster's ca.pem then trusts the certificates of the
     new one, too. But the replicas of the two do not accept each other, because the cluster ids differ.
+    subject: that of the earlier certificate, if it is not the usual one.
     """
     directory = Path(directory)
     directory.mkdir(parents=True, exist_ok=True)
     if (directory / CA_CERT).exists() or (directory / CA_KEY).exists():
         raise BadCertificate(f"{directory / CA_CERT} or {CA_KEY} already exists; it will not be overwritten")
     key = new_ec_key() if key_path is None else _load_key(Path(key_path))
-    subject = common_name("raftmesh cluster CA")
+    subject = subject or common_name("raftmesh cluster CA")
     certificate = (
         _builder(subject, subject, key.public_key(), days)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
@@ -115,6 +122,12 @@ def issue(directory: Path | str, node_id: str, hosts: Iterable[str] = (), *, day
     path = directory / f"{node_id}.pem"
     _write_pair(path, certificate, directory / f"{node_id}.key", key)
     return path
+
+
+def certificate_request(node_id: str, key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Return a certificate request (PEM) for `sign_request`."""
+    builder = x509.CertificateSigningRequestBuilder().subject_name(common_name(check_node_id(node_id)))
+    return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
 def sign_request(

@@ -1,8 +1,7 @@
 """Administration of the cluster: the commands that operators send to any replica.
 
 The leader transfers leadership; other replicas forward the command to it (calls.py). Changes of the membership are
-transactions (raftstore/membership/controller.py), and so are join tokens
-(raftstore/membership/join_server.py). All methods are procedures (raftstore/driver/procedures.py).
+transactions (raftstore/membership/controller.py). All methods are procedures (raftstore/driver/procedures.py).
 """
 
 from __future__ import annotations
@@ -16,7 +15,6 @@ from raftstore.driver.procedures import Procedures
 from raftstore.errors import StoreError, Unavailable
 from raftstore.membership.addresses import Addresses
 from raftstore.membership.controller import Membership
-from raftstore.membership.join_server import Joining
 from raftstore.net.frames import Value
 from raftstore.replica.calls import Calls
 from raftstore.replica.snapshots.compaction import Compactor
@@ -31,7 +29,6 @@ class Admin:
         node: Node,
         addresses: Addresses,
         membership: Membership,
-        joining: Joining,
         compactor: Compactor,
         steps: LeaderSteps,
         driver: Driver,
@@ -42,7 +39,6 @@ class Admin:
         self._node = node
         self._addresses = addresses
         self._membership = membership
-        self._joining = joining
         self._compactor = compactor
         self._steps = steps
         self._send = send
@@ -69,14 +65,6 @@ class Admin:
 
     async def remove(self, node_id: str) -> str:
         return await self._membership.remove(node_id)
-
-    async def token(self, voter: bool, node_id: str, valid_s: float, replaces: str = "") -> str:
-        """A join token, for one replica. See Joining.token."""
-        return await self._joining.token(voter, node_id, valid_s, replaces)
-
-    async def join(self, request: str) -> str:
-        """Answer a new replica. See Joining.join."""
-        return await self._joining.join(request)
 
     async def snapshot(self) -> int:
         """Write a snapshot of this replica now, and drop the log that it covers. Returns its index."""

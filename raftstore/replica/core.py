@@ -29,10 +29,8 @@ from raftstore.consensus.node import Node
 from raftstore.driver.interface import Driver, Links
 from raftstore.driver.procedures import Procedures
 from raftstore.log.group_commit import GroupCommit
-from raftstore.membership import join_protocol
 from raftstore.membership.addresses import Addresses
 from raftstore.membership.controller import Membership
-from raftstore.membership.join_server import Joining, Sign
 from raftstore.membership.readmission import Rejoin
 from raftstore.net.frames import FrameError, Value
 from raftstore.replica import garbage_collection
@@ -149,22 +147,14 @@ class ReplicaCore:
             self.config, storage, node, driver, procedures, held=lambda: self.transfers.held()
         )
         self.purging = Purging(self.id, storage, self.compactor, self.requests, procedures)
-        joining = Joining(
-            *(storage.cluster_id, node, self.machine, self.requests, addresses, self.membership),
-            *(driver, procedures, self._signer(), self.config.shared_settings),
-        )
         self.admin = Admin(
-            *(node, addresses, self.membership, joining, self.compactor, steps),
+            *(node, addresses, self.membership, self.compactor, steps),
             *(driver, procedures, self.links.send, self.wake),
         )
         self.rejoin = Rejoin(
             *(node, storage.wal, storage.directory, lambda: addresses.known),
             *(self.membership.role_of, self.links.send, self.wake),
         )
-
-    def _signer(self) -> Sign | None:
-        tls_dir = self.config.tls_dir
-        return partial(join_protocol.sign, tls_dir) if tls_dir else None
 
     def _make_transfers(self) -> None:
         common = (self.procedures, self.links.send, self.wake)

@@ -36,11 +36,5 @@ class Operators:
     async def remove(self, node_id: str) -> str:
         return await self._run(self._admin.remove(node_id))
 
-    async def token(self, voter: bool, node_id: str, valid_s: float, replaces: str = "") -> str:
-        return await self._run(self._admin.token(voter, node_id, valid_s, replaces))
-
-    async def join(self, request: str) -> str:
-        return await self._run(self._admin.join(request))
-
     async def snapshot(self) -> int:
         return await self._run(self._admin.snapshot())

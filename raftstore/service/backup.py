@@ -131,8 +131,7 @@ def restore(
 
 
 def _without_members(state: State) -> State:
-    """`state` without the replicas and join tokens of the old cluster, which are not valid in the new one. With the
-    record of an unused token, the reader of a backup could join the old cluster."""
+    """`state` without the replicas of the old cluster, and the join tokens that earlier releases kept beside them."""
     records = state.records
     for record in list(state.scan(Scope(OWN_KIND))):
         if record.key != VERSION_KEY:

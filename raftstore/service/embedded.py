@@ -1,8 +1,8 @@
 """A cluster with one replica in this process: the default, with the same Store interface.
 
 It is a complete replica with the same log on disk and the same guarantees, but without peers, sockets and
-certificates. It can become the first member of a larger cluster: start a store process with TLS on its data
-directory, and add the others.
+certificates. It can become the first member of a larger cluster: start a store process with TLS and the same
+`cluster_id` on its data directory, and add the others.
 """
 
 from __future__ import annotations

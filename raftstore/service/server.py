@@ -168,10 +168,6 @@ class Connection(asyncio.Protocol):
                 self._spawn(self._do(number, self._replica.admin.add(node_id, address, voter, old)))
             case (int(number), "backup"):
                 self._spawn(self._backup(number))
-            case (int(number), "token", bool(voter), str(node_id), (int() | float()) as valid_s, str(old)):
-                self._spawn(self._do(number, self._replica.admin.token(voter, node_id, float(valid_s), old)))
-            case (int(number), "join", str(request)):
-                self._spawn(self._do(number, self._replica.admin.join(request)))
             case (int(number), "promote", str(node_id)):
                 self._spawn(self._do(number, self._replica.admin.promote(node_id)))
             case (int(number), "remove", str(node_id)):

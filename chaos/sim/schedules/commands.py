@@ -43,7 +43,7 @@ Commands of operators (raftstore/replica/administration.py), which any replica a
     admin-promote A D             make the observer D a voter
     admin-remove A C              remove C
     admin-replace A C D           add D and remove C, which is lost
-    admin-join A D                A issues a join token, with which D registers itself
+    admin-join A D                A adds D as an observer and promotes it, as after a join with a token
     admin-transfer A B            transfer leadership to B
 """
 

@@ -50,7 +50,8 @@ def join_by_token(cluster: Cluster) -> None:
 
 
 def _is_registered(cluster: Cluster, at: str, host_id: str) -> bool:
-    return host_id in cluster.hosts[at].core.membership.record
+    entry = cluster.hosts[at].core.membership.record.get(host_id)
+    return entry is not None and entry.wanted == "voter"
 
 
 @directed("ABC", spare="D")

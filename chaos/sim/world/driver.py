@@ -71,9 +71,6 @@ class VirtualDriver:
         self._effort_s += EFFORT_S
         return self._effort_s
 
-    def secret(self, count: int) -> bytes:
-        return self.rng.getrandbits(8 * count).to_bytes(count, "big")
-
     def soon(self, callback: Callable[[], object], /) -> None:
         self._ready.append(callback)
 

@@ -15,7 +15,7 @@ from raftstore.state.machine import Applied, StateMachine
 from raftstore.state.records import Requests
 from raftstore.types import Key, Put, Txn, VersionIs
 
-CLUSTER_ID = "51" * 16  # has the format of a fingerprint, because join tokens contain it
+CLUSTER_ID = "51" * 16
 
 
 def key_of(request_id: str) -> Key:

@@ -21,7 +21,6 @@ from raftstore.consensus.node import LEADER, Node, SnapshotMeta
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.driver.interface import Address
 from raftstore.log.group_commit import GroupCommit, ReplicaWal
-from raftstore.membership.join_server import Sign
 from raftstore.replica.core import ReplicaCore
 from raftstore.replica.snapshots.compaction import Compactor
 from raftstore.replica.snapshots.receiving import Receiver
@@ -104,10 +103,6 @@ class ObservedCore(ReplicaCore):
         """The node, for a call that bypasses the replica. The next tick comes soon, and handles its effects."""
         self._ticker.hurry()
         return self.node
-
-    def _signer(self) -> Sign | None:
-        """Certificates are not simulated: every replica gets one, and can connect."""
-        return lambda asked, node_id: ("the CA", f"a certificate of {node_id}")
 
     def _make_node(self) -> Node:
         node = super()._make_node()

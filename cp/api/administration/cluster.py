@@ -10,40 +10,31 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
-from typing import Any, Protocol, cast, runtime_checkable
+from typing import Protocol, cast, runtime_checkable
 
 import msgspec
-import orjson
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.issued_tokens.recording import record_issue
-from cp.api.requests.auditing import audit_refusal, audit_request
+from cp.api.requests.auditing import audit_request
 from cp.api.requests.auth import while_authenticated
 from cp.api.routing import Reply, read_body, route
 from cp.api.schemas import (
-    ANYTHING,
     describe_json,
     describe_media,
     schema_of,
 )
 from cp.auth.rights import Right, Scope
-from cp.auth.tokens import USER, read_revocations
 from cp.enrollment.addresses import published_url, replica_urls, server_ca
-from cp.http_errors import Problem, not_valid
-from cp.net.request_body import read_json
+from cp.http_errors import Problem
 from cp.pki.certificates.kept_certificate import kept_certificate
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.progress import view_indexes
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
-from mesh.errors import FieldError
 from mesh.features import cluster_version
-from mesh.formats.durations import parse_lifetime_s
-from mesh.records.tokens import IssuedToken
 from raftmesh.api.cluster import (
     ADD_MEMBER,
-    CREATE_REPLICA_TOKEN,
     GET_ADDRESSES,
     GET_CLUSTER,
     GET_PROGRESS,
@@ -55,12 +46,10 @@ from raftmesh.api.cluster import (
     ClusterMember,
     ClusterProgress,
     ClusterStatus,
-    ReplicaToken,
     TakenSnapshot,
 )
 from raftstore.errors import StoreError
-from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX, parse_token
-from raftstore.state.membership_record import Refused
+from raftstore.port import Operable
 
 log = logging.getLogger(__name__)
 
@@ -68,25 +57,6 @@ TITLE = "Could not change the cluster"
 _CHANGED = {
     "202": describe_json(schema_of(ClusterStatus), "accepted; `pending` describes what is not complete"),
 }
-
-
-@runtime_checkable
-class Operable(Protocol):
-    """A store that can be operated (raftstore.replica.administration.Admin)."""
-
-    async def transfer(self, to: str) -> None: ...
-
-    async def add(self, node_id: str, address: str, voter: bool = True, replaces: str = "") -> str: ...
-
-    async def promote(self, node_id: str) -> str: ...
-
-    async def remove(self, node_id: str) -> str: ...
-
-    async def token(self, voter: bool, node_id: str, valid_s: float, replaces: str = "") -> str: ...
-
-    async def join(self, request: str) -> str: ...
-
-    async def snapshot(self) -> int: ...
 
 
 @runtime_checkable
@@ -154,7 +124,7 @@ async def get_progress(context: Context) -> ClusterProgress:
 @route(TRANSFER_LEADER, right=Right.OPERATE, tag="cluster")
 async def transfer_leader(request: web.Request, context: Context) -> ClusterStatus:
     """Make another replica the leader."""
-    operable = _operable(context)
+    operable = operable_store(context)
     asked = await read_body(request, TRANSFER_LEADER, TITLE)
     await operable.transfer(asked.to)
     return await get_cluster(context)
@@ -163,7 +133,7 @@ async def transfer_leader(request: web.Request, context: Context) -> ClusterStat
 @route(ADD_MEMBER, right=Right.OPERATE, tag="cluster", responses=_CHANGED)
 async def add_member(request: web.Request, context: Context) -> Reply[ClusterStatus]:
     """Add a replica."""
-    operable = _operable(context)
+    operable = operable_store(context)
     member = await read_body(request, ADD_MEMBER, TITLE)
     is_voter = member.role == "voter" or bool(member.replaces)
     pending = await operable.add(member.id, member.address, is_voter, member.replaces)
@@ -173,53 +143,19 @@ async def add_member(request: web.Request, context: Context) -> Reply[ClusterSta
 @route(PROMOTE_MEMBER, right=Right.OPERATE, tag="cluster", responses=_CHANGED)
 async def promote_member(context: Context, id: str) -> Reply[ClusterStatus]:
     """Make an observer a voter."""
-    return await _status_after(context, await _operable(context).promote(id))
+    return await _status_after(context, await operable_store(context).promote(id))
 
 
 @route(REMOVE_MEMBER, right=Right.OPERATE, tag="cluster", responses=_CHANGED)
 async def remove_member(context: Context, id: str) -> Reply[ClusterStatus]:
     """Remove a replica."""
-    return await _status_after(context, await _operable(context).remove(id))
-
-
-@route(CREATE_REPLICA_TOKEN, right=Right.OPERATE, tag="cluster")
-async def create_join_token(request: web.Request, context: Context) -> ReplicaToken:
-    """Create a join token."""
-    operable = _operable(context)
-    asked = await read_body(request, CREATE_REPLICA_TOKEN, TITLE)
-    is_voter = asked.role == "voter" or bool(asked.replaces)
-    try:
-        valid_s = parse_lifetime_s(asked.valid_for)
-    except ValueError as error:
-        raise not_valid(TITLE, [FieldError("validFor", str(error))]) from error
-    token = await operable.token(is_voter, asked.node, valid_s, asked.replaces)
-    now_s = int(context.live.clock.now())
-    record = IssuedToken(parse_token(token).id, "replica", now_s, int(now_s + valid_s), name=asked.node)
-    await record_issue(request, context, record)
-    return ReplicaToken(token)
-
-
-@route("POST /cluster/join", right=Right.JOIN_TOKEN, tag="cluster", body=ANYTHING)
-async def join_cluster(request: web.Request, context: Context) -> Any:
-    """Get the certificates of a new replica, with a join token.
-
-    The body is the request of raftstore/membership/join_protocol.py, which the join token authenticates.
-    """
-    body = await read_json(request, MESSAGE_BYTES_MAX)
-    token_id = str(body.get("token")) if isinstance(body, dict) else ""
-    try:
-        if token_id in read_revocations(context.live.view, USER).ids:
-            raise Refused("the join token is revoked; create another with `raftmesh cluster token`")
-        return orjson.loads(await _operable(context).join(orjson.dumps(body).decode()))
-    except Refused as refused:
-        audit_refusal(request, context, str(refused))
-        raise
+    return await _status_after(context, await operable_store(context).remove(id))
 
 
 @route(TAKE_SNAPSHOT, right=Right.OPERATE, tag="cluster")
 async def take_snapshot(context: Context) -> TakenSnapshot:
     """Take a snapshot of the log now."""
-    return TakenSnapshot(await _operable(context).snapshot())
+    return TakenSnapshot(await operable_store(context).snapshot())
 
 
 @route(
@@ -274,13 +210,14 @@ async def _status_after(context: Context, pending: str) -> Reply[ClusterStatus]:
     return Reply(msgspec.structs.replace(status, pending=pending), 202) if pending else Reply(status)
 
 
-def _operable(context: Context) -> Operable:
+def operable_store(context: Context) -> Operable:
+    """Return the store, for a change of its members. Raises Problem if it is embedded."""
     store = context.store.inner
     if not isinstance(store, Operable):
         raise Problem(
             405,
             "Method not Allowed",
-            "this replica runs store and worker in one process and cannot have peers; to grow, restore its backup "
-            "as the first replica of a cluster with raft.tlsDir",
+            "this replica runs store and worker in one process and cannot have peers; to grow, run `raftmesh "
+            "cluster token`, after setting raft.embedded to never if you have set it or raft.tlsDir",
         )
     return store

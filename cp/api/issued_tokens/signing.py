@@ -55,7 +55,7 @@ async def _wait_for_key(context: Context, keys: Keys) -> None:
     """Wait for the cluster's own keys, which are generated in its first seconds; a mesh is created with its key,
     but a zone generates its local one after it has received the mesh."""
     live, clock = synced_view(context), asyncio.get_running_loop().time
-    if keys != USER and is_federated(context.config, live.view):
+    if keys.prefix != USER.prefix and is_federated(context.config, live.view):
         if not keys.shared_serials(live.view):
             return
         keys = keys.local

@@ -28,7 +28,7 @@ from mesh.records import ISSUED_TOKEN
 from mesh.records.tokens import IssuedToken
 
 # The first claim that a token has decides.
-_TYPE_BY_CLAIM = {"Join": "join", "Groups": "user", "Mesh": "dataplane"}
+_TYPE_BY_CLAIM = {"Replica": "replica", "Join": "join", "Groups": "user", "Mesh": "dataplane"}
 _KEPT_CLAIMS = ("Groups", "Tags", "Type", "Workload", "Binding", "InZone", "Scope", "Join", "iss", ISSUERS)
 # The last second of the year 9999, after which a time cannot be printed.
 _LATEST_S = 253_402_300_799
@@ -48,7 +48,7 @@ def record_of(claims: Mapping[str, Any], issuers: tuple[str, ...] = (), issued_w
         issued_s=_seconds(claims["iat"]),
         expires_s=_seconds(claims["exp"]),
         mesh=str(claims.get("Mesh", "")),
-        name="" if token_type == "join" else name_in(claims),
+        name="" if token_type == "join" else str(claims.get("Replica", name_in(claims))),
         claims={name: claims[name] for name in _KEPT_CLAIMS if claims.get(name)},
         issuers=issuers,
         issued_with=issued_with,

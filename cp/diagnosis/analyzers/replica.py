@@ -16,9 +16,11 @@ from mesh.admission import sizes
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
 from mesh.features import cluster_version
+from mesh.records import JOINING_REPLICA
 from mesh.registry import KINDS
 from mesh.view import View
 from mesh.wording import some_of
+from raftstore.port import Member
 
 LARGE_RESOURCES_MAX = 20
 COPIED_TOKENS_MAX = 20
@@ -56,9 +58,17 @@ def check_members(replica: Replica) -> Iterator[Diagnostic]:
     if pending := [member.id for member in members if member.wanted in ("voter", "removed")]:
         remedy = "start the new replica, or abandon the change with `raftmesh cluster remove`"
         yield replica_check("members", "warning", f"a change of {', '.join(pending)} is pending; {remedy}")
+    elif waiting := [member.id for member in members if _awaits_vote(replica.view, member)]:
+        remedy = "a new replica votes once it has caught up and there are three; start it, or join another"
+        yield replica_check("members", "warning", f"not voting yet: {', '.join(waiting)}; {remedy}")
     elif voters and voters % 2 == 0:
         text = f"{voters} voters tolerate no more failures than {voters - 1}"
-        yield replica_check("members", "warning", f"{text}; add one with `raftmesh cluster token --voter`")
+        yield replica_check("members", "warning", f"{text}; add one with `raftmesh cluster token`")
+
+
+def _awaits_vote(view: View, member: Member) -> bool:
+    joining = JOINING_REPLICA.get(view, member.id)
+    return member.role == "observer" and joining is not None and joining.is_voter
 
 
 @analyzer("upgrade", "log", needs=Needs.REPLICA)

@@ -1,7 +1,7 @@
 """Certificates of the control plane's own servers (API over TLS, dp-server).
 
 Configured ones are used as they are. Otherwise a replica uses the certificate with which it identifies itself to the
-other replicas (`raftmesh cert`, `raftmesh cluster join`), so that proxies and clients only need the cluster's ca.pem.
+other replicas (`raftmesh cert`, or a join token), so that proxies and clients only need the cluster's ca.pem.
 Without one, it creates a self-signed certificate, as Kuma does, and keeps it in the data directory so that its
 fingerprint survives a restart.
 """
@@ -25,6 +25,7 @@ from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import Pair, host_names, is_issued_by, self_signed
 from cp.runtime.settings.api_server import Https
 from cp.runtime.settings.kubernetes import AdmissionServer
+from cp.runtime.settings.member import is_managed
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.proxies import DpServer, MonitoringAssignmentServer
 from cp.runtime.settings.schema import Config, GlobalKds
@@ -56,7 +57,8 @@ def existing_files(config: Config, cert_file: str = "", key_file: str = "") -> t
     if config.general.tls_cert_file:
         return Path(config.general.tls_cert_file), Path(config.general.tls_key_file)
     cert, key = self_signed_files(config)
-    if cert.exists() and key.exists():  # once created, it is kept, because clients trust it
+    # Once created, it is kept, because clients trust it. A managed cluster's CA has taken over its name and key.
+    if cert.exists() and key.exists() and not is_managed(config):
         return cert, key
     return _replica_files(config)
 

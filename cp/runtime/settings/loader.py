@@ -1,12 +1,14 @@
 """Loads the control plane's settings: defaults, then a YAML file, then the environment (mesh/formats/settings.py).
 
-This module adds what is particular to them: Kuma's names, and the checks of combinations of settings.
+This module adds what is particular to them: Kuma's names, the checks of combinations of settings, and the settings
+that a member keeps in its data directory, which replace the defaults.
 """
 
 from __future__ import annotations
 
 import ipaddress
 import itertools
+import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -17,6 +19,7 @@ from cp.runtime.settings import kuma_names
 from cp.runtime.settings.api_server import ApiAuthn, Oidc
 from cp.runtime.settings.external_services import check_external_services, credential_files
 from cp.runtime.settings.federation import addresses_of
+from cp.runtime.settings.member import member_settings_file
 from cp.runtime.settings.schema import Config
 from mesh.formats.settings import PREFIXES, Loader, Schema, SettingsError, variable_name
 from raftmesh.api.transport.urls import is_confidential
@@ -51,11 +54,31 @@ class Loaded:
     warnings: tuple[str, ...]
 
 
-def load(file: Path | None, environ: Mapping[str, str]) -> Loaded:
-    """Load the settings. Raises SettingsError with all errors."""
-    loader = Loader(SCHEMA)
-    if file is not None:
-        loader.add_yaml(_read_file(file), str(file))
+def load(file: Path | None, environ: Mapping[str, str], member: Mapping[str, Any] | None = None) -> Loaded:
+    """Load the settings. Raises SettingsError with all errors.
+
+    Args:
+        member: The settings of a replica that is about to join. By default, they are read from its data directory.
+    """
+    text = "" if file is None else _read_file(file)
+    loaded = _load_over(Loader(SCHEMA), text, str(file), environ)
+    saved = member_settings_file(loaded.config)
+    # Unlike Path.exists, this is false for a user who may not look into the data directory.
+    if member is not None or os.access(saved, os.R_OK):
+        loader = Loader(SCHEMA)
+        implied = {"raft.tlsDir": str(saved.parent), "raft.embedded": "never"}
+        loader.add_document({**implied, **(member or {})}, "the cluster")
+        if member is None:
+            loader.add_yaml(_read_file(saved), str(saved))
+        loaded = _load_over(loader, text, str(file), environ)
+    if problems := check(loaded.config):
+        raise SettingsError(problems)
+    return loaded
+
+
+def _load_over(loader: Loader[Config], text: str, source: str, environ: Mapping[str, str]) -> Loaded:
+    if text:
+        loader.add_yaml(text, source)
     ignored = []
     for variable in loader.add_environment(environ):
         if variable.startswith(_OWN_VARIABLES):
@@ -65,8 +88,6 @@ def load(file: Path | None, environ: Mapping[str, str]) -> Loaded:
         ):
             ignored.append(variable)
     config = loader.build()
-    if problems := check(config):
-        raise SettingsError(problems)
     return Loaded(config, tuple(_without_effect([*loader.ignored, *ignored, *loader.given])))
 
 

@@ -62,9 +62,14 @@ def listeners(config: Config) -> list[Listener]:
         webhooks = config.runtime.kubernetes.admission_server
         result.append(Listener(webhooks.address, webhooks.port, "runtime.kubernetes.admissionServer.port"))
     if config.raft.peers or config.raft.stateful_set.name:
-        host, _, port = config.raft.listen.rpartition(":")
-        result.append(Listener(host.strip("[]"), int(port), "raft.listen"))
+        result.append(raft_listener(config))
     return result
+
+
+def raft_listener(config: Config) -> Listener:
+    """Return the port for other replicas, which a single replica does not open."""
+    host, _, port = config.raft.listen.rpartition(":")
+    return Listener(host.strip("[]"), int(port), "raft.listen")
 
 
 def check_free(ports: list[Listener]) -> None:

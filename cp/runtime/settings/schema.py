@@ -296,7 +296,8 @@ class Raft(Section, frozen=True):
     data_dir: keeps the log and its snapshots. listen: the address for other replicas. advertise: `HOST:PORT` at
     which they reach it. tls_dir: has `ca.pem`, and the certificate and key of this replica. embedded: whether store
     and worker share one process; `auto` if there is one worker and no peer. election_timeout: how long a leader may
-    be silent; at least ten round trips."""
+    be silent; at least ten round trips. cluster_id: the ID in the log; "" for the hash of the CA. A replica that
+    joins with a token sets it by itself."""
 
     node_id: str = "cp-1"
     data_dir: str = "/var/lib/raftmesh"
@@ -305,6 +306,7 @@ class Raft(Section, frozen=True):
     peers: tuple[str, ...] = ()
     join: bool = False
     tls_dir: str = ""
+    cluster_id: str = ""
     embedded: Literal["auto", "always", "never"] = "auto"
     election_timeout: Annotated[float, Meta(ge=0.1, le=60, extra={"duration": True})] = 0.5
     stateful_set: StatefulSet = StatefulSet()

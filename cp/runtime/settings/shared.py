@@ -6,6 +6,7 @@ With another zone name, for example, a replica would write another zone into the
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from cp.runtime.settings.loader import SCHEMA, redact_settings
@@ -18,11 +19,28 @@ _OWN_ENDINGS = ("interface", "port", "Port", "File", "Dir")
 
 def shared_settings(config: Config) -> dict[str, Any]:
     """The shared settings that differ from their defaults, as the tree of a file. Secret ones are omitted, because
-    the response to a joining replica is not encrypted."""
+    they would be written to the data directory, and shown by `doctor`."""
     present, defaults = flat(redact_settings(config)), flat(redact_settings(Config()))
     return tree_of(
         {path: value for path, value in present.items() if value != defaults[path] and _is_shared(path)}
     )
+
+
+def host_settings(config: Config) -> list[str]:
+    """Return the paths of the secrets and files in use, such as a server's certificate, that every replica needs."""
+    defaults = flat(redact_settings(Config()))
+    replica_files = [Path(config.raft.tls_dir, f"{config.raft.node_id}.{end}") for end in ("pem", "key")]
+    paths = []
+    for path, value in flat(redact_settings(config)).items():
+        # Each replica has its own directories, and master keys are compared by their IDs.
+        if value == defaults[path] or path.startswith(("raft.", "general.workDir", "encryption.")):
+            continue
+        # A joining replica gets a certificate of the cluster's CA anyway.
+        if Path(str(value)) in replica_files:
+            continue
+        if SCHEMA.settings[path].secret or path.endswith(("File", "Dir", "tokenPath")):
+            paths.append(path)
+    return paths
 
 
 def _is_shared(path: str) -> bool:

@@ -24,7 +24,7 @@ _CLUSTER_BYTES_MAX = 1 << 18
 _ISSUING_COMMANDS = {
     "proxy": "raftmesh generate join-token",
     "replica": "raftmesh cluster token",
-    "zone": "raftmesh zone token",
+    "zone": "raftmesh zone join-token",
 }
 
 

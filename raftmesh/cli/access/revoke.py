@@ -102,6 +102,8 @@ def _request_for_file(path: str) -> TokenRevocation:
             claims = unverified_claims(file.read(TOKEN_CHARS_MAX + 1).strip())
     except OSError as error:
         raise CommandError(f"--file {path}: cannot read: {error.strerror}") from None
+    if "Replica" in claims:
+        return TokenRevocation(id=str(claims.get("jti", "")))
     kind = next((kind for claim, kind in _TYPE_BY_CLAIM.items() if claim in claims), None)
     if not kind or not claims.get("jti"):
         raise CommandError(f"--file {path}: must hold a user, dataplane or zone token with an id (jti)")

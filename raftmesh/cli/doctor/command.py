@@ -1,6 +1,6 @@
 """The arguments of `raftmesh doctor`, and which checks they choose.
 
-Every address of the context is asked, so name all replicas in `--cp-address` or in the context. `--config` checks a
+Every address of the context is asked, and the remaining members through one of these. `--config` checks a
 settings file and the files that it names, on the machine of a replica, also before its first start.
 
 `doctor service NAME` and `doctor call FROM TO` lead from failing calls to the instance, the cause, the change that
@@ -188,7 +188,9 @@ def _of_cluster(
     if answered and config and own_address:
         results += _of_zone_name(config, next(iter(answered)))
     if answered and not may_be_stopped:
-        results += replicas.compare(list(answered.values()))
+        others = list(replicas.examine_others(answered))
+        results += (result for replica in others for result in replica.results)
+        results += replicas.compare([*answered.values(), *others])
     if answered and part is None:
         newest = max(answered, key=lambda each: answered[each].status.applied_index)
         try:

@@ -7,7 +7,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from raftmesh.api.cluster import GET_CHECKS, GET_CLUSTER, ClusterMember, ClusterStatus, ReplicaChecks
+from msgspec.structs import replace
+
+from raftmesh.api.cluster import (
+    GET_CHECKS,
+    GET_CLUSTER,
+    GET_MEMBER_CHECKS,
+    ClusterMember,
+    ClusterStatus,
+    ReplicaChecks,
+)
 from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client
@@ -38,15 +47,37 @@ def examine(client: Client) -> Replica:
             # The user may still see the problems of a mesh.
             return Replica(status.id, "unknown", status, None, [_log_check(client, status.id)])
         raise
-    where = response.id
+    results = _results_of(response, before_s)
+    if status.has_quorum:
+        results.append(_log_check(client, response.id))
+    return Replica(response.id, response.version, status, response.settings, results)
+
+
+def examine_others(answered: Mapping[Client, Replica]) -> Iterator[Replica]:
+    """Ask the remaining members through one that has answered. `compare` reports those that stay unchecked."""
+    client = max(answered, key=lambda client: answered[client].status.applied_index)
+    status = answered[client].status
+    asked = {replica.status.id for replica in answered.values()}
+    for member in status.members:
+        if member.id in asked or not member.connected:
+            continue
+        before_s = time.time()
+        try:
+            response = client.request(GET_MEMBER_CHECKS, id=member.id)
+        except CommandError:
+            continue
+        results = _results_of(response, before_s)
+        yield Replica(member.id, response.version, replace(status, id=member.id), response.settings, results)
+
+
+def _results_of(response: ReplicaChecks, before_s: float) -> list[CheckResult]:
     results = [
-        CheckResult(CLUSTER if check.name == "members" else where, check.name, check.status, check.message)
+        CheckResult(
+            CLUSTER if check.name == "members" else response.id, check.name, check.status, check.message
+        )
         for check in response.checks
     ]
-    results.append(clock_check(response, before_s, time.time()))
-    if status.has_quorum:
-        results.append(_log_check(client, where))
-    return Replica(where, response.version, status, response.settings, results)
+    return [*results, clock_check(response, before_s, time.time())]
 
 
 def _log_check(client: Client, where: str) -> CheckResult:
@@ -101,5 +132,7 @@ def _differences(values: Sequence[tuple[str, object]]) -> str:
 
 def _members(members: Sequence[ClusterMember], asked: set[str]) -> Iterator[CheckResult]:
     if others := [each.id for each in members if each.connected and each.id not in asked]:
-        remedy = "add their API addresses to the context, or with --cp-address"
+        remedy = (
+            "if they have finished starting, add their API addresses to the context, or with --cp-address"
+        )
         yield CheckResult(CLUSTER, "members", "warning", f"not checked: {', '.join(others)}; {remedy}")

@@ -54,7 +54,8 @@ explain dataplane web-1  # which policies select a proxy, and why others do not
 explain dataplane web-1 localhost:8081 connectTimeout  # the rule behind one value, and its author
 suggest permissions --since 14d > permissions.yaml  # allow only the callers that were seen
 cp run  # one replica, with its data in /var/lib/raftmesh
-cp run --config /etc/raftmesh/config.yaml  # a replica of a cluster
+cp run --join "$TOKEN"  # a further replica, with the output of `cluster token`
+cp run --config /etc/raftmesh/config.yaml  # with a settings file
 dp run backend --port 8080  # a proxy for a process on the machine of a replica
 dp run web --outbound 10001=backend:8080 --join-token-file web.join  # a client on another machine
 dp run -d web-1.yaml --dataplane-token-file token --ca-cert-file ca.pem --cp-address https://cp-1:5678  # as kuma-dp
@@ -74,8 +75,7 @@ cert node cp-1 --dir tls --host 10.0.0.1  # for each replica
 cluster members  # replicas, roles and pending changes
 cluster status  # the cluster version, and the release of each replica
 cluster finish-upgrade  # after all replicas run the new release
-cluster token --replace cp-3  # a token for the successor of a dead replica
-cluster join --token "$T" --cp-address https://cp-1:5682 --node-id cp-4 --address cp-4:5683 --tls-dir tls  # join
+cluster token  # a token for `cp run --join`, to grow or to replace a lost host
 confirm --list  # the changes that wait for an operator
 confirm proxies  # after a restore: send proxies the restored configuration
 confirm zone/east  # release the changes that the link of one zone holds

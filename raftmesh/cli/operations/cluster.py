@@ -7,15 +7,11 @@ completed without it, and `cluster members` shows pending changes.
 
 from __future__ import annotations
 
-import json
 import sys
-from collections.abc import Sequence
-from dataclasses import dataclass
+import time
 from pathlib import Path
-from typing import Any
 
 import click
-import yaml
 from msgspec import UNSET
 
 from mesh.formats.durations import format_s
@@ -32,22 +28,23 @@ from raftmesh.api.cluster import (
     ClusterStatus,
     LeaderTransfer,
     NewMember,
+    ReplicaToken,
     ReplicaTokenRequest,
     Role,
 )
+from raftmesh.api.transport.join_token import parse_join_token
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import render, show, warn
-from raftmesh.cli.parameters import DURATION, FILE, PATH, TABLE, flag, output_option, pass_flags
+from raftmesh.cli.output import pluralize, show, warn
+from raftmesh.cli.parameters import DURATION, PATH, TABLE, exclusive, output_option
 from raftmesh.cli.tables import table
-from raftmesh.client.client import Client
-from raftmesh.client.contexts import ControlPlane, address_of
 from raftstore.errors import StoreError
-from raftstore.membership import join_protocol
-from raftstore.net.certificate_parts import new_ec_key, private_pem
-from raftstore.net.certificates import save_node
 from raftstore.replica import offline_recovery
+
+USUAL_REPLICAS = 3
+RESTART_TIMEOUT_S = 120.0
+RESTART_POLL_S = 0.3
 
 _id_argument = click.argument("node_id", metavar="ID", help="the replica's raft.nodeId")
 _replace_option = click.option(
@@ -200,8 +197,15 @@ def _print_outcome(output: str, response: ClusterStatus, done: str) -> None:
 
 
 @cluster.command()
-@click.option("--voter", is_flag=True, help="make the replica a voter once it has caught up")
-@_replace_option
+@click.option(
+    "--uses",
+    type=click.IntRange(1, 64),
+    help="the number of replicas (default: as many as are missing to three, at least 1)",
+)
+@click.option("--observer", is_flag=True, help="the replicas serve the API and proxies, but do not vote")
+@click.option(
+    "--replace", "replaced", default="", metavar="ID", help="the voter to replace (default: a lost one)"
+)
 @click.option("--node-id", default="", metavar="ID", help="valid only for the replica with this raft.nodeId")
 @click.option(
     "--valid-for", "valid_s", type=DURATION, default="1h", help="e.g. 10m; at most 7d (default: 1h)"
@@ -209,78 +213,53 @@ def _print_outcome(output: str, response: ClusterStatus, done: str) -> None:
 @output_option()
 @connection_options
 def token(
-    voter: bool, replaced: str, node_id: str, valid_s: float, output: str, connection: Connection
+    uses: int | None,
+    observer: bool,
+    replaced: str,
+    node_id: str,
+    valid_s: float,
+    output: str,
+    connection: Connection,
 ) -> None:
-    """Create a token with which one new replica can join."""
-    role: Role = "voter" if voter or replaced else "observer"
-    body = ReplicaTokenRequest(role, node=node_id, replaces=replaced, valid_for=format_s(valid_s))
+    """Create a token with which new replicas join."""
+    exclusive({"--observer": observer, "--replace": replaced})
+    if uses is None:
+        is_for_one = observer or replaced or node_id
+        uses = 1 if is_for_one else _missing_replicas(connection.client().request(GET_CLUSTER))
+    body = ReplicaTokenRequest(
+        "observer" if observer else "voter", node_id, replaced, format_s(valid_s), uses
+    )
     issued = connection.client().request(CREATE_REPLICA_TOKEN, body)
+    if not issued.token:
+        print("The replica restarts once to accept others; its proxies keep serving.", file=sys.stderr)
+        issued = _token_after_restart(connection, body)
     show(output, issued, issued.token)
-
-
-@dataclass(frozen=True)
-class JoinFlags:
-    """The cluster to join, and the new replica."""
-
-    token: str = flag("--token", required=True, help="the output of `raftmesh cluster token`")
-    cp_addresses: Sequence[str] = flag(
-        "--cp-address", multiple=True, required=True, metavar="URL", help="API of a replica"
-    )
-    ca_cert_file: str = flag(
-        "--ca-cert-file",
-        type=FILE,
-        default="",
-        help="also verify the API with this CA; the token alone is sufficient",
-    )
-    node_id: str = flag("--node-id", required=True, metavar="ID", help="the new replica's raft.nodeId")
-    address: str = flag("--address", required=True, metavar="HOST:PORT", help=_RAFT_ADDRESS)
-    tls_dir: Path = flag(
-        "--tls-dir", type=PATH, required=True, help="the directory for the certificate and its key"
-    )
-    data_dir: str = flag(
-        "--data-dir", type=FILE, default="/var/lib/raftmesh", help="raft.dataDir in the printed settings"
-    )
-    timeout_s: float = flag(
-        "--api-timeout", type=DURATION, default="1m", help="timeout for each request, e.g. 30s (default: 1m)"
-    )
-
-
-@cluster.command("join")
-@pass_flags(JoinFlags)
-@output_option(("yaml", "json"), "the format of the settings")
-def join_cluster(flags: JoinFlags, output: str) -> None:
-    """Get a new replica's certificate, and print its settings."""
-    # The token authenticates the response, so the API's certificate need not be verified.
-    addresses = tuple(map(address_of, flags.cp_addresses))
-    api = ControlPlane(
-        addresses=addresses, ca_cert_file=flags.ca_cert_file, skip_verify=not flags.ca_cert_file
-    )
-    client = Client(api, timeout_s=flags.timeout_s)
-    try:
-        parsed, key = join_protocol.parse_token(flags.token), new_ec_key()
-        if (flags.tls_dir / f"{flags.node_id}.key").exists():
-            raise CommandError(
-                f"--tls-dir {flags.tls_dir}: already has a key of {flags.node_id}; use another directory"
-            )
-        request = join_protocol.make_request(parsed, flags.node_id, flags.address, key)
-        response = client.call("POST", "/cluster/join", body=request).body
-        if not isinstance(response, dict):
-            raise CommandError("--cp-address: not a raftmesh control plane API")
-        ca, certificate, voters = join_protocol.check_response(parsed, flags.node_id, key, response)
-        shared = json.loads(response.get("settings") or "{}")
-        save_node(flags.tls_dir, flags.node_id, ca, certificate, private_pem(key))
-    except (StoreError, OSError) as error:
-        raise CommandError(str(error)) from error
-    settings = _settings(flags, voters) | shared
-    comment = (
-        f"# certificate of {flags.node_id} saved in {flags.tls_dir}; add this to its settings and start it"
-    )
+    addresses = ", ".join(parse_join_token(issued.token, "replica").addresses)
     print(
-        render(settings, output)
-        if output == "json"
-        else f"{comment}\n{yaml.safe_dump(settings, sort_keys=False)}",
-        end="",
+        f"Valid for {pluralize(uses, 'replica')} and {body.valid_for}, at {addresses}.\n"
+        "On each new host, run: raftmesh cp run --join TOKEN",
+        file=sys.stderr,
     )
+
+
+def _missing_replicas(status: ClusterStatus) -> int:
+    return max(1, USUAL_REPLICAS - sum(member.connected for member in status.members))
+
+
+def _token_after_restart(connection: Connection, body: ReplicaTokenRequest) -> ReplicaToken:
+    deadline = time.monotonic() + RESTART_TIMEOUT_S
+    reason = "it has not stopped"
+    while time.monotonic() < deadline:
+        time.sleep(RESTART_POLL_S)
+        try:
+            # Each attempt has a new client, because the restart changes the local token.
+            issued = connection.client().request(CREATE_REPLICA_TOKEN, body)
+        except CommandError as error:
+            reason = str(error)
+            continue
+        if issued.token:
+            return issued
+    raise CommandError(f"the replica has not restarted ({reason}); see its log, and run this command again")
 
 
 # --- a lost quorum -----------------------------------------------------------------------------
@@ -316,18 +295,3 @@ def recover_cluster(data_dir: Path, unsafe_new_cluster: bool, output: str) -> No
         {"nodeId": report.node_id, "term": term, "index": index},
         f"{report.node_id} is now the only voter of a new cluster; start it, then add new replicas",
     )
-
-
-def _settings(flags: JoinFlags, voters: dict[str, str]) -> dict[str, Any]:
-    port = flags.address.rpartition(":")[2]
-    return {
-        "raft": {
-            "nodeId": flags.node_id,
-            "listen": f"0.0.0.0:{port}",
-            "advertise": flags.address,
-            "join": True,
-            "peers": [f"{voter}={address}" for voter, address in sorted(voters.items())],
-            "tlsDir": str(flags.tls_dir.absolute()),
-            "dataDir": flags.data_dir,
-        }
-    }

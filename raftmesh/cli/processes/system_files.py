@@ -37,10 +37,10 @@ SystemCallFilter=@system-service
 SystemCallErrorNumber=EPERM"""
 _USER = 'u raftmesh - "Control plane of the service mesh" /var/lib/raftmesh\n'
 _NEXT = """
-Nothing was started. For a replica, write /etc/raftmesh/config.yaml, and run:
+Nothing was started. For a replica, create /etc/raftmesh/config.yaml, which may be empty, and run:
   systemd-sysusers && systemctl daemon-reload
   systemctl enable --now raftmesh-cp raftmesh-backup.timer
-For certificates and proxies, see `raftmesh docs start/installation`."""
+For more replicas and for proxies, see `raftmesh docs start/installation`."""
 
 
 @command()

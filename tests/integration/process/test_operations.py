@@ -91,9 +91,12 @@ class Machines:
 
     def make(self, name: str, raft: dict[str, Any], *arguments: str) -> Replica:
         """A replica with these raft settings, not started."""
-        api, dp_server, diagnostics, mads = free_ports(4)
+        api, https, dp_server, diagnostics, mads = free_ports(5)
         settings = {
-            "apiServer": {"http": {"interface": HOST, "port": api}, "https": {"enabled": False}},
+            "apiServer": {
+                "http": {"interface": HOST, "port": api},
+                "https": {"interface": HOST, "port": https},
+            },
             "dpServer": {"interface": HOST, "port": dp_server},
             "general": {"workDir": str(self.directory(name) / "work")},
             "defaults": {"meshServicesMode": "Disabled"},
@@ -108,24 +111,31 @@ class Machines:
         self.replicas.append(replica)
         return replica
 
-    async def join(self, name: str, token: str, through: Replica) -> Replica:
-        """On a new machine: `raftmesh cluster join`, then `raftmesh cp run` with what it prints."""
+    def joining(self, name: str, token: str) -> Replica:
+        """A new machine with `raftmesh cp run --join`, not started."""
         (port,) = free_ports(1)
-        where = self.directory(name)
-        printed = await succeed(
-            *("cluster", "join", "--token", token, *at(through), "--node-id", name),
-            *(
-                "--address",
-                f"{HOST}:{port}",
-                "--tls-dir",
-                str(where / "tls"),
-                "--data-dir",
-                str(where / "data"),
-            ),
-        )
-        replica = self.make(name, yaml.safe_load(printed)["raft"])
+        raft = {"nodeId": name, "listen": f"{HOST}:{port}", "dataDir": str(self.directory(name) / "joined")}
+        return self.make(name, raft, "--join", token)
+
+    async def join(self, name: str, token: str) -> Replica:
+        replica = self.joining(name, token)
         await replica.process.start()
         return replica
+
+    async def refusal(self, name: str, token: str) -> str:
+        return await fail(
+            "cp", "run", "--config", str(self.joining(name, token).config_path), "--join", token
+        )
+
+
+@pytest.fixture
+def mesh(mesh: LocalMesh) -> LocalMesh:
+    """Replicas join through the API over TLS, which the demo's cluster does not serve."""
+    for replica, port in zip(mesh.replicas, free_ports(3), strict=True):
+        settings = yaml.safe_load(replica.config_path.read_text())
+        settings["apiServer"]["https"] = {"interface": HOST, "port": port}
+        replica.config_path.write_text(yaml.safe_dump(settings))
+    return mesh
 
 
 @pytest.fixture
@@ -165,30 +175,28 @@ async def leader_of(cluster: LocalMesh, api: Api) -> Replica:
 async def test_a_replica_joins_as_observer_serves_and_is_promoted(
     cluster: LocalMesh, api: Api, machines: Machines
 ) -> None:
-    first, second, third = cluster.replicas
+    first, second, _ = cluster.replicas
     await default_mesh(api, cluster)
     index = await api.put(first.api, path("before"), timeout_policy("before"))
-    revoked_id = (await succeed("cluster", "token", *at(first))).split(".")[1]
-    await succeed("revoke", "token", "--id", revoked_id, *at(first))
-    async with aiohttp.request("POST", f"{first.api}/cluster/join", json={"token": revoked_id}) as response:
-        assert "the join token is revoked" in await response.text()
-    token = (await succeed("cluster", "token", "--valid-for", "10m", *at(second))).strip()
-    joined = await machines.join("cp-4", token, third)
+    revoked = machines.directory("tokens") / "revoked"
+    revoked.write_text(await succeed("cluster", "token", *at(first)))
+    await succeed("revoke", "token", "--file", str(revoked), *at(first))
+    assert "the token is revoked" in await machines.refusal("cp-4", revoked.read_text())
+    token = (await succeed("cluster", "token", "--observer", "--valid-for", "10m", *at(second))).strip()
+    joined = await machines.join("cp-4", token)
     await until("it is ready", lambda: api.ready(joined.api))
     await until("it is an observer", lambda: role_is(joined, "cp-4", "observer"))
     assert (await api.get(joined.api, f"{path('before')}?index={index}"))["name"] == "before"
     index = await api.put(joined.api, path("through-it"), timeout_policy("through-it"))
     assert (await api.get(first.api, f"{path('through-it')}?index={index}"))["name"] == "through-it"
 
-    await verify(joined, machines.directory("cp-4") / "tls" / "ca.pem")
+    await verify(joined, cluster.ca_path)
+    assert not list(data_dir(joined).rglob("ca.key")), "the key of an operator's CA is not passed on"
 
     assert await succeed("cluster", "promote", "cp-4", *at(joined)) == "cp-4 is a voter\n"
     await until("the leader counts it", lambda: role_is(first, "cp-4", "follower"))
     assert "cp-4 is already a voter" in await fail("cluster", "promote", "cp-4", *at(first))
-    assert "already used" in await fail(
-        *("cluster", "join", "--token", token, *at(first), "--node-id", "cp-5"),
-        *("--address", f"{HOST}:1", "--tls-dir", str(machines.directory("cp-5"))),
-    )
+    assert "limit of uses" in await machines.refusal("cp-5", token)
 
 
 @pytest.mark.long
@@ -197,8 +205,8 @@ async def test_observers_do_not_count_for_the_quorum(
 ) -> None:
     first, *others = cluster.replicas
     await default_mesh(api, cluster)
-    token = (await succeed("cluster", "token", *at(first))).strip()
-    observer = await machines.join("cp-4", token, first)
+    token = (await succeed("cluster", "token", "--observer", *at(first))).strip()
+    observer = await machines.join("cp-4", token)
     await until("it is an observer", lambda: role_is(first, "cp-4", "observer"))
     for replica in others:
         await replica.process.kill()
@@ -225,7 +233,7 @@ async def test_a_dead_replica_is_replaced_by_one_command(
     await api.put(first.api, path("before"), timeout_policy("before"))
     await dead.process.kill()
     token = (await succeed("cluster", "token", "--replace", dead.name, *at(first))).strip()
-    joined = await machines.join("cp-4", token, first)
+    joined = await machines.join("cp-4", token)
     await until("it votes", lambda: role_is(first, "cp-4", "follower"))
     found = await members(first)
     assert set(found) == {"replica-1", "replica-2", "cp-4"}
@@ -413,8 +421,10 @@ async def test_a_backup_becomes_a_new_cluster(cluster: LocalMesh, api: Api, mach
     assert set(await members(restored)) == {"new-1"}
     assert await api.put(restored.api, path("after"), timeout_policy("after")) > index
 
-    token = (await succeed("cluster", "token", "--voter", *at(restored))).strip()
-    await machines.join("new-2", token, restored)
+    token = (await succeed("cluster", "token", *at(restored))).strip()
+    await machines.join("new-2", token)
+    await until("the second one waits for a third", lambda: role_is(restored, "new-2", "observer"))
+    await succeed("cluster", "promote", "new-2", *at(restored))
     await until("it grows again", lambda: role_is(restored, "new-2", "follower"))
 
 
@@ -471,8 +481,10 @@ async def test_a_lost_quorum_goes_on_with_the_survivor(
     assert (await api.get(first.api, path("kept")))["name"] == "kept"
     assert await api.put(first.api, path("after"), timeout_policy("after")) > index
     assert set(await members(first)) == {"replica-1"}
-    token = (await succeed("cluster", "token", "--voter", *at(first))).strip()
-    joined = await machines.join("cp-4", token, first)
+    token = (await succeed("cluster", "token", *at(first))).strip()
+    joined = await machines.join("cp-4", token)
+    await until("the second one waits for a third", lambda: role_is(first, "cp-4", "observer"))
+    await succeed("cluster", "promote", "cp-4", *at(first))
     await until("it grows again", lambda: role_is(first, "cp-4", "follower"))
     await until("the joiner serves", lambda: api.ready(joined.api))
     assert (await api.get(joined.api, path("after")))["name"] == "after"
@@ -518,18 +530,9 @@ async def test_a_removed_replicas_name_may_be_used_again(
     await gone.process.kill()
     await succeed("cluster", "remove", gone.name, *at(first))
     assert gone.name not in await members(first)
-    token = (await succeed("cluster", "token", "--node-id", gone.name, "--voter", *at(first))).strip()
-    assert "valid for" in await fail(
-        *("cluster", "join", "--token", token, *at(first), "--node-id", "cp-9"),
-        *("--address", f"{HOST}:1", "--tls-dir", str(machines.directory("cp-9"))),
-    )
-    (port,) = free_ports(1)
-    where = machines.directory("again")
-    printed = await succeed(
-        *("cluster", "join", "--token", token, *at(first), "--node-id", gone.name),
-        *("--address", f"{HOST}:{port}", "--tls-dir", str(where / "tls"), "--data-dir", str(where / "data")),
-    )
-    again = machines.make("again", yaml.safe_load(printed)["raft"])
-    await again.process.start()
+    token = (await succeed("cluster", "token", "--node-id", gone.name, *at(first))).strip()
+    assert "valid for" in await machines.refusal("cp-9", token)
+    former_address = yaml.safe_load(gone.config_path.read_text())["raft"]["listen"]
+    await machines.join(gone.name, token)
     await until("it votes", lambda: role_is(leader, gone.name, "follower"))
-    assert (await members(first))[gone.name]["address"] == f"{HOST}:{port}"
+    assert (await members(first))[gone.name]["address"] != former_address

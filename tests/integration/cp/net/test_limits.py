@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from cp.runtime.settings.loader import load
-from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX
+from raftmesh.api.cluster import JOIN_BYTES_MAX
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.paths import ROOT
 
@@ -111,7 +111,7 @@ async def test_a_request_to_join_is_short_json(make_api: ApiFactory) -> None:
     """It needs no user, and to read YAML takes long."""
     api = await make_api()
     headers = {"Content-Type": "application/yaml"}
-    for body, status in ((b"a: 1", 400), (b'{"a": "%b"}' % (b"x" * MESSAGE_BYTES_MAX), 413)):
+    for body, status in ((b"a: 1", 400), (b'{"a": "%b"}' % (b"x" * JOIN_BYTES_MAX), 413)):
         async with api.session.post(f"{api.base}/cluster/join", data=body, headers=headers) as response:
             assert response.status == status
 

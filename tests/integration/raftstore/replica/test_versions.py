@@ -11,12 +11,9 @@ import pytest
 from raftstore import build
 from raftstore.codec import check_txn
 from raftstore.log.data_directory import read_meta
-from raftstore.membership import join_protocol
-from raftstore.net.certificate_parts import new_ec_key
 from raftstore.net.transport import Transport
 from raftstore.service import backup
 from raftstore.state.cluster_version import put_version
-from raftstore.state.membership_record import Refused
 from raftstore.types import Txn
 from tests.support.raftstore.replicas import Replicas, put
 from tests.support.waiting import eventually
@@ -91,18 +88,3 @@ async def test_a_replica_ends_when_a_peer_knows_a_newer_cluster_version(
     await replicas.start("n3")  # which has the greatest id, and so connects to the others
     with pytest.raises(build.TooOld, match=r"the cluster, according to n[12], is at cluster version"):
         await replicas.running["n3"].failed
-
-
-async def test_an_older_build_cannot_join_and_does_not_use_up_the_token(
-    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    leader = await replicas.leader()
-    await leader.submit(Txn((put_version(3),)))
-    token = join_protocol.parse_token(await leader.admin.token(False, "", 60))
-    with monkeypatch.context() as patched:
-        patched.setattr(build, "VERSION", 2)
-        older = join_protocol.make_request(token, "n4", "127.0.0.1:1", new_ec_key())
-    with pytest.raises(Refused, match="supports cluster versions up to 2, and the cluster is at version 3"):
-        await leader.admin.join(json.dumps(older))
-    current = join_protocol.make_request(token, "n4", "127.0.0.1:1", new_ec_key())
-    assert "certificate" in json.loads(await leader.admin.join(json.dumps(current)))

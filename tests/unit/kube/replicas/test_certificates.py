@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cp.pki.certificates import server_tls
+from cp.pki.certificates import replica_certificate, server_tls
 from cp.runtime.settings.loader import load_tree
 from kube.replicas import certificates
 from raftstore.net.certificates import create_ca, issue
@@ -32,7 +32,7 @@ def presented(server: ssl.SSLContext, ca: bytes) -> bytes | None:
 
 def serve(directory: Path, ca: bytes, key: bytes) -> ssl.SSLContext:
     certificates.save_cluster_ca(directory, ca, key)
-    certificates.issue_own(directory, "cp-0", [HOST])
+    replica_certificate.issue_own(directory, "cp-0", [HOST])
     config = load_tree({"raft": {"nodeId": "cp-0", "tlsDir": str(directory), "dataDir": str(directory)}})
     return server_tls.server_context(config, config.dp_server)
 
@@ -59,9 +59,9 @@ def test_a_running_server_presents_the_renewed_certificate(
     ca, key, _ = certificates.new_cluster_ca()
     server = serve(tmp_path, ca, key)
     first = presented(server, ca)
-    certificates.renew_own(tmp_path, "cp-0", [HOST], after(59))
+    replica_certificate.renew_own(tmp_path, "cp-0", [HOST], after(59))
     assert presented(server, ca) == first
-    certificates.renew_own(tmp_path, "cp-0", [HOST], after(61))
+    replica_certificate.renew_own(tmp_path, "cp-0", [HOST], after(61))
     second = presented(server, ca)
     assert second != first
 

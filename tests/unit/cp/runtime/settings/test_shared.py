@@ -7,7 +7,6 @@ from pathlib import Path
 
 import yaml
 
-from cp.process.store import store_config
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.shared import shared_settings
 
@@ -30,13 +29,12 @@ def test_what_all_replicas_need_and_nothing_of_one_machine() -> None:
         "multizone": {"zone": {"name": "east"}},
         "xdsServer": {"dataplaneDeregistrationDelay": "30s"},
     }
-    assert json.loads(store_config(config).shared_settings) == json.loads(json.dumps(shared))
 
 
 def test_a_file_with_them_is_valid(tmp_path: Path) -> None:
     config = load(None, {"KUMA_MULTIZONE_ZONE_NAME": "east"}).config
     file = tmp_path / "config.yaml"
-    file.write_text(yaml.safe_dump(json.loads(store_config(config).shared_settings)))
+    file.write_text(yaml.safe_dump(json.loads(json.dumps(shared_settings(config)))))
     assert load(file, {}).config == config
 
 

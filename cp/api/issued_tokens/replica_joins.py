@@ -1,0 +1,240 @@
+"""`POST /cluster/tokens` and `POST /cluster/join`: replicas join with a token (ADR 188)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from cp.api.administration.cluster import TITLE, BackedUp, operable_store
+from cp.api.context import Context
+from cp.api.issued_tokens.join_tokens import issue_join_token
+from cp.api.requests.auditing import audit_refusal
+from cp.api.requests.consistency import synced_view
+from cp.api.routing import Reply, read_body, route
+from cp.api.schemas import describe_json, schema_of
+from cp.auth.rights import Right
+from cp.auth.tokens import InvalidToken
+from cp.http_errors import Problem, bad_request, not_valid
+from cp.limits import INDEX_WAIT_S
+from cp.membership import admission, probes
+from cp.membership.files import found_cluster
+from cp.net.request_body import read_json
+from cp.runtime import audit
+from cp.runtime.provenance import ACTOR, request_id
+from cp.runtime.settings.member import is_managed, member_settings_file
+from cp.runtime.settings.ports import Unusable
+from cp.runtime.settings.schema import Config
+from cp.runtime.settings.shared import host_settings, shared_settings
+from mesh.errors import FieldError
+from mesh.features import cluster_version
+from mesh.formats.durations import parse_lifetime_s
+from raftmesh.api.cluster import (
+    CREATE_REPLICA_TOKEN,
+    JOIN_BYTES_MAX,
+    JOIN_CLUSTER,
+    JoinRequest,
+    JoinResponse,
+    MemberCertificate,
+    ReplicaToken,
+    ReplicaTokenRequest,
+)
+from raftstore.membership.addresses import is_anywhere
+from raftstore.membership.controller import check_address
+from raftstore.net.certificates import (
+    CA_CERT,
+    CA_KEY,
+    BadCertificate,
+    check_node_id,
+    cluster_id,
+    sign_request,
+)
+from raftstore.port import Member, Status
+from raftstore.settings import parse_address
+from raftstore.state.membership_record import Refused
+
+JOIN_TITLE = "Could not join the cluster"
+_RESTARTING = describe_json(
+    schema_of(ReplicaToken), "no token yet: a single replica restarts; repeat the request"
+)
+
+
+@route(CREATE_REPLICA_TOKEN, right=Right.OPERATE, tag="cluster", responses={"202": _RESTARTING})
+async def create_join_token(request: web.Request, context: Context) -> Reply[ReplicaToken]:
+    """Create a token with which replicas join."""
+    config = context.config
+    # A log that is only kept in memory has neither backups nor a data directory.
+    is_single = not config.raft.tls_dir and isinstance(context.store.inner, BackedUp)
+    if not is_single or config.raft.embedded == "always":
+        operable_store(context)
+    asked = await read_body(request, CREATE_REPLICA_TOKEN, TITLE)
+    valid_s = _validate(asked, (await context.store.status()).members)
+    if is_single:
+        await asyncio.to_thread(_found_cluster, config)
+        return Reply(ReplicaToken(""), 202)
+    is_voter = asked.role == "voter" or bool(asked.replaces)
+    grant = admission.ReplicaGrant(_ca_id(config), asked.uses, is_voter, asked.node, asked.replaces)
+    token = await issue_join_token(request, context, "replica", admission.KEYS, grant.claims(), valid_s)
+    return Reply(ReplicaToken(token), with_keys=True)
+
+
+def _validate(asked: ReplicaTokenRequest, members: Sequence[Member]) -> float:
+    """Return the token's lifetime in seconds. Raises Problem."""
+    try:
+        valid_s = parse_lifetime_s(asked.valid_for)
+    except ValueError as error:
+        raise not_valid(TITLE, [FieldError("validFor", str(error))]) from error
+    if not 0 < valid_s <= admission.VALID_S_MAX:
+        raise bad_request(
+            f"validFor: must be positive, and at most {admission.VALID_S_MAX // 3600} hours", TITLE
+        )
+    if asked.uses > 1 and (asked.node or asked.replaces):
+        raise bad_request("uses: must be 1 with node or replaces", TITLE)
+    voters = [member.id for member in members if admission.is_voter(member)]
+    if asked.replaces and asked.replaces not in voters:
+        raise Problem(
+            409, TITLE, f"replaces: {asked.replaces} is not a voter; the voters are {', '.join(voters)}"
+        )
+    if voters == [asked.replaces]:
+        raise Problem(409, TITLE, f"replaces: {asked.replaces} is the only voter; add others, then remove it")
+    try:
+        if asked.node:
+            check_node_id(asked.node)
+    except BadCertificate as error:
+        raise bad_request(str(error), TITLE) from error
+    return valid_s
+
+
+def _found_cluster(config: Config) -> None:
+    """Write the files of a first member. `raftmesh cp run` notices them, and restarts. Raises Problem."""
+    if not config.api_server.https.enabled:
+        raise Problem(409, TITLE, "apiServer.https.enabled: must be true, because a replica joins over TLS")
+    try:
+        if not member_settings_file(config).exists():
+            found_cluster(config)
+    except (Unusable, BadCertificate, OSError) as error:
+        raise Problem(409, TITLE, str(error)) from error
+
+
+def _ca_id(config: Config) -> str:
+    return cluster_id(Path(config.raft.tls_dir) / CA_CERT) if config.raft.tls_dir else ""
+
+
+@route(JOIN_CLUSTER, right=Right.JOIN_TOKEN, tag="cluster")
+async def join_cluster(request: web.Request, context: Context) -> Reply[JoinResponse]:
+    """Admit a replica as an observer, and issue its certificate.
+
+    Nothing is changed by a dry run, or if the response has `problems`. A request can be repeated.
+    """
+    asked = await _read_request(request)
+    # Only the holder of a token may cause a connection to an address of its choice.
+    await _verified_claims(request, context, asked)
+    certificate = await asyncio.to_thread(_issue_certificate, context.config, asked)
+    unreachable = await probes.probe(asked.address, probes.greeting(asked.secret))
+    await _catch_up(context)
+    claims = await _verified_claims(request, context, asked)
+    # The view is read before the members, so a replica that joins meanwhile is in one, or fails the transaction.
+    view = context.live.view
+    status = await context.store.status()
+    problems = list(admission.obstacles(view, status.members, claims, asked))
+    if unreachable:
+        problems.append(
+            f"{status.id} cannot reach this host at {asked.address} ({unreachable}); open that port, or name "
+            "another address with --advertise"
+        )
+    response = _describe_cluster(context, status, problems)
+    if response.problems:
+        audit_refusal(request, context, "; ".join(response.problems))
+    if response.problems or asked.dry_run:
+        return Reply(response)
+    txn = admission.registration(view, status.members, claims, asked, context.live.clock.now())
+    outcome = await context.store.submit(replace(txn, actor=ACTOR, request_id=request_id(), via=status.id))
+    if not outcome.applied:
+        raise Problem(503, JOIN_TITLE, "write conflict: another replica is joining; retry")
+    await _add_observer(context, status, asked)
+    audit.record("replica-joined", name=asked.node_id, credential=claims["jti"], address=request.remote)
+    response = _describe_cluster(context, await context.store.status(), [])
+    return Reply(replace(response, certificate=certificate), with_keys=True)
+
+
+async def _read_request(request: web.Request) -> JoinRequest:
+    try:
+        asked = msgspec.convert(await read_json(request, JOIN_BYTES_MAX), JoinRequest)
+        check_node_id(asked.node_id)
+        check_address(asked.address)
+    except (msgspec.ValidationError, BadCertificate, Refused) as error:
+        raise bad_request(str(error), JOIN_TITLE) from None
+    # The response can contain the key of the CA.
+    if not request.secure:
+        raise bad_request("a replica can only join through the API's port with TLS", JOIN_TITLE)
+    return asked
+
+
+async def _verified_claims(request: web.Request, context: Context, asked: JoinRequest) -> dict[str, Any]:
+    live = synced_view(context)
+    ca_id = await asyncio.to_thread(_ca_id, context.config)
+    try:
+        return admission.verify_token(live.view, asked.token, ca_id, live.clock.now())
+    except InvalidToken as error:
+        audit_refusal(request, context, str(error))
+        reason = str(error).partition("; ")[0]
+        raise Problem(
+            403, JOIN_TITLE, f"{reason}; create another one with `raftmesh cluster token`"
+        ) from None
+
+
+async def _catch_up(context: Context) -> None:
+    """Wait for all committed revocations and uses. Raises Problem, StoreError."""
+    index = await context.store.read_index(timeout_s=INDEX_WAIT_S)
+    if not await context.live.wait_for(index, INDEX_WAIT_S):
+        raise Problem(503, JOIN_TITLE, "this replica is behind its cluster; retry")
+
+
+def _issue_certificate(config: Config, asked: JoinRequest) -> MemberCertificate:
+    directory = Path(config.raft.tls_dir)
+    if not (directory / CA_KEY).exists():
+        remedy = "put it there while replicas join, or see `raftmesh docs operations/membership`"
+        raise Problem(503, JOIN_TITLE, f"{config.raft.node_id} has no {CA_KEY} in its raft.tlsDir; {remedy}")
+    host, _ = parse_address("address", asked.address)
+    try:
+        certificate = sign_request(directory, asked.node_id, asked.csr.encode(), [host])
+    except (BadCertificate, ValueError) as error:
+        raise bad_request(f"cannot issue a certificate for {host!a}: {error}", JOIN_TITLE) from error
+    # The key of an operator's own CA stays where the operator has put it.
+    ca_key = (directory / CA_KEY).read_text() if is_managed(config) else ""
+    return MemberCertificate(certificate.decode(), (directory / CA_CERT).read_text(), ca_key)
+
+
+def _describe_cluster(context: Context, status: Status, problems: list[str]) -> JoinResponse:
+    voters = {member.id: member.address for member in status.members if admission.is_voter(member)}
+    unknown = [node_id for node_id, address in voters.items() if is_anywhere(address or None)]
+    connected = [member for member in status.members if member.connected and not is_anywhere(member.address)]
+    keyring = context.store.inventory.keyring
+    return JoinResponse(
+        problems=problems
+        + [f"the address of {node_id} is unknown; set its raft.advertise" for node_id in unknown],
+        cluster_id=status.cluster_id,
+        version=cluster_version(context.live.view),
+        voters=voters,
+        connected={member.id: member.address for member in connected},
+        settings=shared_settings(context.config),
+        host_settings=host_settings(context.config),
+        master_key=keyring.master_key if keyring else "",
+    )
+
+
+async def _add_observer(context: Context, status: Status, asked: JoinRequest) -> None:
+    store = operable_store(context)
+    try:
+        # The probe has shown that this address now leads to the new replica.
+        if (former := admission.predecessor(status.members, asked)) is not None:
+            await store.remove(former.id)
+        await store.add(asked.node_id, asked.address, False)
+    except Refused as refused:
+        # Usually another change of the members is under way.
+        raise Problem(503, JOIN_TITLE, str(refused)) from refused

@@ -1,0 +1,122 @@
+"""Writes a member's certificates and settings (cp/runtime/settings/member.py). All functions block."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import fcntl
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import yaml
+from cryptography import x509
+
+from cp.enrollment.addresses import configured_host, host_port
+from cp.pki.certificates.own_names import default_address, own_names
+from cp.pki.certificates.replica_certificate import issue_own, renew_own
+from cp.pki.certificates.server_tls import self_signed_files
+from cp.pki.certificates.x509 import host_names
+from cp.runtime.settings.member import is_managed, member_dir, member_settings_file
+from cp.runtime.settings.ports import StoreUnusable, check_free, raft_listener
+from cp.runtime.settings.schema import Config, Raft
+from raftmesh.api.transport.local_token import FILE_NAME as LOCAL_TOKEN_FILE
+from raftstore.log.data_directory import read_meta
+from raftstore.net.certificates import CA_CERT, CA_KEY, create_ca
+from raftstore.private_files import sync_dir, write_private
+from raftstore.settings import parse_address
+
+_HEADER = "# Written by raftmesh. The file of --config and the environment take precedence.\n"
+
+
+def raft_addresses(config: Config, detected_host: str) -> dict[str, str]:
+    """Return the settings `listen` and `advertise` of a new member, with the detected host unless one is configured."""
+    port = raft_listener(config).port
+    host = configured_host(config) or detected_host
+    # The default address accepts only IPv4.
+    needs_ipv6 = ":" in host and config.raft.listen == Raft().listen
+    return {
+        "listen": host_port("::", port) if needs_ipv6 else config.raft.listen,
+        "advertise": config.raft.advertise or host_port(host, port),
+    }
+
+
+def found_cluster(config: Config) -> None:
+    """Make a single replica the first member of a cluster, from its next start on. It can be called again.
+
+    Raises:
+        Unusable: The Raft port is in use, so the replica would not start.
+        BadCertificate, OSError: The files cannot be written.
+    """
+    check_free([raft_listener(config)])
+    directory = member_dir(config)
+    directory.mkdir(mode=0o700, exist_ok=True)
+    with _locked(directory):
+        if not (directory / CA_CERT).exists():
+            _create_ca(config)
+        addresses = raft_addresses(config, default_address())
+        host, _ = parse_address("raft.advertise", addresses["advertise"])
+        node_id = config.raft.node_id
+        issue_own(directory, node_id, _certified_hosts(config, host))
+        # The log and its snapshots keep the ID that they had without a CA.
+        identity = {"nodeId": node_id, "clusterId": config.raft.cluster_id or node_id}
+        save_settings(config, {"raft": identity | addresses})
+
+
+def save_settings(config: Config, settings: Mapping[str, Any]) -> None:
+    """Write the settings of a member, which completes its founding or joining. Raises OSError."""
+    write_private(member_settings_file(config), (_HEADER + yaml.safe_dump(dict(settings))).encode())
+    sync_dir(member_dir(config).parent)
+
+
+def renew_certificate(config: Config, now: datetime.datetime) -> None:
+    """Renew a member's certificate if it is due, expired or lacks an address. Raises BadCertificate, OSError."""
+    directory = member_dir(config)
+    if is_managed(config) and (directory / CA_KEY).exists():
+        renew_own(directory, config.raft.node_id, _certified_hosts(config, configured_host(config)), now)
+
+
+def check_log_is_kept(config: Config) -> None:
+    """Raise StoreUnusable if a member has lost its log but kept its identity: it could vote twice in one term."""
+    data_dir = member_dir(config).parent
+    meta = read_meta(data_dir)
+    has_run = (data_dir / LOCAL_TOKEN_FILE).exists()
+    has_log = any(data_dir.glob("wal/*"))
+    if meta is None or (has_run and not has_log and not meta.recovering):
+        raise StoreUnusable(
+            f"raft.dataDir: {data_dir} has the identity of {config.raft.node_id}, but not its log; empty the "
+            "directory, and join again with a new token"
+        )
+
+
+@contextlib.contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    """Keep two requests, perhaps to different workers, from creating two CAs."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _create_ca(config: Config) -> None:
+    directory = member_dir(config)
+    # An interrupted attempt may have left a key that nothing uses.
+    (directory / CA_KEY).unlink(missing_ok=True)
+    certificate, key = self_signed_files(config)
+    if not certificate.exists():
+        create_ca(directory)
+        return
+    # With the same name and key, clients that trust the self-signed certificate accept every member.
+    subject = x509.load_pem_x509_certificate(certificate.read_bytes()).subject
+    create_ca(directory, key_path=key, subject=subject)
+
+
+def _certified_hosts(config: Config, advertised_host: str) -> list[str]:
+    hosts = [advertised_host, *own_names()]
+    self_signed, _ = self_signed_files(config)
+    if self_signed.exists():
+        hosts += host_names(x509.load_pem_x509_certificate(self_signed.read_bytes()))
+    return hosts

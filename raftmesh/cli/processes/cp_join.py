@@ -1,0 +1,259 @@
+"""`raftmesh cp run --join`: the new replica's side of joining a cluster (ADR 188).
+
+A dry run first collects all that is missing on either side. Then the replica saves its ID and a secret, so that it can
+repeat an interrupted request without using the token again. Its settings are written last.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import re
+import secrets
+import socket
+import ssl
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import msgspec
+from msgspec.structs import replace
+
+from cp.auth.tokens import InvalidToken, unverified_claims
+from cp.membership import probes
+from cp.membership.admission import ReplicaGrant, grant_in
+from cp.membership.files import raft_addresses, save_settings
+from cp.pki.certificates.own_names import default_address, source_address
+from cp.pki.encryption.envelope import KeyProblem
+from cp.pki.encryption.master_keys import master_key
+from cp.runtime.settings.member import member_dir
+from cp.runtime.settings.ports import Unusable, check_free, listeners
+from cp.runtime.settings.schema import Config, Raft
+from cp.runtime.settings.shared import flat, host_settings, shared_settings
+from mesh.formats.settings import SettingsError
+from raftmesh.api.cluster import JOIN_CLUSTER, JoinRequest, JoinResponse
+from raftmesh.api.transport.join_token import InvalidJoinToken, JoinToken, parse_join_token
+from raftmesh.client.errors import decode_response
+from raftmesh.client.transport import Request, RequestFailed, Timeout, send
+from raftstore import build
+from raftstore.log.data_directory import DataDir, read_meta
+from raftstore.net.certificate_parts import new_ec_key, private_pem
+from raftstore.net.certificates import CA_CERT, CA_KEY, certificate_request, cluster_id, save_node
+from raftstore.private_files import write_private
+
+log = logging.getLogger(__name__)
+
+REQUEST_TIMEOUT_S = 30.0
+# How long a cluster may be busy, as with an election or another change of its members.
+PATIENCE_S = 30.0
+RETRY_S = 0.5
+# With another value, a replica would write wrong data. `doctor` reports the other differences.
+_BINDING_SETTINGS = ("mode", "multizone.zone.name")
+
+Reload = Callable[[Mapping[str, Any]], Config]
+"""Returns the replica's settings as they would be with those of a member. Raises SettingsError."""
+
+
+class CannotJoin(Unusable):
+    """The replica has not joined. The message lists every reason."""
+
+    def __init__(self, *problems: str) -> None:
+        reasons = (
+            f" {problems[0]}" if len(problems) == 1 else "".join(f"\n* {problem}" for problem in problems)
+        )
+        super().__init__(f"cannot join the cluster:{reasons}")
+
+
+class _Attempt(msgspec.Struct, frozen=True):
+    node_id: str
+    secret: str
+
+
+def attempt_file(config: Config) -> Path:
+    """Return the file that exists while a join is incomplete."""
+    return member_dir(config) / "joining.json"
+
+
+def check_same_cluster(config: Config, text: str) -> None:
+    """Raise CannotJoin if a member is restarted with the token of another cluster. The token may have expired."""
+    _, grant = _parse(text)
+    if grant.ca_id != cluster_id(member_dir(config) / CA_CERT):
+        raise CannotJoin(_has_other_data(config))
+
+
+async def join(config: Config, text: str, reload: Reload) -> None:
+    """Join the cluster of a token, and write the member's files. Raises CannotJoin, StoreError, OSError."""
+    token, grant = _parse(text)
+    _check_is_new(config)
+    attempt = _attempt(config, grant)
+    routes = (source_address(urlsplit(url).hostname or "") for url in token.addresses)
+    addresses = raft_addresses(config, next(filter(None, routes), "") or default_address())
+    key = new_ec_key()
+    csr = certificate_request(attempt.node_id, key).decode()
+    request = JoinRequest(token.credential, attempt.node_id, addresses["advertise"], attempt.secret, csr)
+    try:
+        server = await probes.serve_greeting(addresses["listen"], attempt.secret)
+    except OSError as error:
+        raise CannotJoin(
+            f"raft.listen: {error.strerror}; stop the process that has the port, or choose another"
+        ) from None
+    with contextlib.closing(server):
+        plan = await _ask(token, replace(request, dry_run=True))
+        problems = plan.problems + await _unreachable_members(plan) + await _missing_on_host(config, plan)
+        problems += _unusable_settings(reload, _member_settings(attempt, addresses, plan))
+        if problems:
+            raise CannotJoin(*problems)
+        Path(config.raft.data_dir).mkdir(mode=0o700, parents=True, exist_ok=True)
+        member_dir(config).mkdir(mode=0o700, exist_ok=True)
+        write_private(attempt_file(config), msgspec.json.encode(attempt))
+        response = await _ask(token, request)
+    issued = response.certificate
+    if issued is None:
+        raise CannotJoin(*response.problems)
+    with DataDir.open(config.raft.data_dir, cluster_id=response.cluster_id, node_id=attempt.node_id):
+        directory = member_dir(config)
+        save_node(
+            directory, attempt.node_id, issued.ca.encode(), issued.certificate.encode(), private_pem(key)
+        )
+        if issued.ca_key:
+            write_private(directory / CA_KEY, issued.ca_key.encode())
+        save_settings(config, _member_settings(attempt, addresses, response))
+        attempt_file(config).unlink()
+    log.info("joined the cluster as %s at %s", attempt.node_id, request.address)
+
+
+def _parse(text: str) -> tuple[JoinToken, ReplicaGrant]:
+    try:
+        token = parse_join_token(text, "replica")
+        return token, grant_in(unverified_claims(token.credential))
+    except (InvalidJoinToken, InvalidToken) as error:
+        raise CannotJoin(str(error)) from None
+
+
+def _has_other_data(config: Config) -> str:
+    return (
+        f"raft.dataDir: {config.raft.data_dir} has the data of another cluster; start without the token to keep "
+        "that cluster, or use an empty directory"
+    )
+
+
+def _check_is_new(config: Config) -> None:
+    raft = config.raft
+    problems = []
+    if raft.tls_dir or raft.cluster_id or raft.embedded == "always":
+        problems.append(
+            "raft.tlsDir, raft.peers, raft.clusterId, raft.embedded: must not be set with a join token"
+        )
+    if read_meta(raft.data_dir) is not None and not attempt_file(config).exists():
+        problems.append(_has_other_data(config))
+    if problems:
+        raise CannotJoin(*problems)
+
+
+def _attempt(config: Config, grant: ReplicaGrant) -> _Attempt:
+    """Return the identity of an interrupted join, or a new one."""
+    chosen_id = grant.node_id if config.raft.node_id == Raft().node_id else config.raft.node_id
+    if attempt_file(config).exists():
+        earlier = msgspec.json.decode(attempt_file(config).read_bytes(), type=_Attempt)
+        return replace(earlier, node_id=chosen_id or earlier.node_id)
+    host = re.sub("[^a-z0-9]+", "-", socket.gethostname().partition(".")[0].lower())[:40].strip("-")
+    # A reinstalled host has forgotten its votes, so it must not get its former ID.
+    return _Attempt(chosen_id or f"{host or 'cp'}-{secrets.token_hex(3)}", secrets.token_hex(32))
+
+
+def _member_settings(
+    attempt: _Attempt, addresses: Mapping[str, str], cluster: JoinResponse
+) -> dict[str, Any]:
+    peers = [f"{node_id}={address}" for node_id, address in sorted(cluster.voters.items())]
+    raft = {"nodeId": attempt.node_id, "clusterId": cluster.cluster_id, "join": True, "peers": peers}
+    return cluster.settings | {"raft": {**raft, **addresses}}
+
+
+async def _unreachable_members(cluster: JoinResponse) -> list[str]:
+    reasons = await asyncio.gather(*map(probes.probe, cluster.connected.values()))
+    return [
+        f"this host cannot reach {node_id} at {address} ({reason}); open that port"
+        for (node_id, address), reason in zip(cluster.connected.items(), reasons, strict=True)
+        if reason
+    ]
+
+
+async def _missing_on_host(config: Config, cluster: JoinResponse) -> list[str]:
+    problems = []
+    if not build.OLDEST_VERSION <= cluster.version <= build.VERSION:
+        problems.append(
+            f"this release does not support cluster version {cluster.version}; install the cluster's"
+        )
+    if missing := sorted(set(cluster.host_settings) - set(host_settings(config))):
+        problems.append(
+            f"{', '.join(missing)}: must be set here as in the cluster; files and secrets are not copied"
+        )
+    own = flat(shared_settings(config))
+    for path in _BINDING_SETTINGS:
+        if path in own and own[path] != flat(cluster.settings).get(path):
+            problems.append(f"{path}: {own[path]!r} differs from the cluster's setting; leave it unset")
+    try:
+        if cluster.master_key:
+            await master_key(config.encryption, cluster.master_key)
+    except KeyProblem as error:
+        problems.append(f"the cluster encrypts its secrets: {error}")
+    return problems
+
+
+def _unusable_settings(reload: Reload, settings: Mapping[str, Any]) -> list[str]:
+    try:
+        config = reload(settings)
+    except SettingsError as error:
+        return list(error.problems)
+    problems = []
+    if config.raft.node_id != settings["raft"]["nodeId"]:
+        problems.append(f"raft.nodeId: {config.raft.node_id} is kept for the first replica; leave it unset")
+    for listener in listeners(config):
+        try:
+            # This process has the Raft port already.
+            if listener.setting != "raft.listen":
+                check_free([listener])
+        except Unusable as error:
+            problems.append(str(error))
+    return problems
+
+
+async def _ask(token: JoinToken, request: JoinRequest) -> JoinResponse:
+    """Return the response of the first replica that can decide. Raises CannotJoin."""
+    tls = ssl.create_default_context(cadata=token.ca_cert)
+    # With an operator's own PKI, the token may have the server's chain without its root.
+    tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        unreachable = []
+        busy = []
+        for url in token.addresses:
+            try:
+                status, body = await asyncio.to_thread(_post, url, tls, request)
+            except RequestFailed as error:
+                unreachable.append(f"{url} ({error})")
+                continue
+            if status == 200:
+                return decode_response(body, JoinResponse)
+            detail = str(body.get("detail")) if isinstance(body, dict) else f"status {status}"
+            if status < 500 and status != 429:
+                raise CannotJoin(detail)
+            busy.append(f"{url}: {detail}")
+        if not busy:
+            raise CannotJoin(
+                f"this host cannot reach {', '.join(unreachable)}; check that a replica runs there, and open that "
+                "port, and the Raft port (5683 by default) in both directions"
+            )
+        if time.monotonic() >= deadline:
+            raise CannotJoin(*busy, *(f"this host cannot reach {failure}" for failure in unreachable))
+        await asyncio.sleep(RETRY_S)
+
+
+def _post(url: str, tls: ssl.SSLContext, request: JoinRequest) -> tuple[int, Any]:
+    headers = {"Content-Type": "application/json"}
+    post = Request(JOIN_CLUSTER.method, url + JOIN_CLUSTER.path(), headers, msgspec.json.encode(request))
+    response = send(post, tls, Timeout(REQUEST_TIMEOUT_S)).read()
+    return response.status, response.body

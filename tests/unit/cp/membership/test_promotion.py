@@ -1,0 +1,52 @@
+"""When the leader gives a joined replica a vote, and whose."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from cp.membership.promotion import LOST_AFTER_S, RESERVED_S, Promotion, is_finished, next_promotion
+from mesh.records.values import JoiningReplica
+from raftstore.port import Member, Status
+
+INDEX = 1000
+LEADER = Member("a", "a:1", "leader", True)
+FOLLOWER = Member("b", "b:1", "follower", True, INDEX)
+LOST = Member("c", "c:1", "unknown", False)
+NEW = Member("d", "d:1", "observer", True, INDEX)
+VOTER = JoiningReplica("secret", 0, is_voter=True)
+
+
+def status(*members: Member) -> Status:
+    return Status("a", "cluster", "leader", "a", 1, INDEX, INDEX, INDEX, True, (LEADER, *members))
+
+
+def test_a_second_replica_waits_for_a_third() -> None:
+    assert next_promotion(status(NEW), {"d": VOTER}, {}) is None
+    assert next_promotion(status(NEW, replace(NEW, id="e")), {"d": VOTER, "e": VOTER}, {}) == Promotion(NEW)
+    assert next_promotion(status(FOLLOWER, NEW), {"d": VOTER}, {}) == Promotion(NEW)
+
+
+def test_a_voter_is_replaced_only_if_it_stays_unreachable() -> None:
+    cluster = status(FOLLOWER, LOST, NEW)
+    assert next_promotion(cluster, {"d": VOTER}, {"c": LOST_AFTER_S - 1}) is None
+    assert next_promotion(cluster, {"d": VOTER}, {"c": LOST_AFTER_S}) == Promotion(NEW, "c")
+
+
+def test_a_replica_that_is_not_ready_or_an_observer_replaces_nobody() -> None:
+    lost = {"c": LOST_AFTER_S}
+    for new in (replace(NEW, connected=False), replace(NEW, match_index=1), replace(NEW, wanted="voter")):
+        assert next_promotion(status(FOLLOWER, LOST, new), {"d": VOTER}, lost) is None
+    assert next_promotion(status(FOLLOWER, LOST, NEW), {"d": JoiningReplica("", 0, False)}, lost) is None
+
+
+def test_a_replica_with_a_named_predecessor_replaces_no_other() -> None:
+    for named, removed in (("b", "b"), ("already-removed", "")):
+        joining = {"d": JoiningReplica("", 0, True, named)}
+        assert next_promotion(status(FOLLOWER, LOST, NEW), joining, {"c": 99}) == Promotion(NEW, removed)
+
+
+def test_the_record_of_a_join_lasts_until_the_replica_votes_or_is_gone() -> None:
+    assert not is_finished(VOTER, NEW, 10 * RESERVED_S)
+    assert not is_finished(VOTER, None, 1)
+    assert is_finished(VOTER, FOLLOWER, 1)
+    assert is_finished(VOTER, None, RESERVED_S + 1)
