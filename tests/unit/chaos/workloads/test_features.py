@@ -39,6 +39,7 @@ COVERED_BY: dict[str | Feature, str] = {
     Feature.NAMED_QUERIES: "rolling-upgrade-and-back",
     Feature.REVOKED_INSTANCES: REVOKED_INSTANCE,
     Feature.ROLLOUTS: "rotation-outlives-command-and-leader",
+    Feature.ZONE_NAMING: "zone-is-named",
 }
 REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
 
