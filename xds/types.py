@@ -69,12 +69,14 @@ class SplitOptions(NamedTuple):
         only_tls_chains: Chains that do not terminate TLS stay whole.
         restricts_destinations: Removing a virtual host or closing a cluster takes access away.
         closed_clusters: The clusters that the listener names, and that the proxy must not reach.
+        bundle_prefixes: The ID prefixes of the trust domains in an inbound's trust bundle, which enforces them itself.
     """
 
     http: HttpDiscovery = HttpDiscovery.MANAGER
     only_tls_chains: bool = False
     restricts_destinations: bool = False
     closed_clusters: tuple[str, ...] = ()
+    bundle_prefixes: tuple[str, ...] = ()
 
 
 class Access(NamedTuple):

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Any
 
+from mesh.naming import TRUST_BUNDLE_SECRET
 from mesh.work import spend
 from xds.ecds.access import (
     HTTP_RBAC,
@@ -39,6 +40,7 @@ TCP_PROXY = _NETWORK + "tcp_proxy.v3.TcpProxy"
 _CONNECTION_LIMIT = _NETWORK + "local_ratelimit.v3.LocalRateLimit"
 _NO_OP = _NETWORK + "set_filter_state.v3.Config"
 HTTP_FILTERS = _HTTP + "filter_chain.v3.FilterChainConfig"
+_SERVER_TLS = TYPE_PREFIX + "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext"
 _PERMISSION_FILTERS = ("envoy.filters.http.rbac", "raftmesh.rbac.second")
 _ROUTE_FILTERS = "raftmesh.filters"
 _FILTER_SWITCH = "envoy.config.route.v3.FilterConfig"
@@ -159,9 +161,29 @@ class _Splitter:
             if network_filter.typed_config.type_url == _CONNECTION_LIMIT:
                 limit = chain.filters.pop(position)
                 break
-        self._move(limit, "limit")
+        self._move(limit, "limit", self._take_trust_domains(chain))
         limit.config_discovery.type_urls[:] = [_CONNECTION_LIMIT, _NO_OP]
         chain.filters.insert(0, limit)
+
+    def _take_trust_domains(self, chain: Any) -> Condition | None:
+        """Remove the SAN matchers that only repeat the trust bundle, and return them as a condition of access.
+
+        Trusting another zone then keeps the chain and its connections, whereas distrusting one still replaces it.
+        """
+        prefixes = self._options.bundle_prefixes
+        config = chain.transport_socket.typed_config
+        if not prefixes or config.type_url != _SERVER_TLS:
+            return None
+        tls = unpack_any(config)
+        validation = tls.common_tls_context.combined_validation_context
+        matchers = validation.default_validation_context.match_typed_subject_alt_names
+        # A MeshProxyPatch may have narrowed the matchers, or replaced the bundle.
+        has_bundle = validation.validation_context_sds_secret_config.name == TRUST_BUNDLE_SECRET
+        if not has_bundle or tuple(san.matcher.prefix for san in matchers) != prefixes:
+            return None
+        del matchers[:]
+        config.value = serialize(tls)
+        return any_of(["opaque", prefix] for prefix in prefixes)
 
     def _move_rbac(self, chain: Any) -> None:
         filters = [

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mesh.naming import ALPN_CHECK, contextual
+from mesh.naming import ALPN_CHECK, TRUST_BUNDLE_SECRET, contextual
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 from mesh.resource import SERVICE_TAG, ZONE_TAG
 from xds.ecds.split import encode_listener
@@ -74,7 +74,9 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     listener = msg(hcm.LISTENER).FromString(_listener_head(ctx, name, facts, inbound.envoy_zone) + shared)
     # At a TCP port, only the chain for liveness checks has HTTP.
     http = HttpDiscovery.MANAGER if is_http(facts.protocol) else HttpDiscovery.NONE
-    return encode_listener(name, listener, SplitOptions(http))
+    security = inbound.security
+    prefixes = security.trust_prefixes if security and security.ca_secret == TRUST_BUNDLE_SECRET else ()
+    return encode_listener(name, listener, SplitOptions(http, bundle_prefixes=prefixes))
 
 
 @derivation

@@ -1,0 +1,43 @@
+"""Trusting one more domain, as when a zone joins, keeps connections open. Distrusting one closes them."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.builders import dataplane, mesh, policy
+from chaos.stored_resources import unvalidated, view_of
+from xds.ecds.drains import DrainReason, drain_reason
+from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
+from xds.engine import Engine
+from xds.envoy.explain.config_dump import derive_snapshot
+from xds.model.inputs.client import Client
+from xds.types import LISTENER, Encoded
+
+
+def inbound(protocol: str, *domains: str) -> Encoded:
+    identity = policy("MeshIdentity", "main", selector={"dataplane": {}}, provider={"type": "Bundled"})
+    documents = [
+        mesh(),
+        dataplane("web", protocol=protocol, labels={"kuma.io/workload": "web"}),
+        identity | {"status": {"trustDomain": "east"}},
+        *(
+            policy(
+                "MeshTrust",
+                domain,
+                trustDomain=domain,
+                caBundles=[{"type": "Pem", "pem": {"value": "unused"}}],
+            )
+            for domain in domains
+        ),
+    ]
+    snapshot = derive_snapshot(Engine(view_of(map(unvalidated, documents))), "default", "web", Client())
+    assert snapshot is not None
+    return snapshot[LISTENER]["inbound:192.168.0.1:80"]
+
+
+@pytest.mark.parametrize("protocol", ["http", "tcp"])
+def test_only_the_loss_of_trust_drains(protocol: str) -> None:
+    alone = inbound(protocol, "east")
+    federated = inbound(protocol, "east", "west")
+    assert drain_reason(alone, federated, (TCP_FEATURE, HTTP_FEATURE)) is None
+    assert drain_reason(federated, alone, (TCP_FEATURE, HTTP_FEATURE)) is DrainReason.ACCESS
