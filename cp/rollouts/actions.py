@@ -10,7 +10,15 @@ from cp.restore.epoch import epoch_number
 from cp.rollouts import kubernetes
 from cp.rollouts.initial_steps import zones_with_another_ca
 from cp.rollouts.runs import digest_of, outline_of, secret_key
-from cp.rollouts.steps import MeshState, differences, drifted, next_step, reverse, wanted_resources
+from cp.rollouts.steps import (
+    MeshState,
+    differences,
+    drifted,
+    next_step,
+    reverse,
+    trusts_shared_for_zone,
+    wanted_resources,
+)
 from cp.write.checks import Allowed
 from cp.write.enforcement.rollouts import is_well_formed
 from cp.write.plan import Plan
@@ -58,14 +66,19 @@ def check_control_plane(state: MeshState, rollout: Rollout) -> None:
     """Raise Problem (409) if this control plane is a zone, and the rollout must be run on Global instead.
 
     A zone sees only the acknowledgements of its own proxies, so it may replace only a MeshIdentity that no other zone
-    knows.
+    knows. It may also rotate the CA of its own one, because that pauses for the other zones (ADR 192).
     """
     if not state.is_federated:
         return
     names = [document["name"] for document in rollout.old.identities]
     identities = [MESH_IDENTITY.get(state.view, state.mesh, name) for name in names]
     domains = {identity.status.trust_domain for identity in identities if identity and identity.status}
-    trusts = [trust for trust in state.all("MeshTrust") if trust.spec.trust_domain in domains]
+    following = trusts_shared_for_zone(state, rollout)
+    trusts = [
+        trust
+        for trust in state.all("MeshTrust")
+        if trust.spec.trust_domain in domains and trust not in following
+    ]
     concerned = [state.view.get(*secret_key(state.mesh)), *identities, *trusts]
     is_shared = any(resource is not None and resource.origin == "global" for resource in concerned)
     if is_shared or rollout.old.backend or rollout.new.backend:
@@ -189,6 +202,16 @@ def _running(
 ) -> RolloutRun:
     if rollout.command == RETURN and not run.held_zones:
         run = replace(run, held_zones=tuple(zones_with_another_ca(state)))
+    pause_after = options.pause_after
+    # Only the operator can tell that the other zones trust the new CA. Resuming earlier must not skip that pause.
+    is_before_pause = rollout.step == "prepare" or (rollout.step == "trust" and run.pause_after == "trust")
+    if (
+        is_before_pause
+        and pause_after != "prepare"
+        and not run.outline.aborted
+        and trusts_shared_for_zone(state, rollout)
+    ):
+        pause_after = "trust"
     return replace(
         run,
         state="Running",
@@ -196,6 +219,6 @@ def _running(
         author=author,
         digest=digest_of(rollout),
         epoch=epoch_number(state.view),
-        pause_after=options.pause_after,
+        pause_after=pause_after,
         ignore_proxies=options.ignore_proxies,
     )

@@ -32,6 +32,7 @@ from cp.rollouts.steps import (
     drifted,
     next_step,
     operations,
+    trusts_shared_for_zone,
     wanted_resources,
     with_new_token,
 )
@@ -95,6 +96,11 @@ def decide(state: MeshState, rollout: Rollout, run: RolloutRun) -> Decision | No
 def _after_applied_step(state: MeshState, rollout: Rollout, run: RolloutRun) -> Decision | None:
     if run.pause_after and rollout.steps.index(rollout.step) >= rollout.steps.index(run.pause_after):
         message = f"requested after the step {run.pause_after}"
+        if rollout.step == "trust" and trusts_shared_for_zone(state, rollout):
+            message = (
+                "other zones must trust the new CA before it issues; resume once `raftmesh doctor` on Global shows "
+                "no disconnected zone or proxy"
+            )
         return Decision(replace(run, state="Paused", message=message, pause_after=None))
     if unreleased_zones(state, run):
         return None

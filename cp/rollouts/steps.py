@@ -23,7 +23,7 @@ from mesh.documents.codec import decode, to_document
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.security.meshidentity import MANAGER, origin_of
-from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, Step, with_backend
+from mesh.kinds.security.rollout import RECORD, ROTATE, Issuer, Rollout, Step, with_backend
 from mesh.naming import kri_of
 from mesh.proxies.identity import is_cluster_domain, shared_trust_name, trust_domain
 from mesh.records import ZONE_NAME
@@ -185,6 +185,23 @@ def zone_trusts(state: MeshState, identity: Resource) -> Iterator[Resource]:
         # A zone may publish a CA only for its own trust domain, or it could impersonate the workloads of others.
         if origin_of(trust) == kri_of(identity) and trust.spec.trust_domain == domain:
             yield trust
+
+
+def trusts_shared_for_zone(state: MeshState, rollout: Rollout) -> list[Resource]:
+    """In a zone that rotates the CA of its own MeshIdentity, return the MeshTrusts in which Global shares that CA."""
+    if not state.is_federated or rollout.command != ROTATE:
+        return []
+    names = {document["name"] for document in rollout.old.identities}
+    shared_names = {
+        shared_trust_name(trust.spec.trust_domain, state.zone)
+        for trust in state.all("MeshTrust")
+        if trust.name in names
+    }
+    return [
+        trust
+        for trust in state.all("MeshTrust")
+        if trust.origin == "global" and trust.display_name in shared_names
+    ]
 
 
 def shared_trusts(state: MeshState, identity: Resource) -> Wanted:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from cp.proxies.lifecycle.presence import is_open, newest
 from cp.restore.reconnections import HoldReason
 from cp.rollouts.acknowledgements import Acknowledgement, acknowledgement_of
-from cp.rollouts.steps import MeshState, zone_trusts
+from cp.rollouts.steps import MeshState, trusts_shared_for_zone, zone_trusts
 from cp.services.proxies import one_behind
 from kds.rules.held_changes import RETURN
 from mesh.kinds.base import required
@@ -58,6 +58,8 @@ def unmet_conditions(state: MeshState, rollout: Rollout) -> Iterator[str]:
     if rollout.step == "prepare":
         yield from _missing_cas(state, rollout)
         yield from _outdated_services(state, rollout)
+    elif rollout.step == "trust":
+        yield from _unshared_cas(state, rollout)
     elif rollout.step == "drop":
         yield from _remaining_trusts(state, rollout)
 
@@ -138,6 +140,15 @@ def _missing_cas(state: MeshState, rollout: Rollout) -> Iterator[str]:
         if own and not own.startswith(domains):  # e.g. of SPIRE
             yield f"no MeshTrust has the trust domain of {own}; apply one"
             return
+
+
+def _unshared_cas(state: MeshState, rollout: Rollout) -> Iterator[str]:
+    """Yield a message if Global shares this zone's old CA with the other zones, but not yet the new one."""
+    for shared in trusts_shared_for_zone(state, rollout):
+        for document in rollout.new.identities:
+            own = state.view.get("MeshTrust", state.mesh, document["name"])
+            if own is None or any(bundle not in shared.spec.ca_bundles for bundle in own.spec.ca_bundles):
+                yield "Global does not share the new CA yet; if this lasts, run `raftmesh mesh trust-zones` there"
 
 
 def _outdated_services(state: MeshState, rollout: Rollout) -> Iterator[str]:

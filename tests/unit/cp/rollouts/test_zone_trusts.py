@@ -4,11 +4,18 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from chaos.builders import mesh, policy
 from chaos.stored_resources import resource, view_of
 from cp.pki.certificates.x509 import new_ca
+from cp.rollouts.actions import check_control_plane, resume, start
 from cp.rollouts.steps import MeshState, missing_trusts
+from cp.rollouts.waiting import unmet_conditions
+from mesh.kinds.security.rollout import ROTATE, Issuer, Rollout
+from mesh.records.guards import Author
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE
+from raftmesh.api.rollouts import RolloutOptions
 from xds.engine import Engine
 from xds.model.identity.spiffe import trusts
 
@@ -50,3 +57,26 @@ def test_a_zone_trusts_no_other_ca_for_its_own_domain() -> None:
     assert Engine(view_of([*own, foreign])).get(trusts, "default") == Engine(view_of(own)).get(
         trusts, "default"
     )
+
+
+def test_a_zone_rotates_its_shared_ca_only_with_a_pause() -> None:
+    identity, trust = published("east", RANDOM)
+    identity["status"] = {"trustDomain": RANDOM}
+    successor = published("east", RANDOM)[1] | {"name": "next"}
+    rollout = Rollout(
+        ROTATE, Issuer(identities=(identity,)), Issuer(identities=(identity | {"name": "next"},))
+    )
+
+    def in_zone(*known_to_global: dict[str, Any]) -> MeshState:
+        copy = resource(shared(identity, *known_to_global)[0], is_global=True)
+        return MeshState(
+            view_of([mesh(), identity, trust, successor, copy]), "default", "east", is_federated=True
+        )
+
+    state = in_zone(trust)
+    check_control_plane(state, rollout)
+    run = start(state, rollout, "id", Author("ada"), RolloutOptions())
+    trusting = replace(rollout, step="trust")
+    assert resume(state, trusting, run, Author("ada"), RolloutOptions()).pause_after == "trust"
+    assert any(unmet_conditions(state, trusting))
+    assert not any(unmet_conditions(in_zone(trust, successor), trusting))

@@ -99,6 +99,35 @@ def test_no_envoy_resource_is_renamed_and_no_listener_is_drained(unified: bool, 
     assert outline(named(before), "east") == outline(before, "default")
 
 
+@pytest.mark.parametrize(
+    "role",
+    [
+        {"gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "edge"}}},
+        {"listeners": [{"type": "ZoneEgress", "address": "10.0.0.9", "port": 10002, "name": "egress"}]},
+    ],
+)
+def test_gateways_and_egresses_are_not_drained(role: Json) -> None:
+    edge = dataplane("edge", labels={"kuma.io/workload": "edge"}, networking={"inbound": [], **role})
+    gateway = {
+        "type": "MeshGateway",
+        "mesh": "default",
+        "name": "edge",
+        "selectors": [{"match": {"kuma.io/service": "edge", ZONE: "default"}}],
+        "conf": {"listeners": [{"port": 8080, "protocol": "HTTP"}]},
+    }
+    match = {"type": "HostnameGenerator", "port": 80, "protocol": "tcp"}
+    external = policy(
+        "MeshExternalService", "db", match=match, endpoints=[{"address": "10.1.0.1", "port": 80}]
+    )
+    before = unnamed(identity(), edge, gateway, external)
+
+    def listeners(view: View, zone: str) -> list[object]:
+        snapshot = derive_snapshot(Engine(view), "default", "edge", Client(zone=zone)) or {}
+        return [whole.split.listener for whole in snapshot[LISTENER].values() if whole.split]
+
+    assert listeners(named(before), "east") == listeners(before, "default") != []
+
+
 def test_a_former_document_is_admitted_as_what_is_stored() -> None:
     view = named(unnamed())
     sent = WEB | {"labels": WEB["labels"] | {ZONE: "default"}}
