@@ -36,6 +36,7 @@ from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts, TransparentProxy
 from xds.model.inputs.facts import Destination, MeshFacts, destination, destinations
 from xds.model.inputs.kubernetes import Reach
+from xds.model.inputs.other_zones import remote_services
 from xds.model.inputs.policy_config import policy_of
 from xds.model.inputs.policy_sets import PolicySet, ProxySets, members, members_of_kind, requires_mtls
 from xds.model.inputs.services import services_of
@@ -174,7 +175,10 @@ def _candidates(
                 (kind, name, each) in reach.resources for each in (0, port)
             )
             yield outbound_items.query(profile, kind, name, port, "", port), names, is_reached
-    for service in () if exclusive else services_of(ctx, profile.mesh, False):
+    if exclusive:
+        return
+    remote = remote_services(ctx, profile.mesh, profile.zone) if profile.zone else ()
+    for service in sorted({*services_of(ctx, profile.mesh, False), *remote}):
         names = (service, *(f"{host}:{vips.PORT}" for host in vips.hostnames(service)))
         query = service_items.query(profile, ((SERVICE_TAG, service),), "", vips.PORT)
         yield query, names, reach.services is None or service in reach.services

@@ -18,6 +18,7 @@ from tests.support.mesh.analysis.running import (
     context_of,
 )
 from tests.support.xds.envoy.worlds import node, view_of
+from tests.support.xds.model.other_zones import ingress
 from xds import proto
 from xds.encode import LocalityEndpoints, encode_assignment, endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, Engine, derivation
@@ -42,8 +43,8 @@ def world(*more: Json, **networking: Any) -> Any:
     )
 
 
-def sent(view: Any) -> Any:
-    source = DerivedConfigSource(view)
+def sent(view: Any, zone: str = "") -> Any:
+    source = DerivedConfigSource(view, zone=zone)
     snapshot = source.connect(node("web"), lambda deltas: None).snapshot()
     assert not source.failures
     return snapshot
@@ -58,6 +59,12 @@ def test_a_client_can_dial_the_grpc_ports_that_its_dataplane_leaves_it() -> None
     assert dialable(world()) == {"cart:9000", "stock:9000"}
     assert dialable(world(outbound=[{"port": 10001, "backendRef": cart}])) == {"cart:9000"}
     assert dialable(world(transparentProxying={"reachableBackends": {"refs": [cart]}})) == {"cart:9000"}
+
+
+def test_a_client_can_dial_a_service_by_tag_that_only_another_zone_has() -> None:
+    far = ingress("far", tags={"kuma.io/service": "api", "kuma.io/protocol": "grpc"})
+    view = view_of([mesh(mtls=MTLS) | LABELS, dataplane("web", 8080) | LABELS, far])
+    assert {"api", "api.mesh:80"} <= sent(view, zone="near")[LISTENER].keys()
 
 
 def test_a_policy_for_the_listeners_of_gateways_does_not_concern_a_proxyless_workload() -> None:
