@@ -42,6 +42,8 @@ PROBLEM_PAUSE_S_MAX: Final = 4.0
 FAILURES_MAX: Final = 3
 # After this time without a configuration, the runner asks why.
 START_S: Final = 5.0
+# The number of zones for which an omitted server name is reported.
+OMITTED_SNI_MAX: Final = 4
 _NO_REPORTS: Final = "Kuma and older releases of raftmesh do not accept reports"
 REJECTED: Final = r"/stats?usedonly&type=Counters&filter=(\.[lcr]ds|config_discovery)\..*update_rejected$"
 
@@ -98,6 +100,7 @@ class Reports:
     redirection_error: the same for redirected traffic.
     unknown_name: returns a name of the mesh that the application keeps looking up in vain, or "".
     opa_error: returns why OPA does not decide as the policies say, or "".
+    omitted_sni: returns, by zone, a server name that a proxyless application does not send to endpoints there.
     """
 
     def __init__(
@@ -107,12 +110,14 @@ class Reports:
         redirection_error: Callable[[], str] = str,
         unknown_name: Callable[[], str] = str,
         opa_error: Callable[[], str] = str,
+        omitted_sni: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
         self._options = options
         self._cache_error = cache_error
         self._redirection_error = redirection_error
         self._unknown_name = unknown_name
         self._opa_error = opa_error
+        self._omitted_sni = omitted_sni
         self._context = tls_context(options)
         self._last_address = ""
 
@@ -170,6 +175,22 @@ class Reports:
                     continue
             on_problem(problem)
 
+    async def watch_omitted_sni(self) -> None:
+        """Report each change of the omitted server names, until cancelled. This is `watch` without an Envoy."""
+        reported: Mapping[str, str] = {}
+        while True:
+            await asyncio.sleep(CHECK_S)
+            omitted = self._omitted_sni()
+            if omitted == reported:
+                continue
+            try:
+                async with asyncio.timeout(ASK_S):
+                    await self._report(deregisters=False)
+            except (NotRecorded, TimeoutError):
+                await asyncio.sleep(ASK_PAUSE_S_MAX)
+            else:
+                reported = omitted
+
     async def _explain_start(self, admin: Admin) -> None:
         """Return once Envoy has a configuration. If that takes long, log what the control planes say."""
         clock, logged = asyncio.get_running_loop().time, ""
@@ -202,8 +223,10 @@ class Reports:
             "cacheError": re.sub("[^ -~]", "?", self._cache_error())[:200],
         }
         report["redirectionError"] = re.sub("[^ -~]", "?", self._redirection_error())[:300]
-        report["unknownName"] = re.sub("[^!-~]", "?", self._unknown_name())[:253]
+        report["unknownName"] = _printable_name(self._unknown_name())
         report["opaError"] = re.sub("[^ -~]", "?", self._opa_error())[:400]
+        omitted = list(self._omitted_sni().items())[:OMITTED_SNI_MAX]
+        report["omittedSni"] = {_printable_name(zone): _printable_name(name) for zone, name in omitted}
         errors: list[NotRecorded] = []
         addresses = sorted(options.current_addresses(), key=lambda address: address != self._last_address)
         requests = (self._ask(address, report) for address in addresses)
@@ -231,6 +254,10 @@ class Reports:
         if response.status in (404, 405):
             text = _NO_REPORTS
         return NotRecorded(f"{address}: {text}", may_succeed=response.status in (409, 429, 503))
+
+
+def _printable_name(name: str) -> str:
+    return re.sub("[^!-~]", "?", name)[:253]
 
 
 def _problem(recorded: Recorded) -> str:

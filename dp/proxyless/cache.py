@@ -53,6 +53,10 @@ class Client:
     def is_node(self) -> bool:
         return "Node" in self.agent
 
+    @property
+    def is_java(self) -> bool:
+        return self.agent == "gRPC Java"
+
 
 class Cache:
     """resources: type URL -> name -> Resource; None if the control plane has said that it does not exist."""

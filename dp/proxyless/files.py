@@ -5,8 +5,12 @@ The directory alone decides who may read them: whoever may enter it has the work
 
 from __future__ import annotations
 
+import contextlib
 import json
-from collections.abc import Iterable
+import os
+import shutil
+import tempfile
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,7 +21,12 @@ from raftstore import private_files
 
 BOOTSTRAP: Final = "bootstrap.json"
 SOCKET: Final = "xds.sock"
-# The key and its certificate are one file, so that they are replaced together.
+# Java needs two files. They are behind one symbolic link, so that they are replaced together (ADR 197).
+PAIR: Final = "identity"
+CERTIFICATE: Final = Path(PAIR, "cert.pem")
+KEY: Final = Path(PAIR, "key.pem")
+_VERSION_PREFIX: Final = ".identity-"
+# Both in one file, for running applications that have read the bootstrap of an earlier release.
 IDENTITY: Final = "identity.pem"
 ROOTS: Final = "ca.pem"
 REFRESH_S: Final = 1
@@ -42,8 +51,8 @@ def write_bootstrap(directory: Path, node_id: str) -> None:
         "server_features": ["xds_v3"],
     }
     watched = {
-        "certificate_file": str(directory / IDENTITY),
-        "private_key_file": str(directory / IDENTITY),
+        "certificate_file": str(directory / CERTIFICATE),
+        "private_key_file": str(directory / KEY),
         "ca_certificate_file": str(directory / ROOTS),
         "refresh_interval": f"{REFRESH_S}s",
     }
@@ -57,21 +66,66 @@ def write_bootstrap(directory: Path, node_id: str) -> None:
 
 
 def write_secrets(directory: Path, resources: Iterable[Any]) -> None:
-    """Write the certificate and the CAs that are among some resources. Raises Unwritable."""
-    for secret in (Secret.FromString(each.resource.value) for each in resources):
+    """Write the certificate and the CAs that are among some xDS resources. Raises Unwritable."""
+    pair = None
+    roots = None
+    for resource in resources:
+        secret = Secret.FromString(resource.resource.value)
         if secret.HasField("tls_certificate"):
             pair = secret.tls_certificate
-            _write(
-                directory / IDENTITY,
-                pair.certificate_chain.inline_bytes + b"\n" + pair.private_key.inline_bytes,
-            )
         elif secret.HasField("validation_context"):
-            _write(directory / ROOTS, secret.validation_context.trusted_ca.inline_bytes)
+            roots = secret.validation_context.trusted_ca.inline_bytes
+
+    # Java reloads only when both the pair and the CAs have a new modification time, and reads them in this order.
+    if pair is None:
+        _touch(directory / CERTIFICATE, directory / KEY)
+    else:
+        _write_pair(directory, pair.certificate_chain.inline_bytes, pair.private_key.inline_bytes)
+    if roots is None:
+        _touch(directory / ROOTS)
+    else:
+        _write(directory / ROOTS, roots)
+
+
+def touch_secrets(directory: Path) -> None:
+    """Make Java read the certificate and the CAs again. Raises Unwritable."""
+    _touch(directory / CERTIFICATE, directory / KEY, directory / ROOTS)
+
+
+def _write_pair(directory: Path, certificate: bytes, key: bytes) -> None:
+    """Replace the certificate and the key with one rename, as Kubernetes does in the volume of a Secret."""
+    link = directory / PAIR
+    with _writing(link):
+        # The current directory stays until the next renewal, because an application may be opening its files.
+        for former in directory.glob(f"{_VERSION_PREFIX}*"):
+            if former.name != link.resolve().name:
+                shutil.rmtree(former, ignore_errors=True)
+
+        version = Path(tempfile.mkdtemp(prefix=_VERSION_PREFIX, dir=directory))
+        version.chmod(0o755)
+        _write(version / CERTIFICATE.name, certificate)
+        _write(version / KEY.name, key)
+        new_link = version / PAIR
+        new_link.symlink_to(version.name)
+        new_link.replace(link)
+    _write(directory / IDENTITY, certificate + b"\n" + key)
+
+
+def _touch(*paths: Path) -> None:
+    for path in paths:
+        with _writing(path), contextlib.suppress(FileNotFoundError):
+            os.utime(path, follow_symlinks=False)
 
 
 def _write(path: Path, content: bytes) -> None:
-    try:
+    with _writing(path):
         private_files.write_private(path, content, mode=0o644, durable=False)
+
+
+@contextlib.contextmanager
+def _writing(path: Path) -> Iterator[None]:
+    try:
+        yield
     except OSError as error:
         raise Unwritable(
             f"--proxyless-dir: {path} cannot be written: {error.strerror}; free up space, or use another one"

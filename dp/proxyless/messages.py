@@ -22,6 +22,9 @@ Node, Request, Response, DeltaRequest, DeltaResponse, LoadReport, Listener, Secr
         "Secret",
     )
 )
+Cluster = _MESSAGES["raftmesh.proxyless.Cluster"]
+ClusterLoadAssignment = _MESSAGES["raftmesh.proxyless.ClusterLoadAssignment"]
+UpstreamTlsContext = _MESSAGES["raftmesh.proxyless.UpstreamTlsContext"]
 
 _PREFIX: Final = "type.googleapis.com/envoy."
 CLUSTER: Final = _PREFIX + "config.cluster.v3.Cluster"

@@ -19,6 +19,7 @@ from dp.errors import Unwritable
 from dp.proxyless import files
 from dp.proxyless.cache import Cache, Client
 from dp.proxyless.messages import LISTENER, SECRET, DeltaResponse, LoadReport, Request
+from dp.proxyless.server_names import omitted_server_names
 from dp.rpc import Method, RpcError, Stream
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
@@ -63,6 +64,10 @@ class Relay:
     async def run(self) -> None:
         """Keep the streams to the control planes open, until cancelled."""
         await race(self._keep(ADS, self._follow), self._keep(LOADS, self._report))
+
+    def omitted_sni(self) -> dict[str, str]:
+        """Return, by zone, one server name that an application omits for endpoints there."""
+        return omitted_server_names(self._cache)
 
     def _notify(self) -> None:
         self._changed.set()
@@ -160,6 +165,10 @@ class Relay:
         async def acknowledge(response: Any, is_renewal: bool) -> None:
             """The steps of a CA rotation wait for acknowledgements, so gRPC must have read the files by then."""
             await asyncio.sleep(2 * files.REFRESH_S if is_renewal else 0)
+            if is_renewal:
+                # If Java read the files in the middle of the change, it has combined new ones with old ones.
+                with contextlib.suppress(Unwritable):
+                    files.touch_secrets(self._directory)
             await race(self._until(lambda: self._cache.is_settled(response.type_url)), timeout_s=ANSWER_S)
             ack = self._cache.build_ack(response)
             if response.type_url == LISTENER and not ack.HasField("error_detail"):

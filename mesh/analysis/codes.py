@@ -69,6 +69,10 @@ CODES: dict[str, Code] = {
         "error",
         "give these workloads a sidecar, or let the policy select only workloads that have one",
     ),
+    "proxyless-no-sni": Code(
+        "error",
+        "in Java, dial a MeshService whose name and mesh are valid DNS labels; otherwise give the workload a sidecar",
+    ),
     "proxyless-unsupported": Code(
         "error",
         "correct that, or give the workload a sidecar (raftmesh docs traffic/proxyless)",

@@ -68,6 +68,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
         redirection_error=stream.redirection_error if is_connected else "",
         unknown_name=stream.unknown_name if is_connected else "",
         opa_error=stream.opa_error if is_connected else "",
+        omitted_sni=stream.omitted_sni if is_connected else None,
         duplicate=stream.duplicate,
         **of_kind,
     )

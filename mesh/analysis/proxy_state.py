@@ -34,6 +34,7 @@ def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
         yield from _of_service(service)
     for key, proxy in topology.proxies.items():
         yield from _of_proxy(proxy, now_s)
+        yield from _of_omitted_sni(proxy)
         yield from _of_credential(proxy, credential_in(topology.sources[key][1]))
 
 
@@ -91,6 +92,18 @@ def _of_credential(proxy: ProxySummary, credential: Credential) -> Iterator[Diag
     if credential.binding == "none":
         message = "has an unbound token, with which it can claim the identity and traffic of other services"
         yield diagnostic("unbound-token", subject, message, f"token id {credential.id}")
+
+
+def _of_omitted_sni(proxy: ProxySummary) -> Iterator[Diagnostic]:
+    # Only a zone ingress needs the server name, so calls within the proxy's zone work without it.
+    remote = {zone: name for zone, name in (proxy.omitted_sni or {}).items() if zone != proxy.zone}
+    if remote:
+        yield diagnostic(
+            "proxyless-no-sni",
+            (proxy.type, proxy.mesh, proxy.name, proxy.zone),
+            f"cannot reach a destination in zone {', '.join(remote)}",
+            f"its gRPC library does not send the server name (SNI) {min(remote.values())}",
+        )
 
 
 def _of_service(service: ServiceSummary) -> Iterator[Diagnostic]:

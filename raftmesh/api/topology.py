@@ -28,6 +28,7 @@ class ProxyState(Model, frozen=True, kw_only=True):
         redirection_error: Why the redirected traffic of its host fails.
         unknown_name: A mesh hostname that its application keeps failing to resolve.
         opa_error: Why its OPA does not decide as the policies say.
+        omitted_sni: By zone, a server name that its gRPC library does not send to endpoints there.
         duplicate: Another machine that has claimed its name, as in its insight.
     """
 
@@ -55,6 +56,7 @@ class ProxyState(Model, frozen=True, kw_only=True):
     redirection_error: str = ""
     unknown_name: str = ""
     opa_error: str = ""
+    omitted_sni: dict[str, str] | None = None
     duplicate: Any = None
 
 

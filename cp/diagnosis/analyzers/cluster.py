@@ -38,6 +38,7 @@ def check_controllers(state: ClusterState) -> Iterator[Diagnostic]:
     "cache-not-written",
     "redirection-broken",
     "opa-broken",
+    "proxyless-no-sni",
     "tags-ignored",
     "resource-ignored",
     "zone-token-on-proxy",

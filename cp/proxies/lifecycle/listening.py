@@ -111,6 +111,7 @@ def continue_subscription(
             redirection_error=last.redirection_error,
             unknown_name=last.unknown_name,
             opa_error=last.opa_error,
+            omitted_sni=last.omitted_sni,
             duplicate=last.duplicate,
         )
     # An Envoy that starts beside one that serves must not take that one's traffic away.

@@ -25,7 +25,7 @@ from cp.proxies.server.bootstrap import HTTP_STATUS, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.view.live import LiveView
-from dp.reports import PATH, run_id_of
+from dp.reports import OMITTED_SNI_MAX, PATH, run_id_of
 from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DiscoverySubscription
 from mesh.resource import ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
@@ -39,6 +39,8 @@ TIMEOUT_S = 5.0
 # Writes of errors per second and worker. A deregistration needs no limit: an Envoy has only one.
 CACHE_WRITES_PER_S = 10
 
+_Name = Annotated[str, msgspec.Meta(max_length=253, pattern=r"\A[!-~]*\Z")]
+
 
 class Report(msgspec.Struct, frozen=True, rename="camel"):
     """proxyType, mesh, name: of the proxy. cacheError: why the runner cannot write its cache; "" if it can.
@@ -46,6 +48,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     redirectionError: why redirected traffic of its host fails, with the remedy.
     unknownName: a name of the mesh that its application keeps looking up in vain.
     opaError: why its OPA does not decide as the policies say.
+    omittedSni: by zone, a server name that its gRPC library does not send to endpoints there.
     """
 
     proxy_type: Annotated[str, msgspec.Meta(max_length=16)]
@@ -55,8 +58,9 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     deregisters: bool = msgspec.field(default=False, name="goodbye")
     cache_error: Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[ -~]*\Z")] = ""
     redirection_error: Annotated[str, msgspec.Meta(max_length=300, pattern=r"\A[ -~]*\Z")] = ""
-    unknown_name: Annotated[str, msgspec.Meta(max_length=253, pattern=r"\A[!-~]*\Z")] = ""
+    unknown_name: _Name = ""
     opa_error: Annotated[str, msgspec.Meta(max_length=400, pattern=r"\A[ -~]*\Z")] = ""
+    omitted_sni: Annotated[dict[_Name, _Name], msgspec.Meta(max_length=OMITTED_SNI_MAX)] = {}
 
 
 class RunnerReports:
@@ -113,6 +117,7 @@ class RunnerReports:
                 redirection_error=report.redirection_error,
                 unknown_name=report.unknown_name,
                 opa_error=report.opa_error,
+                omitted_sni=report.omitted_sni or None,
             )
             if wanted == last:
                 return last

@@ -122,6 +122,7 @@ class DiscoverySubscription(Model):
     that runner cannot write its cache or token. redirectionError: why redirected traffic of its host fails.
     unknownName: a name of the mesh that its application keeps looking up, and that does not exist.
     opaError: why its OPA does not decide as the policies say.
+    omittedSni: by zone, a server name that its gRPC library does not send to endpoints there.
     sourceAddress: the IP address from which it connected. duplicate: another machine that claims its name.
     displaced: the run on another machine that gets its place back if it returns.
     """
@@ -142,6 +143,7 @@ class DiscoverySubscription(Model):
     redirection_error: str = ""
     unknown_name: str = ""
     opa_error: str = ""
+    omitted_sni: dict[str, str] | None = None
     source_address: str = ""
     duplicate: DuplicateProxy | None = None
     displaced: DisplacedRun | None = None

@@ -26,7 +26,7 @@ DENIED = "PERMISSION_DENIED"
 @pytest_asyncio.fixture(
     scope="module",
     loop_scope="module",
-    params=["python", pytest.param("go", marks=LONG), pytest.param("node", marks=LONG)],
+    params=["python", *(pytest.param(language, marks=LONG) for language in ("go", "node", "java"))],
 )
 async def started(request: pytest.FixtureRequest) -> AsyncIterator[GrpcMesh]:
     if not shutil.which(TOOLS[request.param]):

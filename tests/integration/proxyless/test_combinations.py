@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import shutil
 import signal
 import tempfile
+import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
@@ -18,7 +20,7 @@ from dp.ports import free_ports
 from dp.proxyless.runner import serving
 from mesh.kinds.base import required
 from mesh.resource import PROXYLESS
-from tests.support.identity.harness import command
+from tests.support.identity.harness import SHORT_CONNECTIONS, apply, command
 from tests.support.policies.harness import HOST
 from tests.support.proxyless.harness import EVERYBODY, MTLS, PORT, TOOLS, GrpcMesh, application, inbound, xds
 from tests.support.waiting import eventually
@@ -27,10 +29,16 @@ from tests.support.zones.harness import OWN, GlobalControlPlane, Zone
 
 pytestmark = pytest.mark.envoy
 BACKEND = xds("backend")
+LIFETIME_S = 12
 
 
 def long(test: Any) -> Any:
     return pytest.mark.slow(pytest.mark.long(test))
+
+
+def require(language: str) -> None:
+    if not shutil.which(TOOLS[language]):
+        pytest.skip(f"needs {TOOLS[language]}")
 
 
 @pytest.fixture
@@ -108,8 +116,13 @@ async def test_without_mtls_and_after_it_is_switched_on(mesh: GrpcMesh) -> None:
     await all_call_each_other(mesh)
 
 
+@pytest.mark.parametrize("language", ["python", "java"])
 @long
-async def test_a_permissive_mesh_of_services_by_tags_with_its_default_policies(mesh: GrpcMesh) -> None:
+async def test_a_permissive_mesh_of_services_by_tags_with_its_default_policies(
+    mesh: GrpcMesh, language: str
+) -> None:
+    require(language)
+    mesh.language = language
     mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin", "mode": "PERMISSIVE"}]}
     await mesh.start({"mtls": mtls, "meshServices": {"mode": "Disabled"}, "skipCreatingInitialPolicies": []})
     web, *_ = await asyncio.gather(
@@ -119,10 +132,14 @@ async def test_a_permissive_mesh_of_services_by_tags_with_its_default_policies(m
     await web.sees("xds:///legacy.mesh:80", "legacy")
     await mesh.accepted()
     assert not await mesh.problems("proxyless-ignored")
+    assert not await mesh.problems("proxyless-no-sni")
 
 
+@pytest.mark.parametrize("language", ["python", "java"])
 @long
-async def test_a_mesh_identity_and_a_denial_of_its_id(mesh: GrpcMesh) -> None:
+async def test_a_mesh_identity_and_a_denial_of_its_id(mesh: GrpcMesh, language: str) -> None:
+    require(language)
+    mesh.language = language
     await mesh.start({})
     await mesh.put("meshidentities", "MeshIdentity", "identity", spec=IDENTITY)
     await mesh.populate()
@@ -138,26 +155,60 @@ async def test_a_mesh_identity_and_a_denial_of_its_id(mesh: GrpcMesh) -> None:
 @pytest.mark.parametrize("language", TOOLS)
 @long
 async def test_running_applications_use_the_certificates_of_a_new_ca(mesh: GrpcMesh, language: str) -> None:
-    if not shutil.which(TOOLS[language]):
-        pytest.skip(f"needs {TOOLS[language]}")
+    require(language)
     mesh.language = language
     await mesh.start(MTLS)
+    await apply(mesh, SHORT_CONNECTIONS)
     await mesh.populate()
     await all_call_each_other(mesh)
     shutil.copytree(
         shared := mesh.directory / "web" / "grpc", mesh.directory / "old", ignore=lambda *_: ["xds.sock"]
     )
-    assert await command(mesh.api, "rotate-ca", "--yes") == 0
+    rotation = asyncio.create_task(command(mesh.api, "rotate-ca", "--yes"))
+    while not rotation.done():
+        assert set(await mesh.web.calls(BACKEND, 2)) <= {"v1", "v2"}
+        assert set(await mesh.old.calls(mesh.through_sidecar, 2)) <= {"v1", "v2"}
+        await asyncio.wait([rotation], timeout=0.2)
+    assert rotation.result() == 0
     await all_call_each_other(mesh)
     await (await mesh.workload("new", "new")).sees(BACKEND, "v1", "v2")  # it has never had the former CA
     await mesh.service("fresh", {"kuma.io/service": "new"})
     await mesh.web.sees(xds("fresh"), "new")
 
     bootstrap = (shared / "bootstrap.json").read_text()
-    stale = bootstrap.replace(f"{shared}/identity.pem", f"{mesh.directory}/old/identity.pem")
+    stale = bootstrap.replace(f"{shared}/identity/", f"{mesh.directory}/old/identity/")
     (mesh.directory / "old" / "bootstrap.json").write_text(stale)
     async with application("python", mesh.directory / "old") as impostor:
         assert await impostor.calls(BACKEND) == {"UNAVAILABLE": 1}
+
+
+@pytest.mark.parametrize(
+    ("language", "has_former_bootstrap"), [("java", False), ("python", False), ("python", True), ("go", True)]
+)
+@long
+async def test_running_applications_connect_after_their_first_certificate_has_expired(
+    mesh: GrpcMesh, language: str, has_former_bootstrap: bool
+) -> None:
+    require(language)
+    backend = {"name": "ca", "type": "builtin", "dpCert": {"rotation": {"expiration": f"{LIFETIME_S}s"}}}
+    await mesh.start({"mtls": {"enabledBackend": "ca", "backends": [backend]}})
+    await mesh.service("backend", {"kuma.io/service": "backend"})
+    (port,) = free_ports(1)
+    options = mesh.runner("v1", {"inbound": [inbound("backend", port)]})
+    shared = required(options.proxyless_dir)
+    async with serving(options):
+        if has_former_bootstrap:
+            bootstrap = shared / "bootstrap.json"
+            bootstrap.write_text(re.sub(r"identity/\w+\.pem", "identity.pem", bootstrap.read_text()))
+        async with application(language, shared, "v1", f"{HOST}:{port}") as workload:
+            await workload.sees(BACKEND, "v1")
+            expired_s = time.time() + LIFETIME_S + 1
+            await eventually(lambda: time.time() > expired_s)
+
+            # Both need a handshake: it calls a new instance of its destination, and gets a new client.
+            newcomer = await mesh.workload("v2", "backend")
+            await workload.sees(BACKEND, "v1", "v2")
+            await newcomer.sees(BACKEND, "v1", "v2")
 
 
 @long
@@ -233,26 +284,56 @@ class GrpcZone(Zone, GrpcMesh):
     labels = OWN
 
 
-@pytest.mark.parametrize("language", ["python", "go"])
+@contextlib.asynccontextmanager
+async def two_zones(
+    directory: Path, language: str, services_mode: str
+) -> AsyncIterator[tuple[GlobalControlPlane, GrpcZone, GrpcZone]]:
+    """Run Global and the zones west and east inside the block."""
+    async with contextlib.AsyncExitStack() as stack:
+        top = GlobalControlPlane(directory / "global")
+        stack.push_async_callback(top.close)
+        await top.start({**MTLS, "labels": {PROXYLESS: "true"}, "meshServices": {"mode": services_mode}})
+        await top.put("meshtrafficpermissions", "MeshTrafficPermission", "all", spec=EVERYBODY)
+        west, east = zones = [GrpcZone(directory / name, name, top.address) for name in ("west", "east")]
+        for zone in zones:
+            stack.push_async_callback(zone.close)
+            zone.ports = {}
+            zone.language = language
+            await zone.connect()
+        yield top, west, east
+
+
+@pytest.mark.parametrize("language", ["java", "node"])
+@long
+async def test_a_service_by_tag_in_another_zone_is_reported_as_unreachable(
+    directory: Path, language: str
+) -> None:
+    require(language)
+    async with two_zones(directory, "python", "Disabled") as (_, west, east):
+        in_python, *_ = await asyncio.gather(
+            west.workload("near", "local"), east.workload("far", "backend"), east._ingress()
+        )
+        await in_python.sees("xds:///backend", "far")
+        west.language = language
+        web = await west.workload("web", "web")
+        await web.sees("xds:///local", "near")
+        assert await web.calls("xds:///backend") == {"UNAVAILABLE": 1}
+
+        await eventually(lambda: west.problems("proxyless-no-sni"))
+        assert await west.problems("proxyless-no-sni") == ["web cannot reach a destination in zone east"]
+
+
+@pytest.mark.parametrize("language", ["python", "go", "java"])
 @long
 async def test_other_zones_are_reached_through_their_ingress_and_take_over(
     directory: Path, language: str
 ) -> None:
-    if not shutil.which(TOOLS[language]):
-        pytest.skip(f"needs {TOOLS[language]}")
-    async with contextlib.AsyncExitStack() as stack:
-        top = GlobalControlPlane(directory / "global")
-        stack.push_async_callback(top.close)
-        await top.start({**MTLS, "labels": {PROXYLESS: "true"}, "meshServices": {"mode": "Exclusive"}})
-        await top.put("meshtrafficpermissions", "MeshTrafficPermission", "all", spec=EVERYBODY)
+    require(language)
+    async with two_zones(directory, language, "Exclusive") as (top, west, east):
         selector = {"meshService": {"matchLabels": {"kuma.io/display-name": "backend"}}}
         spec = {"selector": selector, "ports": [{"port": PORT, "appProtocol": "grpc"}]}
         await top.put("meshmultizoneservices", "MeshMultiZoneService", "everywhere", spec=spec)
-        west, east = zones = [GrpcZone(directory / name, name, top.address) for name in ("west", "east")]
-        for zone in zones:
-            stack.push_async_callback(zone.close)
-            zone.ports, zone.language = {}, language
-            await zone.connect()
+        for zone in (west, east):
             await zone.service("backend", {"kuma.io/service": "backend"})
         web, *_ = await asyncio.gather(
             west.workload("web", "web"), east.workload("far", "backend"), east._ingress()
@@ -262,6 +343,7 @@ async def test_other_zones_are_reached_through_their_ingress_and_take_over(
         async with west.running("near", "backend"):
             await web.sees(everywhere, "near")
         await web.sees(everywhere, "far")
+        assert not await west.problems("proxyless-no-sni")
 
         (stored,) = west.worker.live.view.list("MeshMultiZoneService", "default")
         old = await west.behind_sidecar("old", [stored.name], "MeshMultiZoneService")

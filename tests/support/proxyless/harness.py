@@ -35,7 +35,9 @@ HERE = Path(__file__).parent
 PORT = 8080
 GET, PUT = "/test.Shop/Get", "/test.Shop/Put"
 MTLS = {"mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}}
-TOOLS = {"python": sys.executable, "go": "go", "node": "npm"}
+TOOLS = {"python": sys.executable, "go": "go", "node": "npm", "java": "mvn"}
+# These shorten the start.
+JVM_OPTIONS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 EVERYBODY = {
     "rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": "spiffe://default"}}]}}]
 }
@@ -54,6 +56,15 @@ def program(language: str) -> tuple[str, ...]:
         if language == "go":
             subprocess.run(["go", "build", "-buildvcs=false", "-o", "workload", "."], cwd=built, check=True)
             return (str(built / "workload"),)
+        if language == "java":
+            subprocess.run(["make", "--silent"], cwd=built, check=True)
+            return (
+                "java",
+                *JVM_OPTIONS,
+                "-cp",
+                f"{built}/target/classes:{built}/target/dependency/*",
+                "Workload",
+            )
         subprocess.run(["npm", "install", "--silent", "--ignore-scripts"], cwd=built, check=True)
     return "node", str(built / "workload.cjs")
 

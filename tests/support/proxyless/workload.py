@@ -1,4 +1,4 @@
-"""A gRPC application on grpcio, as a process: gRPC reads its bootstrap once. go/ and node/ have the same.
+"""A gRPC application on grpcio, as a process: gRPC reads its bootstrap once. go/, java/ and node/ have the same.
 
     workload.py NAME [ADDRESS [xds|insecure|plain]]
 

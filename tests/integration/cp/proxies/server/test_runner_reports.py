@@ -19,6 +19,7 @@ from mesh.proxies.serving import has_deregistered
 from raftstore.errors import Unavailable
 from tests.support.cp.auth.endpoints import CLIENTS, MESH, started, store
 from tests.support.cp.worker import Api, ApiFactory
+from tests.support.waiting import eventually
 
 INSIGHTS = {
     "sidecar": ("DataplaneInsight", "default", "web"),
@@ -72,6 +73,26 @@ async def test_nobody_deregisters_for_another_proxy(
 class LiveEnvoy(Admin):
     async def request(self, method: str, path: str) -> tuple[int, str]:
         return 200, "LIVE" if path == "/ready" else ""
+
+
+async def test_an_omitted_server_name_is_a_problem_only_for_other_zones(
+    make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dp.reports.CHECK_S", 0.01)
+    api, options = await connected(make_api, tmp_path, "sidecar")
+    omitted = {"default": "local{mesh=default}", "east": "backend{mesh=default}"}
+    watching = asyncio.create_task(Reports(options, omitted_sni=omitted.copy).watch_omitted_sni())
+
+    async def has_problems(*expected: str) -> bool:
+        items = (await api.get("/problems")).json["items"]
+        return tuple(item["message"] for item in items if item["code"] == "proxyless-no-sni") == expected
+
+    try:
+        await eventually(lambda: has_problems("cannot reach a destination in zone east"))
+        del omitted["east"]
+        await eventually(has_problems)
+    finally:
+        watching.cancel()
 
 
 async def test_a_cache_that_cannot_be_written_is_reported(make_api: ApiFactory, tmp_path: Path) -> None:
