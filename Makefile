@@ -132,6 +132,21 @@ opa: ## install OPA for the tests from conda-forge; needs micromamba
 	@[ -x $(OPA_TOOLS)/bin/opa ] || micromamba create --quiet --yes --prefix $(OPA_TOOLS) --channel conda-forge 'opa>=1' || \
 	    echo "*** THE TESTS WITH OPA ARE SKIPPED: it cannot be installed, see the reason above ***"
 
+VAULT_TOOLS ?= $(abspath .venv-vault)
+$(VAULT_TOOLS)/bin/vault:
+	micromamba create --quiet --yes --prefix $(VAULT_TOOLS) --channel conda-forge vault=2.0.1
+
+.PHONY: test-vault
+test-vault: export VAULT_BINARY ?= $(VAULT_TOOLS)/bin/vault
+test-vault: setup $(if $(VAULT_BINARY),,$(VAULT_TOOLS)/bin/vault) ## follow the guide for Vault with a real one, from conda-forge or [VAULT_BINARY=path]
+	$(BIN)/python -m pytest tests/integration/cp/pki -rs -k 'vault or guide' $(ARGS)
+
+.PHONY: test-java
+test-java: setup ## test proxyless gRPC with grpc-java from Maven Central; as root on Debian, it installs a missing JDK and Maven
+	@command -v javac >/dev/null && command -v mvn >/dev/null || \
+	    { apt-get update -qq && apt-get install -y -qq --no-install-recommends default-jdk-headless maven; }
+	$(BIN)/python -m pytest tests/integration/proxyless -rs -k java $(ARGS)
+
 .PHONY: test-slow
 test-slow: setup opa
 	$(call pytest,3,slow and not (compute or compose or long),$(TIERS) --ignore $(CATALOGUE))
@@ -336,4 +351,4 @@ bench-compare: setup ## print ratios to a former build: BASE=commit [NAME=peers|
 
 .PHONY: clean
 clean: ## delete everything that make created
-	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs .venv-kubernetes .venv-opa build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results
+	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs .venv-kubernetes .venv-opa .venv-vault build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results

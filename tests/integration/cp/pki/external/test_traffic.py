@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import tempfile
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
+import yaml
 
-from cp.pki.external.chains import roots_of
+from cp.pki.certificates.x509 import KeyType, new_key
+from cp.pki.external.chains import roots_of, signing_request, verify_chain
 from cp.pki.external.clients import open_ca
+from cp.pki.external.vault import VaultCa
 from cp.process.worker import Worker
+from cp.runtime.settings.schema import VaultPki
 from dp.ports import free_ports
 from raftmesh.demo.scenario import until
+from tests.support.cp.pki.certificates.linters import pkilint_findings, spiffe_id_of
 from tests.support.cp.pki.external.servers import (
+    GUIDE,
     Script,
     emulated_pca,
     environ_with,
@@ -29,6 +37,7 @@ from tests.support.identity.harness import apply, command, presented, without_fa
 from tests.support.identity.traffic import OLD_ID, Migrating
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S
+from xds.model.inputs.secret_material import split_pem
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
@@ -133,19 +142,40 @@ async def test_a_command_and_aws(tmp_path: Path) -> None:
             assert await mesh.accepts(script.pair, OLD_ID) and not await mesh.accepts(builtin, OLD_ID)
 
 
+def authority_of_guide(directory: Path) -> dict[str, Any]:
+    """Return the external authority in the settings that the commands of the guide have written."""
+    (authority,) = yaml.safe_load((directory / "vault.yaml").read_text())["externalAuthorities"]
+    return dict(authority)
+
+
 @needs_vault
-async def test_vault(tmp_path: Path) -> None:
-    document = mesh_with("vault", dpCert={"rotation": {"expiration": "40s"}})
-    async with (
-        real_vault(tmp_path) as vault,
-        under_load(document, corp={"vault": vault.login | {"role": "proxies"}}) as mesh,
-    ):
+async def test_the_guide_for_vault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    page = GUIDE.read_text()
+    (mesh_block,) = (block for block in page.split("\n\n") if block.startswith("    type: Mesh"))
+    document = yaml.safe_load(mesh_block.replace("expiration: 24h", "expiration: 40s"))
+    to_vault, to_builtin = re.findall(r"^    raftmesh mesh (.*)", page, re.MULTILINE)
+    async with real_vault(tmp_path) as vault, under_load(document, corp=authority_of_guide(tmp_path)) as mesh:
         await vault.seal()
         before = await mesh.serials()
         await mesh.fails("Vault is sealed")
         await vault.unseal()
         await mesh.renewed(before)
-        await mesh.run("rotate-ca", "--type=builtin")
+
+        monkeypatch.chdir(tmp_path)
+        await mesh.run(*to_builtin.split())
         builtin = mesh.authority()
-        await mesh.run(*await mesh.rotation_to("vault", "corp"))
+        await mesh.run(*to_vault.split())
         assert not await mesh.accepts(builtin, OLD_ID)
+
+
+@needs_vault
+@pytest.mark.parametrize("key_type", ["ecdsa", "rsa"])
+async def test_strict_readers_accept_the_leaves_of_the_guides_role(tmp_path: Path, key_type: KeyType) -> None:
+    key = new_key(key_type)
+    async with real_vault(tmp_path):
+        authority = VaultCa(msgspec.convert(authority_of_guide(tmp_path)["vault"], VaultPki))
+        chain = await authority.sign("default", signing_request(key, [OLD_ID]), 86_400)
+        await authority.close()
+    leaf = verify_chain(chain, key, [OLD_ID], (tmp_path / "root.pem").read_bytes(), time.time()).pair
+    assert spiffe_id_of(leaf) == OLD_ID
+    assert pkilint_findings(split_pem(leaf.certificate).certificates[0]) == []

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import os
+import shlex
+import subprocess
 import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -17,21 +20,18 @@ from cp.pki.certificates.x509 import new_ca
 from dp.ports import free_ports
 from raftmesh.demo.processes import Process
 from raftmesh.demo.scenario import until
+from tests.support.howto.pages import steps
 from tests.support.paths import ROOT
 
 VAULT = os.environ.get("VAULT_BINARY", "")
-needs_vault = pytest.mark.skipif(not VAULT, reason="set VAULT_BINARY to the path of vault or bao")
+needs_vault = pytest.mark.skipif(
+    not VAULT, reason="run `make test-vault`, or set VAULT_BINARY to the path of vault or bao"
+)
 ROOT_TOKEN = "root-token-of-a-test"
-# As in docs/security/external-authorities.md and docs/security/encryption.md.
-ROLE = {
-    "require_cn": False,
-    "key_type": "any",
-    "no_store": True,
-    "allowed_uri_sans": "spiffe://default/*,kuma://*",
-}
-POLICY = "".join(
-    f'path "{path}" {{ capabilities = ["update"] }}\n'
-    for path in ("pki/sign/proxies", "transit/encrypt/raftmesh", "transit/decrypt/raftmesh")
+GUIDE = ROOT / "docs/security/external-authorities.md"
+# As in docs/security/encryption.md.
+TRANSIT_POLICY = "".join(
+    f'path "transit/{action}/raftmesh" {{ capabilities = ["update"] }}\n' for action in ("encrypt", "decrypt")
 )
 
 
@@ -48,10 +48,11 @@ def mesh_with(kind: str, authority: str = "corp", name: str = "default", **backe
 
 
 class RealVault:
-    """A server with an intermediate CA at `pki`, a transit key, and an AppRole that may use both."""
+    """A server that is set up by the commands of the guide. `login` may also use a transit key."""
 
     def __init__(self, directory: Path, client: ApiClient) -> None:
         self.client = client
+        self.directory = directory
         port, _ = free_ports(2)  # it also listens on the next one
         self.address = f"http://127.0.0.1:{port}"
         flags = [
@@ -81,21 +82,21 @@ class RealVault:
             return "Root Token" in self.process.log_path.read_text()
 
         await until("Vault runs", has_started, 120)
+        await asyncio.to_thread(self._follow_guide)
         write = self.write
-        for mount, kind in (("top", "pki"), ("pki", "pki"), ("transit", "transit")):
-            await write(f"sys/mounts/{mount}", type=kind)
-        await write("top/root/generate/internal", common_name="root", key_type="ec")
-        request = await write("pki/intermediate/generate/internal", common_name="mesh", key_type="ec")
-        signed = await write("top/root/sign-intermediate", csr=request["csr"], ttl="240h")
-        await write(
-            "pki/intermediate/set-signed", certificate=f"{signed['certificate']}\n{signed['issuing_ca']}"
-        )
-        await write("pki/roles/proxies", **ROLE)
+        await write("sys/mounts/transit", type="transit")
         await write("transit/keys/raftmesh")
-        await write("sys/policies/acl/raftmesh", policy=POLICY)
-        await write("sys/auth/approle", type="approle")
-        await write("auth/approle/role/raftmesh", token_policies="raftmesh", role_id="role-id")
-        await write("auth/approle/role/raftmesh/custom-secret-id", secret_id="secret-id-of-a-test")
+        await write("sys/policies/acl/transit", policy=TRANSIT_POLICY)
+        # Unlike the guide's, these credentials are the same in each run, as the recording needs.
+        await write("auth/approle/role/both", token_policies="raftmesh,transit", role_id="role-id")
+        await write("auth/approle/role/both/custom-secret-id", secret_id="secret-id-of-a-test")
+
+    def _follow_guide(self) -> None:
+        section = GUIDE.read_text().split("\n## Vault\n")[1].split("\n## ")[0]
+        environ = {**os.environ, "VAULT_ADDR": self.address, "VAULT_TOKEN": ROOT_TOKEN}
+        for step in steps(section):
+            script = f'vault() {{ command {shlex.quote(VAULT)} "$@"; }}\n{step.script}'
+            subprocess.run(["bash", "-ec", script], cwd=self.directory, env=environ, check=True)
 
 
 def app_role(directory: Path) -> dict[str, str]:
@@ -147,7 +148,7 @@ class Script:
 
     def __init__(self, directory: Path) -> None:
         self.directory, self.broken = directory, directory / "broken"
-        page = (ROOT / "docs/security/external-authorities.md").read_text()
+        page = GUIDE.read_text()
         script = page.split("    #!/bin/sh\n")[1].split("\n\n")[0].replace("/etc/mesh-ca", str(directory))
         fault = f"test -e {self.broken} && echo the HSM is unplugged >&2 && exit 3\n"
         (directory / "sign.sh").write_text(fault + script)
