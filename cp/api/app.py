@@ -21,9 +21,10 @@ from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
 from cp.api.requests.scope import check_scope
 from cp.api.routing import Route, served_routes
 from cp.auth.rights import Right
+from cp.enrollment.addresses import published_version
 from cp.net.request_body import BODY_TIMEOUT
 from cp.net.slow_clients import connection_of
-from raftmesh.api.headers import INDEX_HEADER, REQUEST_ID_HEADER
+from raftmesh.api.headers import INDEX_HEADER, REPLICAS_HEADER, REQUEST_ID_HEADER
 
 log = logging.getLogger(__name__)
 access_log = logging.getLogger("cp.access")
@@ -45,6 +46,8 @@ def create_app(context: Context) -> web.Application:
     async def prepare(request: web.Request, response: web.StreamResponse) -> None:
         response.headers["Server"] = "raftmesh"
         cors.mark(request, response)
+        if version := published_version(context.live.view):
+            response.headers[REPLICAS_HEADER] = version
 
     app.on_response_prepare.append(prepare)
     app.add_routes(web.route(route.method, prefix + route.path, handler) for route, handler in served)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import zlib
 from fnmatch import fnmatch
 from pathlib import Path
 from typing import Literal, get_args
@@ -69,6 +70,16 @@ def own_url(config: Config, server: Server) -> str:
 def published_url(reader: Reader, node_id: str, server: Server) -> str:
     """Return the URL of a member's server, or "" if it has published none."""
     return (REPLICA_URLS.get(reader, node_id) or {}).get(server, "")
+
+
+def published_version(reader: Reader) -> str:
+    """Return a value that changes whenever a member publishes its URLs; "" until two members have."""
+    records = REPLICA_URLS.all(reader)
+    if len(records) < 2:
+        return ""
+    # With the times, two clusters do not have the same value by accident.
+    stamps = sorted((record.version, record.created_ms) for record in records)
+    return f"{zlib.crc32(repr(stamps).encode()):08x}"
 
 
 async def replica_urls(config: Config, store: Store, reader: Reader, server: Server) -> list[str]:

@@ -24,6 +24,7 @@ from raftmesh.client.contexts import (
     default_path,
     select_control_plane,
 )
+from raftmesh.client.discovery import Discovery, discovery_for
 from raftmesh.client.kinds import ResourceKind
 
 LOG_LEVELS = ("off", "info", "debug")
@@ -47,6 +48,15 @@ class _CommandClient(Client):
 
     def _find_kind(self, name: str) -> ResourceKind:
         return kind_of(name)
+
+
+def kept_discovery(control_plane: ControlPlane) -> Discovery | None:
+    """Return the discovery whose replicas all commands of this user share. Raises CommandError."""
+    try:
+        directory = default_path().with_name("replicas")
+    except RuntimeError:  # the user of a container may have no home directory
+        directory = None
+    return discovery_for(control_plane, directory)
 
 
 def open_contexts(config_file: str) -> ContextFile:
@@ -110,9 +120,14 @@ class Connection:
     )
 
     def client(self, *, at: str = "", control_plane: ControlPlane | None = None) -> Client:
-        """Return a client of the control plane; with `at`, one that reads the past. Raises CommandError."""
+        """Return a client of the control plane; with `at`, one that reads the past. Raises CommandError.
+
+        With `control_plane`, it uses exactly those addresses; otherwise also the replicas that commands have learned.
+        """
         gc.set_threshold(_GC_OBJECTS)
-        return _CommandClient(control_plane or self.control_plane(), timeout_s=self.timeout_s, at=at)
+        selected = control_plane or self.control_plane()
+        discovery = None if control_plane else kept_discovery(selected)
+        return _CommandClient(selected, timeout_s=self.timeout_s, at=at, discovery=discovery)
 
     def control_plane(self) -> ControlPlane:
         """Return the control plane that flags, environment and context name. Raises CommandError."""

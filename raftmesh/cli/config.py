@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from raftmesh.cli.command import group
-from raftmesh.cli.common import complete_contexts, open_contexts, save_contexts
+from raftmesh.cli.common import complete_contexts, kept_discovery, open_contexts, save_contexts
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import FILE, TABLE, flag, output_option, pass_flags
@@ -155,7 +155,9 @@ def switch(name: str, config_file: str, output: str) -> None:
 
 
 def _check(control_plane: ControlPlane) -> None:
-    body = Client(control_plane, timeout_s=10.0).call("GET", "/").body
+    body = (
+        Client(control_plane, timeout_s=10.0, discovery=kept_discovery(control_plane)).call("GET", "/").body
+    )
     if not isinstance(body, dict) or "version" not in body:
         raise CommandError(
             f"--address: {control_plane.addresses[0]} is not a control plane's API (add it anyway with --skip-check)"

@@ -40,6 +40,7 @@ from raftmesh.api.transactions import (
 )
 from raftmesh.api.transport.limits import REASON_BYTES_MAX
 from raftmesh.client.contexts import default_path, select_control_plane
+from raftmesh.client.discovery import discovery_for
 from raftmesh.client.errors import Error, decode_response
 from raftmesh.client.kinds import ResourceKind, ServedKinds
 from raftmesh.client.rollouts import RolloutMethods
@@ -65,6 +66,7 @@ def connect(
     context: str = "",
     config_file: str | Path | None = None,
     timeout_s: float = 60.0,
+    discover: bool = True,
 ) -> Client:
     """Return a client of the control plane that the command line would use with the same flags. Sends no request.
 
@@ -77,12 +79,14 @@ def connect(
         context: A context of the configuration file; by default the current one.
         config_file: By default ~/.raftmesh/config.
         timeout_s: The time limit of each request to one replica, in seconds; 0 for none.
+        discover: Whether to learn the other replicas with the first request, and use them if `addresses` fail.
 
     Raises:
         Error: An address or the configuration file is invalid.
     """
     selected = select_control_plane(addresses, Path(config_file or default_path()), context, ca_cert_file)
-    return Client(replace(selected, token=token or selected.token), timeout_s=timeout_s)
+    selected = replace(selected, token=token or selected.token)
+    return Client(selected, timeout_s=timeout_s, discovery=discovery_for(selected) if discover else None)
 
 
 class Client(RolloutMethods):

@@ -4,6 +4,8 @@ Failover: the addresses are tried in turn, beginning with the one that responded
 address freely only if it was certainly not applied. Otherwise it is sent again only if the control plane recognises
 its request id, and with a warning; if that does not succeed, the outcome is reported as unknown (ADR 83).
 
+Discovery: the replicas that the control plane lists are tried after the configured addresses (ADR 194).
+
 Read-your-writes: each request carries the highest log index that the session has seen, and a replica that is behind
 waits until it has reached it.
 """
@@ -21,12 +23,14 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 import msgspec
 
+from raftmesh.api.cluster import GET_ADDRESSES, ClusterAddresses
 from raftmesh.api.endpoint import Document, Endpoint, RequestT, ResponseT
-from raftmesh.api.headers import INDEX_HEADER, MIN_INDEX_HEADER, REQUEST_ID_HEADER
+from raftmesh.api.headers import INDEX_HEADER, MIN_INDEX_HEADER, REPLICAS_HEADER, REQUEST_ID_HEADER
 from raftmesh.api.transport.limits import PAGE_SIZE_MAX
 from raftmesh.api.transport.responses import ApiResponse, ResponseTooLarge
 from raftmesh.api.transport.urls import is_confidential
 from raftmesh.client.contexts import ControlPlane
+from raftmesh.client.discovery import VERIFY_S, Discovery
 from raftmesh.client.errors import ApiError, Error, UnknownOutcome, Unreachable, api_error, decode_response
 from raftmesh.client.transport import NotSent, Request, RequestFailed, Response, Timeout, local_access, send
 
@@ -36,6 +40,8 @@ T = TypeVar("T")
 ITEMS_MAX = 1_000_000
 TRY_ANOTHER = (502, 503, 504)  # this replica could not serve the request, but another one may
 _DEFAULT_HEADERS = {"User-Agent": "raftmesh", "Accept": "*/*"}
+# These concern the replica that the user has named, so a learned one cannot stand in for it.
+_OF_ONE_REPLICA = ("/cluster/checks", "/cluster/snapshot", "/healthy", "/ready")
 # These POST requests change nothing, or are meant to be repeated.
 _HARMLESS = frozenset(
     {
@@ -61,13 +67,23 @@ class Session:
         control_plane: The addresses and credentials.
         timeout_s: The time limit of each request to one replica, in seconds; 0 for none.
         at: The log index or RFC 3339 time at which every GET reads; "" for the present.
+        discovery: Keeps the other replicas; None to use only the configured addresses.
     """
 
-    def __init__(self, control_plane: ControlPlane, *, timeout_s: float = 60.0, at: str = "") -> None:
+    def __init__(
+        self,
+        control_plane: ControlPlane,
+        *,
+        timeout_s: float = 60.0,
+        at: str = "",
+        discovery: Discovery | None = None,
+    ) -> None:
         self._control_plane = control_plane
         self._at = at
         self._timeout_s = timeout_s
-        self._addresses = list(control_plane.addresses)  # the one that responded last comes first
+        self._discovery = discovery
+        self._addresses = list(self.known_addresses)  # the one that responded last comes first
+        self._unverified: set[str] = set()
         self._index = 0
         self._target = _Target(self._addresses[0], {})  # of the last response
         self._tls: ssl.SSLContext | None = None
@@ -76,6 +92,12 @@ class Session:
     def addresses(self) -> tuple[str, ...]:
         """The base URLs of the API, as configured."""
         return self._control_plane.addresses
+
+    @property
+    def known_addresses(self) -> tuple[str, ...]:
+        """The configured base URLs, followed by those of the replicas that were learned."""
+        learned = self._discovery.replicas.addresses if self._discovery else ()
+        return (*self.addresses, *(address for address in learned if address not in self.addresses))
 
     @property
     def last_url(self) -> str:
@@ -220,6 +242,16 @@ class Session:
             except RequestFailed as error:
                 raise Unreachable(f"{address}: {error}") from None
 
+    def refresh_replicas(self) -> None:
+        """Learn of new replicas, for a session that sends no other requests. A failure is ignored."""
+        if self._discovery is None:
+            return
+        address = self._addresses[0]
+        with contextlib.suppress(RequestFailed, ResponseTooLarge):
+            response = self._send(address, Request("GET", "/healthy", {}), VERIFY_S)
+            response.read()
+            self._note_response(address, response, [])
+
     def prefer_next_replica(self) -> None:
         """Send the next request to another replica first."""
         self._addresses.append(self._addresses.pop(0))
@@ -253,7 +285,7 @@ class Session:
         failures: list[str] = []
         unavailable: ApiResponse | None = None
         may_be_applied = False
-        for address in tuple(self._addresses):
+        for address in self._candidates(path):
             if may_be_applied:
                 if request.method == "POST" and path not in ("/transactions", "/guards", "/canaries"):
                     break
@@ -263,8 +295,7 @@ class Session:
                 log.info("%s %s%s: status %d", request.method, address, path, response.status)
                 if response.status not in TRY_ANOTHER and (response.status < 300 or not may_be_applied):
                     received = receive(response)
-                    self._addresses.sort(key=lambda each: each != address)
-                    self._index = max(self._index, ApiResponse(response.status, None, response.headers).index)
+                    self._note_response(address, response, failures)
                     return received
                 unavailable = response.read()
             except ResponseTooLarge as error:
@@ -292,12 +323,48 @@ class Session:
             raise Unreachable(f"cannot reach the control plane: {'; '.join(failures)}")
         return unavailable
 
-    def _send(self, address: str, request: Request, silence_s: float | None) -> Response:
+    def _candidates(self, path: str) -> list[str]:
+        """Return the addresses to try, in order."""
+        if path in _OF_ONE_REPLICA:
+            return [address for address in self._addresses if address in self.addresses]
+        # Behind a load balancer, a watch must not wait for unreachable replicas at each reconnection.
+        return sorted(self._addresses, key=lambda address: address in self._unverified)
+
+    def _note_response(self, address: str, response: Response, failures: list[str]) -> None:
+        """Stay with a replica that has responded, and learn its index and the other replicas."""
+        self._addresses.sort(key=lambda other: other != address)
+        self._index = max(self._index, ApiResponse(response.status, None, response.headers).index)
+        if failures and address not in self.addresses:
+            log.warning("%s; using the replica at %s", failures[0], address)
+        version = response.headers.get(REPLICAS_HEADER, "")
+        if self._discovery is None or response.status >= 300 or version == self._discovery.replicas.version:
+            return
+        if version:
+            # The caller's request has succeeded, and must not fail because of this one.
+            with contextlib.suppress(RequestFailed, ResponseTooLarge, Error):
+                listing = self._send(address, Request("GET", GET_ADDRESSES.path(), {}), VERIFY_S).read()
+                self._discovery.remember(version, decode_response(listing.body, ClusterAddresses))
+        elif address in self.addresses:
+            self._discovery.forget()  # the address leads to a single replica now
+        known = self.known_addresses
+        self._addresses = [url for url in dict.fromkeys((*self._addresses, *known)) if url in known]
+
+    def _verified_tls(self, address: str) -> ssl.SSLContext | None:
+        """Return the TLS context for an address that may get the credential. Raises NotSent."""
         self._tls = self._tls or tls_context(self._control_plane)
+        if self._discovery is None or address in self.addresses:
+            return self._tls
+        self._unverified.add(address)
+        tls = self._discovery.verify(address, self._tls)
+        self._unverified.discard(address)
+        return tls
+
+    def _send(self, address: str, request: Request, silence_s: float | None) -> Response:
+        tls = self._verified_tls(address)
         target = self._target_of(address)
         headers = {**_DEFAULT_HEADERS, **target.headers, **request.headers}
         timeout = Timeout(self._timeout_s) if silence_s is None else Timeout(silence_s, per_read=True)
-        response = send(request._replace(url=target.url + request.url, headers=headers), self._tls, timeout)
+        response = send(request._replace(url=target.url + request.url, headers=headers), tls, timeout)
         self._target = target
         return response
 

@@ -105,7 +105,9 @@ class Response:
         self._socket.close()
 
 
-def send(request: Request, tls: ssl.SSLContext | None, timeout: Timeout) -> Response:
+def send(
+    request: Request, tls: ssl.SSLContext | None, timeout: Timeout, *, follows_redirects: bool = True
+) -> Response:
     """Send a request, follow redirects, and return the response, whatever its status. Raises RequestFailed."""
     for name, value in request.headers.items():
         if "\n" in value or "\r" in value:  # the library's error would print the value, such as a token
@@ -113,7 +115,7 @@ def send(request: Request, tls: ssl.SSLContext | None, timeout: Timeout) -> Resp
     followed = _REDIRECTS if request.method == "GET" else _REDIRECTS_OF_WRITES
     for _ in range(REDIRECTS_MAX):
         response = _exchange(request, tls, timeout)
-        if response.status not in followed or "Location" not in response.headers:
+        if not follows_redirects or response.status not in followed or "Location" not in response.headers:
             return response
         response.close()
         with _failing_as(NotSent):

@@ -19,6 +19,7 @@ from raftmesh.client.errors import ApiError, Compacted, Error, Unreachable
 from raftmesh.client.session import TRY_ANOTHER, Session, log
 
 SILENCE_S = 2.5 * WATCH_BOOKMARK_S  # then the replica is taken to be frozen
+REFRESH_S = 10.0
 RETRY_S_MIN, RETRY_S_MAX = 0.1, 5.0
 Message = tuple[str, dict[str, Any]]
 """The name of an event ("snapshot" or "commit"), and its JSON."""
@@ -39,7 +40,7 @@ def follow(session: Session, path: str, params: Mapping[str, str]) -> Iterator[M
         try:
             with session.stream(path, query, silence_s=SILENCE_S) as chunks:
                 was_connected = True
-                yield from _messages(chunks, query)
+                yield from _messages(_refreshing(session, chunks), query)
             reason = "the stream ended"
         except Compacted as error:
             since = query.get("since", "")
@@ -49,7 +50,7 @@ def follow(session: Session, path: str, params: Mapping[str, str]) -> Iterator[M
             raise
         except (Unreachable, ApiError) as error:
             is_transient = error.status in (0, 429, *TRY_ANOTHER)
-            may_try_another = error.status == 429 and attempts < len(session.addresses)
+            may_try_another = error.status == 429 and attempts < len(session.known_addresses)
             if not (is_transient and (was_connected or may_try_another)):
                 raise
             reason = str(error)
@@ -59,6 +60,16 @@ def follow(session: Session, path: str, params: Mapping[str, str]) -> Iterator[M
         session.prefer_next_replica()
         time.sleep(pause_s)
         pause_s = min(2 * pause_s, RETRY_S_MAX)
+
+
+def _refreshing(session: Session, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Pass the chunks on, and ask for new replicas in between: a watch may outlive all that it began with."""
+    refreshed_at = time.monotonic()
+    for chunk in chunks:
+        yield chunk
+        if time.monotonic() - refreshed_at >= REFRESH_S:
+            session.refresh_replicas()
+            refreshed_at = time.monotonic()
 
 
 def _messages(chunks: Iterator[bytes], query: dict[str, str]) -> Iterator[Message]:

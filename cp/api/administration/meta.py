@@ -89,7 +89,7 @@ async def get_index(request: web.Request, context: Context) -> Json | web.Respon
         "clusterId": shared if shared is not None else own,
         "gui": (gui.root_url or gui.base_path) if gui.enabled else "",
         "basedOnKuma": BASED_ON_KUMA,
-        "raftmesh": {"version": version(), "nodeId": context.config.raft.node_id},
+        "raftmesh": {"version": version(), "nodeId": context.config.raft.node_id, "clusterId": own},
     }
 
 

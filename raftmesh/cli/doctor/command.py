@@ -11,10 +11,12 @@ Exit status: 1 if there is an error, such as calls that fail; otherwise 0.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import sys
 import time
+from collections.abc import Iterator, Sized
 from dataclasses import replace
 from pathlib import Path
 
@@ -177,8 +179,8 @@ def _of_cluster(
         own_address, results = _of_file(config)
         if own_address and may_be_stopped:
             control_plane = ControlPlane(addresses=(own_address,))
-    answered = {}
-    for address in control_plane.addresses:
+    answered: dict[Client, replicas.Replica] = {}
+    for address in control_plane.addresses if config else _with_fallback(connection, answered):
         client = connection.client(control_plane=replace(control_plane, addresses=(address,)))
         try:
             answered[client] = replicas.examine(client)
@@ -203,6 +205,17 @@ def _of_cluster(
             results.append(_unanswered(mesh or "meshes", "proxies", error))
     # All replicas report the same about the members of their cluster.
     return list(dict.fromkeys(results))
+
+
+def _with_fallback(connection: Connection, answered: Sized) -> Iterator[str]:
+    """Yield the configured addresses; then a learned replica, if `answered` is still empty."""
+    client = connection.client()
+    yield from client.addresses
+    if not answered and client.known_addresses != client.addresses:
+        with contextlib.suppress(CommandError):
+            client.call("GET", "/")
+            if client.last_url not in client.addresses:
+                yield client.last_url
 
 
 def _unanswered(where: str, name: str, error: CommandError, status: Status = "error") -> CheckResult:

@@ -88,7 +88,7 @@ def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
     if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
         pytest.skip("needs unshare and root, to create namespaces")
     with terminal(tmp_path) as made:
-        for page in ("README.md", "enroll.md", "share-a-cluster.md"):
+        for page in ("README.md", "enroll.md", "any-replica.md", "share-a-cluster.md"):
             for step in steps((PAGES / page).read_text()):
                 made.follow(step)
         made.follow(Step(KUMA.format(program=os.environ.get("KUMA_CP", "raftmesh cp")), None))

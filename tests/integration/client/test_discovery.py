@@ -1,0 +1,118 @@
+"""A client learns the replicas from one address, and sends its token only to those of the same cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace as changed
+
+import raftmesh
+from chaos.memory.store import MemoryStore
+from dp.ports import free_port
+from mesh.records import REPLICA_URLS
+from mesh.transactions import put_of
+from raftmesh.api.cluster import GET_ADDRESSES, ClusterAddresses
+from raftmesh.client import watch
+from raftmesh.client.contexts import ControlPlane
+from raftmesh.client.discovery import Discovery, discovery_for
+from raftstore.types import Txn
+from tests.support.cp.auth.access import SETTINGS, user
+from tests.support.cp.worker import Api, ApiFactory
+
+LOST = "http://127.0.0.1:1"
+
+
+@dataclass
+class Replica:
+    api: Api
+    token: str
+    listing: ClusterAddresses
+
+    async def grow(self) -> None:
+        records = [REPLICA_URLS.resource({}, node_id) for node_id in ("cp-2", "cp-3")]
+        outcome = await self.api.store.submit(Txn(tuple(map(put_of, records))))
+        await self.api.worker.live.wait_for(outcome.index, 30)
+
+    def client(self, address: str, learned: list[str]) -> raftmesh.Client:
+        control_plane = ControlPlane(addresses=(address,), token=self.token)
+        discovery = Discovery(control_plane, None)
+        discovery.remember("1", changed(self.listing, api=learned))
+        return raftmesh.Client(control_plane, discovery=discovery)
+
+
+async def start(make_api: ApiFactory, certificates: Path, cluster_id: str = "ours") -> Replica:
+    api = await make_api(
+        MemoryStore(cluster_id=cluster_id),
+        RAFTMESH_GENERAL_WORK_DIR=str(certificates),
+        RAFTMESH_API_SERVER_HTTPS_ENABLED="true",
+        RAFTMESH_API_SERVER_HTTPS_INTERFACE="127.0.0.1",
+        RAFTMESH_API_SERVER_HTTPS_PORT=str(free_port()),
+        **SETTINGS,
+    )
+    listing = await asyncio.to_thread(raftmesh.connect(api.base).request, GET_ADDRESSES)
+    headers = await user(api, "ada")
+    return Replica(api, headers["Authorization"].removeprefix("Bearer "), listing)
+
+
+async def test_a_later_process_knows_the_replicas(make_api: ApiFactory, tmp_path: Path) -> None:
+    replica = await start(make_api, tmp_path)
+    await replica.grow()
+    control_plane = ControlPlane(addresses=(replica.api.base,), token=replica.token)
+    client = raftmesh.Client(control_plane, discovery=Discovery(control_plane, tmp_path))
+    await asyncio.to_thread(client.index)
+    assert list(Discovery(control_plane, tmp_path).replicas.addresses) == replica.listing.api
+    assert not Discovery(replace(control_plane, token="another"), tmp_path).replicas.addresses
+
+
+async def test_only_a_replica_of_the_same_cluster_gets_the_token(
+    make_api: ApiFactory, tmp_path: Path
+) -> None:
+    ours = await start(make_api, tmp_path)
+    same_ca = await start(make_api, tmp_path, "theirs")
+    same_id = await start(make_api, tmp_path / "other")
+    strangers = same_ca.listing.api + same_id.listing.api
+    # With the token, they would respond with 401.
+    with pytest.raises(raftmesh.Unreachable, match=r"as a replica of this cluster.*certificate"):
+        await asyncio.to_thread(ours.client(LOST, strangers).index)
+    client = ours.client(LOST, strangers + ours.listing.api)
+    await asyncio.to_thread(client.index)
+    assert [client.last_url] == ours.listing.api
+
+
+async def test_unreachable_replicas_do_not_matter_behind_a_load_balancer(
+    make_api: ApiFactory, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    replica = await start(make_api, tmp_path)
+    with caplog.at_level("INFO", "raftmesh.client"):
+        await asyncio.to_thread(replica.client(replica.api.base, ["https://127.0.0.9:1"]).index)
+    assert "127.0.0.9" not in caplog.text
+
+
+async def test_a_watch_learns_of_replicas_that_join_later(
+    make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch, "REFRESH_S", 0)
+    replica = await start(make_api, tmp_path)
+    client = raftmesh.connect(replica.api.base, token=replica.token)
+    events = client.watch("Mesh")
+    await asyncio.to_thread(next, events)
+    await replica.grow()
+    await replica.api.mesh("new")
+    await asyncio.to_thread(next, events)
+    assert list(client.known_addresses[1:]) == replica.listing.api
+
+
+@pytest.mark.parametrize(
+    "control_plane",
+    [
+        ControlPlane(),
+        ControlPlane(addresses=("http://10.0.0.1:5681",), token="secret"),
+        ControlPlane(addresses=("https://10.0.0.1:5682",), token="secret", skip_verify=True),
+        ControlPlane(addresses=("https://gateway",), headers={"X-Key": "secret"}),
+    ],
+)
+def test_nothing_is_learned_where_that_would_be_unsafe_or_useless(control_plane: ControlPlane) -> None:
+    assert discovery_for(control_plane) is None
