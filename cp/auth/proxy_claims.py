@@ -18,6 +18,7 @@ from typing import Any
 from cp.auth.tokens import InvalidToken
 from mesh.admission.zone_naming import replace_zone
 from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.pods import is_pod, workload_service
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.proxies.identity import PATH
 from mesh.proxies.types import SIDECAR, TYPE_OF_KIND
@@ -61,7 +62,7 @@ def check_zone(claims: Claims, zone: str) -> None:
 def check_dataplane(claims: Claims, dataplane: Resource[Dataplane]) -> None:
     """Raise InvalidToken unless a Dataplane has the proxy type, tags and workload that its token requires."""
     _check_type(claims, dataplane)
-    _check_tags(dataplane, claims.get("Tags") or {})
+    _check_tags(dataplane, claims.get("Tags") or {}, _client_tags(claims, dataplane))
     _check_claim("workload of the proxy", dataplane.labels.get(WORKLOAD, ""), claims.get("Workload"))
     _check_service_of_workload(claims, dataplane)
 
@@ -173,7 +174,19 @@ def types_of(dataplane: Resource[Dataplane]) -> set[str]:
     return types
 
 
-def _check_tags(dataplane: Resource, allowed: Any) -> None:
+def _client_tags(claims: Claims, dataplane: Resource[Dataplane]) -> dict[str, str]:
+    """Return the service tag of a pure client, which has no inbound to carry it: its certificate names its workload."""
+    networking = dataplane.spec.networking
+    # With an unbound token, the proxy could add labels that give it another identity.
+    if claims.get("Binding") != "claims" or is_pod(dataplane):
+        return {}
+    if networking is None or networking.inbound or networking.gateway:
+        return {}
+    workload = workload_service(dataplane.labels)
+    return {SERVICE_TAG: workload} if workload else {}
+
+
+def _check_tags(dataplane: Resource, allowed: Any, implied: Mapping[str, str]) -> None:
     """Raise InvalidToken unless every inbound or gateway of a proxy has all of the token's tags with allowed values."""
     if not isinstance(allowed, Mapping):
         raise InvalidToken("the token's claim Tags must be an object")
@@ -181,7 +194,7 @@ def _check_tags(dataplane: Resource, allowed: Any) -> None:
     labels = {name: value for name, value in dataplane.labels.items() if name != SERVICE_TAG}
     for tags in _tag_sets(dataplane):
         for tag, values in allowed.items():
-            present = {source[tag] for source in (tags, labels) if tag in source}
+            present = {source[tag] for source in (tags, labels, implied) if tag in source}
             if not present:
                 raise InvalidToken(f"dataplane has no tag {tag!r} required by the token")
             for value in present.difference(values):

@@ -106,6 +106,17 @@ async def test_a_proxy_with_a_user_token_is_not_told_to_get_a_zone_token(plane: 
     assert await plane.post("/tokens/renewal", token) == (401, "this is a user token, which no proxy can use")
 
 
+async def test_the_token_of_a_service_admits_its_pure_client_and_no_other(plane: Plane) -> None:
+    def client(workload: str) -> dict[str, Any]:
+        return dataplane("web-1", labels={"kuma.io/workload": workload}, networking={"address": "10.0.0.8"})
+
+    join = await plane.join_token(dataplane=None, mesh="default", tags={"kuma.io/service": ["web"]})
+    assert (await plane.enroll(join, client("payments")))[0] == 409
+    status, token = await plane.enroll(join, client("web"))
+    assert (status, await plane.bootstrap(token, client("web"))) == (200, 200)
+    assert await plane.bootstrap(token, client("payments")) == 401
+
+
 async def test_a_refusal_costs_no_use(plane: Plane) -> None:
     assert (await plane.enroll(await plane.join_token(), dataplane("web-1"), "b"))[0] == 200
     await store(plane.api, dataplane("web-2"), dataplane("web-admin-1", "web-admin"))
