@@ -43,6 +43,7 @@ from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.operations.self_signed import tls_certificate
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import FILE, LIFETIME, exclusive, flag, output_option, pass_flags
+from raftmesh.cli.processes.dp_dataplane import parse_labels
 from raftmesh.cli.resources.documents import decode_document, read, var_option, variables
 
 WITHOUT_ROLE = (
@@ -188,6 +189,9 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
 @click.option(
     "--service", help="for sidecars of this service, as `dp run SERVICE` and `dp install` create them"
 )
+@click.option(
+    "--label", "labels", multiple=True, metavar="K=V", help="with --service: a label that they must have"
+)
 @var_option
 @mesh_option("", _MESH_HELP)
 @click.option("--uses", default=1, metavar="N", help="how many machines may join (default: 1)")
@@ -211,6 +215,7 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
 def join_token(
     dataplane_file: str | None,
     service: str | None,
+    labels: Sequence[str],
     pairs: Sequence[str],
     mesh: str,
     uses: int,
@@ -222,7 +227,10 @@ def join_token(
 ) -> None:
     """Create a token that gives new machines dataplane tokens of their own."""
     exclusive({"--dataplane-file": dataplane_file, "--service": service}, required=True)
-    body: dict[str, Any] = {"mesh": mesh or DEFAULT_MESH, "tags": {SERVICE_TAG: [service]}}
+    if labels and not service:
+        raise CommandError("--label: requires --service")
+    tags = {key: [value] for key, value in parse_labels(labels).items()}
+    body: dict[str, Any] = {"mesh": mesh or DEFAULT_MESH, "tags": {**tags, SERVICE_TAG: [service]}}
     if dataplane_file:
         body = {"dataplane": outline(_dataplane_in_file(dataplane_file, pairs, mesh))}
     elif pairs:

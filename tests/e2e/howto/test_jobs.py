@@ -97,6 +97,36 @@ def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
             made.follow(step)
 
 
+@pytest.mark.process
+@pytest.mark.envoy
+@pytest.mark.long
+@pytest.mark.parametrize("cache", ["", "--cache-dir cache"])
+def test_a_proxy_outlives_the_only_replica_that_it_was_given(tmp_path: Path, cache: str) -> None:
+    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
+        pytest.skip("needs unshare and root, to create namespaces")
+    start_web = (
+        "./start web raftmesh dp run web --outbound 10001=backend:8080 --drain-time 1s "
+        f"--cp-address https://127.0.0.1:5678 --discover-replicas {cache}"
+    )
+    start_backends = """
+        for port in 8080 8081; do
+          ./start app-$port python3 -m raftmesh.demo.service --name backend --version $port --port $port
+          ./start backend-$port raftmesh dp run backend --port 8080:$port
+        done
+    """
+    both_respond = Step("curl -s 'http://127.0.0.1:10001/[1-20]' | grep -o '808.' | sort -u", "8080\n8081\n")
+    with terminal(tmp_path) as shell:
+        for step in steps((PAGES / "README.md").read_text()):
+            shell.follow(step)
+        shell.follow(Step(f"{start_web} --join-token $(raftmesh generate join-token --service web)", None))
+        shell.follow(Step("grep -c 'its replicas are .*, .*, ' web.log", "1\n"))
+        # The destination does not exist yet, so only another replica can announce it.
+        shell.follow(Step(f"kill -9 $(cat cp-1.pid); {start_backends}", None))
+        shell.follow(both_respond)
+        shell.follow(Step(f"./stop web; {start_web}", None))
+        shell.follow(both_respond)
+
+
 def test_every_job_is_listed_and_shows_a_result() -> None:
     index = (PAGES / "README.md").read_text()
     assert len(ORDER) == 19
