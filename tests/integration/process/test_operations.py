@@ -123,9 +123,8 @@ class Machines:
         return replica
 
     async def refusal(self, name: str, token: str) -> str:
-        return await fail(
-            "cp", "run", "--config", str(self.joining(name, token).config_path), "--join", token
-        )
+        config_path = self.joining(name, token).config_path
+        return await fail(*replica_command(config_path, "--join", token, program=()))
 
 
 @pytest.fixture

@@ -7,10 +7,11 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
+from chaos.stored_resources import view_of
 from cp.auth.issued.records import keys_of, record_of
 from cp.auth.tokens import USER, InvalidToken, issue, key_document, new_key, user_claims, verify
 from cp.membership.admission import KEYS, ReplicaGrant, obstacles, registration, verify_token
-from mesh.documents.codec import decode, decode_value
+from mesh.documents.codec import decode_value
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftmesh.api.cluster import JoinRequest
@@ -25,14 +26,14 @@ REQUEST = JoinRequest("", "b", "b:1", "secret", "")
 
 def after_admission() -> View:
     writes = registration(View.empty(), [LEADER], CLAIMS, REQUEST, 0).writes
-    return View.of(
+    return view_of(
         decode_value(ResourceKey(*put.key), put.value, 1, 0, 0) for put in writes if isinstance(put, Put)
     )
 
 
 @pytest.mark.slow
 def test_a_token_is_good_for_one_purpose_cluster_and_time() -> None:
-    view = View.of([decode(key_document(USER, new_key()))])
+    view = view_of([key_document(USER, new_key())])
     token = issue(view, KEYS, GRANT.claims(), 1000, 60)
     record = record_of(verify_token(view, token, "ca", 1000))
     assert (record.type, record.name, keys_of(record)) == ("replica", "", USER)
