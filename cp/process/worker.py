@@ -431,7 +431,7 @@ class Worker:
         def is_complete(view: View) -> bool:
             return next(iter(self._provided(view, "")), None) is None
 
-        server = ZoneServer(self.config, self.store, self.live, is_complete)
+        server = ZoneServer(self.config, self.store, self.live, self.resources, is_complete)
         self.environment.services.extend((server.reporter, server.reporter.side))
         self._stops.append(server.stop)
         await server.start(self.open_port(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))

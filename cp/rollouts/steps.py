@@ -215,11 +215,17 @@ def shared_trusts(state: MeshState, identity: Resource) -> Wanted:
 
 
 def missing_trusts(state: MeshState) -> Iterator[Document]:
-    """Yield the absent or outdated MeshTrusts that Global must store so that all zones trust each other's CAs."""
+    """Return the absent or outdated MeshTrusts that Global must store so that all zones trust each other's CAs."""
+    return filter(None, differences(state, all_shared_trusts(state)).values())
+
+
+def all_shared_trusts(state: MeshState) -> Wanted:
+    """Return the MeshTrusts that share the zones' CAs, for the MeshIdentities of Global and those of the zones."""
+    wanted: Wanted = {}
     for identity in state.all("MeshIdentity"):
         if identity.origin != "zone":
-            yield from filter(None, differences(state, shared_trusts(state, identity)).values())
-    yield from filter(None, differences(state, _trusts_of_zone_identities(state)).values())
+            wanted |= shared_trusts(state, identity)
+    return wanted | _trusts_of_zone_identities(state)
 
 
 def _trusts_of_zone_identities(state: MeshState) -> Wanted:
@@ -230,7 +236,7 @@ def _trusts_of_zone_identities(state: MeshState) -> Wanted:
     bundles: dict[tuple[str, str], list[Document]] = {}
     for trust in state.all("MeshTrust") if state.on_global else ():
         domain = trust.spec.trust_domain
-        if zone_of_identity.get(origin_of(trust)) == trust.zone and _owns_domain(state, trust.zone, domain):
+        if zone_of_identity.get(origin_of(trust)) == trust.zone and owns_domain(state, trust.zone, domain):
             bundles.setdefault((domain, trust.zone), []).extend(document_of(trust)["spec"]["caBundles"])
     wanted: Wanted = {}
     for (domain, zone), ca_bundles in bundles.items():
@@ -240,7 +246,7 @@ def _trusts_of_zone_identities(state: MeshState) -> Wanted:
     return wanted
 
 
-def _owns_domain(state: MeshState, zone: str, domain: str) -> bool:
+def owns_domain(state: MeshState, zone: str, domain: str) -> bool:
     """Return whether a zone's CA may be trusted for a domain, without letting it impersonate others (ADR 192)."""
     if domain == f"{state.mesh}.{zone}.mesh.local":
         return True

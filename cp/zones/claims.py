@@ -35,7 +35,7 @@ from kds.link_status import holder_of, is_current
 from kds.port import CallRefused
 from kds.submission import submit_and_wait
 from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, Zone, ZoneInsight
-from mesh.records import ZONE_HOLDER
+from mesh.records import LINK_POSITION, ZONE_HOLDER
 from mesh.records.links import Holder
 from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of, require_unchanged
@@ -186,6 +186,25 @@ def why_not_owner(view: View, zone: str, rival: Holder) -> str:
         f"the cluster at {rival.address} {what}. If it is a copy, stop it or give it its own name "
         f"(multizone.zone.name). If it replaces the zone, run `raftmesh confirm zone/{zone}` on Global"
     )
+
+
+def why_name_is_taken(view: View, zone: str, claimant: Holder) -> str:
+    """Return why a cluster that is about to join cannot have this name, with the remedies; "" if it can."""
+    if is_holder(view, zone, claimant):
+        return ""
+    owner = holder_of(view, zone)
+    if owner.key_hash:
+        return (
+            f"the name {zone!r} belongs to another cluster, last seen at {owner.address}; join under another name. "
+            f"If this cluster replaces that one, first run `raftmesh zone remove {zone}` on Global"
+        )
+    # A Kuma zone has no identity. Unlike a raftmesh zone whose name was released, it has no position either.
+    if ZONE_INSIGHT.get(view, "", zone) is not None and LINK_POSITION.stored(view, zone) is None:
+        return (
+            f"the name {zone!r} belongs to a Kuma zone; join under another name. "
+            f"If this cluster replaces that zone, first run `raftmesh zone remove {zone}` on Global"
+        )
+    return ""
 
 
 def waiting_rival(view: View, zone: str) -> str:

@@ -9,10 +9,12 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import grpc.aio
+import msgspec
 from aiohttp import web
 
 from cp.auth.issued.renewals import record_renewal
 from cp.auth.tokens import token_in
+from cp.enrollment.addresses import replica_urls
 from cp.limits import STOP_TIMEOUT_S
 from cp.net.grpc_wakeup import Moved, unblock
 from cp.net.listener import DpServer, Relay
@@ -20,14 +22,17 @@ from cp.net.relayed_address import client_of
 from cp.pki.certificates.server_tls import server_context
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
+from cp.write.writer import ResourceWriter
 from cp.zones import inspection
 from cp.zones.connection import EVENTS
+from cp.zones.enrollment.server import ZoneEnroller
 from cp.zones.reports import Reporter
 from kds.events import renewal
 from kds.events import server as events
 from kds.events.link import EventLink
 from kds.kuma.global_server import GlobalServer
 from mesh.view import View
+from raftstore.errors import StoreError
 from raftstore.port import Store
 
 log = logging.getLogger(__name__)
@@ -46,6 +51,7 @@ class ZoneServer:
         config: Config,
         store: Store,
         live: LiveView,
+        resources: ResourceWriter,
         is_complete: Callable[[View], bool] = lambda _: True,
     ) -> None:
         kds = config.multizone.global_.kds
@@ -55,6 +61,7 @@ class ZoneServer:
         self.reporter = Reporter(config, store, live, is_complete)
         app = web.Application(client_max_size=inspection.REQUEST_BYTES_MAX)
         app.add_routes([web.get("/", _hello), *inspection.routes(live, self.reporter.side)])
+        app.add_routes(ZoneEnroller(config, store, live, resources).routes())
         self._grpc = GlobalServer(
             self.reporter.side, kds.max_msg_size, self._register, client_of, self._record_admission
         )
@@ -102,6 +109,9 @@ class ZoneServer:
             # The address is left out, because it changes with the zone's leader.
             client = f"zone {call.zone}"
             await record_renewal(self._store, self._live, token_in(call.headers), renewed.token, client)
+            with contextlib.suppress(StoreError):
+                replicas = await replica_urls(self._config, self._store, self._live.view, "kds")
+                renewed = msgspec.structs.replace(renewed, replicas=tuple(replicas))
             return renewed
 
         events.register(server, admit, self._grpc.report)

@@ -24,7 +24,7 @@ from cp.runtime.provenance import ACTOR, wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.admission import Refusals, ZoneAdmission
-from cp.zones.claims import Claims, NotOwner, is_guest, is_holder
+from cp.zones.claims import Claims, NotOwner, is_guest, is_holder, why_name_is_taken
 from cp.zones.connection import EVENTS, ZoneConnection
 from cp.zones.link_target import expiry_of
 from cp.zones.subscriptions import holder
@@ -41,7 +41,7 @@ from kds.kuma.responding import RespondingSession
 from kds.kuma.responding_call import serve_call
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.subscribing_call import subscribe
-from kds.kuma.zone.identity import MESHES_HEADER
+from kds.kuma.zone.identity import JOINING_HEADER, MESHES_HEADER
 from kds.link_status import holder_of, permissions_of
 from kds.port import CallRefused
 from kds.rules.incoming import FromZone
@@ -156,6 +156,10 @@ class GlobalSide:
             yield link
 
     async def check_health(self, call: ZoneCall) -> float:
+        if JOINING_HEADER in call.headers and (
+            reason := why_name_is_taken(self._live.view, call.zone, _claimant(call))
+        ):
+            raise NotOwner("ALREADY_EXISTS", reason)
         is_of_zone = self._may_be_separate(call)
         connections = [each for each in self.of(call.zone) if is_of_zone or each.peer == call.connection]
         for connection in connections:

@@ -17,7 +17,7 @@ from cp.runtime.settings.schema import Config
 from kds.channel import CannotConnect, GlobalAddress
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
-from mesh.records import GLOBAL_LINK
+from mesh.records import GLOBAL_LINK, GLOBAL_REPLICAS
 from mesh.transactions import require_unchanged
 from raftstore.types import Precondition
 
@@ -29,7 +29,8 @@ RENEWED_TOKEN = "zone-link-renewed-token"  # GlobalSecret: `<SHA-256 of the conf
 class LinkTarget:
     """token: "" if Global needs none. cluster: the id of the Global that was joined, "" if unknown.
     key: the secret by which Global recognizes the replicas of this zone. renewed: the successor of `token`, or "".
-    preconditions: hold until the zone leaves this Global, so that nothing which it sends is stored afterwards."""
+    preconditions: hold until the zone leaves this Global, so that nothing which it sends is stored afterwards.
+    discovers_replicas: see GlobalLink."""
 
     addresses: tuple[GlobalAddress, ...]
     token: str = field(default="", repr=False)
@@ -37,6 +38,7 @@ class LinkTarget:
     key: str = field(default="", repr=False)
     renewed: str = field(default="", repr=False)
     preconditions: tuple[Precondition, ...] = ()
+    discovers_replicas: bool = False
 
     @property
     def newest_token(self) -> str:
@@ -64,7 +66,12 @@ def link_target(config: Config, reader: Reader) -> LinkTarget | None:
         return None
     stored, prefix = _secret(reader, RENEWED_TOKEN), target.stored_form("")
     renewed = stored.removeprefix(prefix) if stored.startswith(prefix) else ""
-    return replace(target, key=_secret(reader, CLUSTER_KEY), renewed=renewed)
+    return replace(target, key=cluster_key(reader), renewed=renewed)
+
+
+def cluster_key(reader: Reader) -> str:
+    """Return the secret by which Global recognizes this cluster; "" before its first contact."""
+    return _secret(reader, CLUSTER_KEY)
 
 
 def _configured(config: Config, reader: Reader) -> LinkTarget | None:
@@ -84,11 +91,14 @@ def _configured(config: Config, reader: Reader) -> LinkTarget | None:
     link = GLOBAL_LINK.get(reader)
     if link is None:
         return None
+    discovered = GLOBAL_REPLICAS.get(reader) if link.discovers_replicas else None
+    urls = tuple(dict.fromkeys((*(discovered or ()), *link.addresses)))
     return LinkTarget(
-        tuple(GlobalAddress(url, link.ca.encode(), link.skip_verify, size) for url in link.addresses),
+        tuple(GlobalAddress(url, link.ca.encode(), link.skip_verify, size) for url in urls),
         _secret(reader, TOKEN),
         link.cluster,
         preconditions=(require_unchanged(reader, GLOBAL_LINK.key()),),
+        discovers_replicas=link.discovers_replicas,
     )
 
 

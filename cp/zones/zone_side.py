@@ -19,7 +19,7 @@ import logging
 import math
 import random
 import secrets
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -49,7 +49,7 @@ from kds.port import CallRefused
 from mesh.documents.codec import to_document
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.kinds.zone import ZoneInsight
-from mesh.records import CONFIRMATION, GLOBAL_LINK, LINK_STATUS
+from mesh.records import CONFIRMATION, GLOBAL_LINK, GLOBAL_REPLICAS, LINK_STATUS
 from mesh.records.links import LinkStatus
 from mesh.resource import Resource, ResourceKey
 from mesh.tasks.backoff import Backoff
@@ -70,6 +70,9 @@ UNCLOSED_S = 35.0
 REPORT_S = 10.0
 # Between two attempts to renew the token, after one that failed.
 RENEWAL_RETRY_S_MAX = 300.0
+# Between two requests for the addresses of Global's replicas.
+DISCOVERY_S = 10.0
+REPLICAS_MAX = 16
 CHUNK_BYTES = 1 << 16
 _PATHS = {"xds": "/config_dump", "stats": "/stats", "clusters": "/clusters"}
 
@@ -203,13 +206,22 @@ class ZoneSide:
             self._session = None
 
     async def _keep_secret(self, name: str, value: str, cause: str) -> None:
-        """Write a GlobalSecret of the link. The link also works without it, so a failure is only logged."""
         document = {"type": "GlobalSecret", "name": name, "data": base64.b64encode(value.encode()).decode()}
+        await self._keep(document, cause)
+
+    async def _keep_replicas(self, urls: Sequence[str]) -> None:
+        # Without TLS, the next connection would reveal the zone's token.
+        secure = sorted(url for url in urls[:REPLICAS_MAX] if GlobalAddress(url).is_secure)
+        if secure and secure != GLOBAL_REPLICAS.get(self._live.view):
+            await self._keep(GLOBAL_REPLICAS.document(secure), "the replicas of Global have changed")
+
+    async def _keep(self, document: Mapping[str, str], cause: str) -> None:
+        """Write a secret or record of the link. The link also works without it, so a failure is only logged."""
         try:
             async with asyncio.timeout(INDEX_WAIT_S):
                 await self._resources.write([PutOp(document)], Origin(actor=ACTOR, cause=cause))
         except (Problem, StoreError, TimeoutError) as error:
-            log.warning("GlobalSecret %s is not written yet: %s", name, error)
+            log.warning("%s %s is not written yet: %s", document["type"], document["name"], error)
 
     def _failed(self, reason: str) -> None:
         if reason != self._last_error:
@@ -249,8 +261,10 @@ class ZoneSide:
             return backoff.failed()
         backoff.succeeded()
         self._token_renews = True
+        if target.discovers_replicas:
+            await self._keep_replicas(renewed.replicas)
         if renewed.token == target.newest_token:
-            return renewed.due_in_s
+            return min(renewed.due_in_s, DISCOVERY_S) if target.discovers_replicas else renewed.due_in_s
         await self._keep_secret(
             RENEWED_TOKEN, target.stored_form(renewed.token), "the zone's token was renewed"
         )

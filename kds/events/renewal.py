@@ -20,10 +20,17 @@ NOT_RENEWABLE = "UNIMPLEMENTED"
 
 
 class Renewed(msgspec.Struct, frozen=True):
-    """token: to use from now on; the same one before half of its lifetime. due_in_s: when to ask again."""
+    """The response to a request for renewal.
+
+    Attributes:
+        token: The token to use from now on; the same one before half of its lifetime.
+        due_in_s: When to ask again.
+        replicas: The KDS URLs of Global's replicas; empty if they are unknown.
+    """
 
     token: str
     due_in_s: float
+    replicas: tuple[str, ...] = ()
 
 
 def register(server: grpc.aio.Server, renew: Callable[[Any], Awaitable[Renewed]], report: Report) -> None:

@@ -14,7 +14,7 @@ from typing import Any
 
 from mesh.records.guards import Guard, GuardPlan
 from mesh.records.kubernetes import SourceStatus
-from mesh.records.links import Allowed, GlobalLink, Holder, LinkStatus, Position, Takeover
+from mesh.records.links import Allowed, Enrolled, GlobalLink, Holder, LinkStatus, Position, Takeover
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
 from mesh.records.refusals import Refusal
@@ -116,6 +116,8 @@ CONFIRMATION = Record("zone-link-allowed-deletions.", Allowed, deleted_with_zone
 ZONE_NAME = Record("zone-name", ZoneName, cached=1)
 # Written by `raftmesh zone join`. If a newer release has written it, the zone stays federated.
 GLOBAL_LINK = Record("zone-link-global", GlobalLink, unreadable=GlobalLink(()))
+# The KDS URLs of Global's replicas, as last reported. Unlike a change of the link, this causes no reconnect.
+GLOBAL_REPLICAS = Record("zone-link-global-replicas", list[str], unreadable=None)
 # By shard: fingerprints of the states that a Global of Kuma has left behind (kds/apply/retired.py).
 RETIRED_STATES = Record("zone-link-retired.", str)
 
@@ -124,6 +126,8 @@ RETIRED_STATES = Record("zone-link-retired.", str)
 CONFIRMATION_FOR_ZONE = Record("zone-link-confirmed.", Allowed, deleted_with_zone=True)
 # By zone: the cluster that its name belongs to (cp/zones/claims.py).
 ZONE_HOLDER = Record("zone-link-holder.", Holder, deleted_with_zone=True)
+# By zone: exists if it has joined with a join token (cp/zones/enrollment/).
+ENROLLED_ZONE = Record("zone-link-enrolled.", Enrolled, deleted_with_zone=True)
 # By zone: whether Global may serve it (kds/takeover.py).
 ZONE_TAKEOVER = Record("zone-link-takeover.", Takeover, deleted_with_zone=True)
 # By zone: written by `raftmesh zone allow` (mesh/records/permissions.py).

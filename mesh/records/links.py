@@ -168,14 +168,28 @@ class Takeover(Struct, frozen=True, omit_defaults=True):
     restored: bool = False
 
 
+class Enrolled(Struct, frozen=True):
+    """A zone that has joined with a join token.
+
+    Attributes:
+        trust_domains: The random trust domains that its cluster had chosen before it had a name.
+    """
+
+    trust_domains: tuple[str, ...] = ()
+
+
 class GlobalLink(Struct, frozen=True, omit_defaults=True, rename="camel"):
     """How to reach the global control plane.
 
     addresses: URLs with the scheme grpcs or grpc, tried in turn. ca: PEM certificates of the CA that signed the
     server's certificate; "" for those of the system. cluster: the id of the global control plane that was joined.
+    join_token: the ID of the join token that was used, or "". discovers_replicas: whether the zone also uses the
+    addresses that Global reports later.
     """
 
     addresses: tuple[str, ...]
     ca: str = ""
     skip_verify: bool = False
     cluster: str = ""
+    join_token: str = ""
+    discovers_replicas: bool = False

@@ -11,7 +11,8 @@ class IssuedToken(msgspec.Struct, frozen=True, omit_defaults=True):
     """A token and all its renewals, without a signature. Times are Unix seconds.
 
     Attributes:
-        type: "user", "dataplane", "zone", "join" (for proxies) or "replica" (to join the cluster).
+        type: "user", "dataplane", "zone", "join" (for proxies), "zone-join" (for a zone or its ingresses)
+            or "replica" (to join the cluster).
         expires_s: The expiry of the last recorded renewal.
         name: The user, Dataplane, zone or replica; "" if the token is valid for any.
         claims: The other claims, which say what the token permits.

@@ -9,6 +9,8 @@ from msgspec import Meta, field
 
 from raftmesh.api.endpoint import NO_BODY, Empty, Endpoint, Model
 
+EnrollmentStep = Literal["check", "reserve", "join"]
+
 
 class UncopiedResource(Model, frozen=True):
     """A resource that is not synchronized between a zone and Global. `side` noticed it: "here" or "peer"."""
@@ -168,6 +170,62 @@ class JoinRequest(Model, frozen=True, forbid_unknown_fields=True):
     cluster: str = ""
 
 
+class ZoneJoinTokenRequest(Model, frozen=True, forbid_unknown_fields=True):
+    """A request for a token with which one cluster joins Global.
+
+    Attributes:
+        addresses: The grpcs URLs at which the zone reaches Global; by default those of all replicas.
+    """
+
+    zone: str
+    valid_for: str = "1h"
+    addresses: Annotated[tuple[str, ...], Meta(max_length=16)] = ()
+
+
+class IngressJoinTokenRequest(Model, frozen=True, forbid_unknown_fields=True):
+    """A request for a token with which `uses` zone ingresses each obtain a token that lasts `token_valid_for`."""
+
+    uses: Annotated[int, Meta(ge=1, le=10_000)] = 1
+    valid_for: str = "1h"
+    token_valid_for: str = "720h"
+
+
+class ZoneJoinToken(Model, frozen=True):
+    """A join token for a zone, or for its ingresses."""
+
+    zone: str
+    token: str
+
+
+class ZoneEnrollment(Model, frozen=True, forbid_unknown_fields=True):
+    """A request to join Global with a join token. Each step can be repeated.
+
+    Attributes:
+        step: "check" writes nothing. "reserve" binds the token and the zone's name to this cluster. "join" also
+            copies the meshes and connects; by then, the cluster must have that name.
+        prefer_global: Accept Global's version of a Mesh or MeshMultiZoneService that differs.
+    """
+
+    token: str
+    step: EnrollmentStep = "join"
+    prefer_global: bool = False
+
+
+class EnrolledZone(Model, frozen=True):
+    """The result of a `ZoneEnrollment`.
+
+    Attributes:
+        cluster: The id of Global.
+        copied: The resources that Global takes from the zone, as "KIND MESH/NAME".
+        conflicts: For the step "check", the reasons why the zone cannot join. Other steps fail with status 409.
+    """
+
+    zone: str
+    cluster: str = ""
+    copied: tuple[str, ...] = ()
+    conflicts: tuple[str, ...] = ()
+
+
 class ClusterId(Model, frozen=True):
     """The id that Global shares with its zones."""
 
@@ -247,6 +305,9 @@ TAKE_OVER_ZONE = Endpoint("PUT /zone-links/{zone}/takeover", NO_BODY, Empty)
 GET_GLOBAL_LINK = Endpoint("GET /global-link", NO_BODY, JoinedGlobal)
 CHECK_GLOBAL_LINK = Endpoint("POST /global-link/check", JoinRequest, Empty)
 JOIN_GLOBAL = Endpoint("PUT /global-link", JoinRequest, Empty)
+ENROLL_ZONE = Endpoint("POST /global-link/enrollment", ZoneEnrollment, EnrolledZone)
+CREATE_ZONE_JOIN_TOKEN = Endpoint("POST /tokens/zone-join", ZoneJoinTokenRequest, ZoneJoinToken)
+CREATE_INGRESS_JOIN_TOKEN = Endpoint("POST /tokens/ingress-join", IngressJoinTokenRequest, ZoneJoinToken)
 LEAVE_GLOBAL = Endpoint("DELETE /global-link", NO_BODY, Empty)
 SET_CLUSTER_ID = Endpoint("PUT /cluster/id", ClusterId, ClusterId)
 STORE_COPIES = Endpoint("PUT /zone-links/{zone}/copies", ZoneCopies, StoredCopies)

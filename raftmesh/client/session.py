@@ -45,9 +45,10 @@ _OF_ONE_REPLICA = ("/cluster/checks", "/cluster/snapshot", "/healthy", "/ready")
 # These POST requests change nothing, or are meant to be repeated.
 _HARMLESS = frozenset(
     {
-        *(f"/tokens/{kind}" for kind in ("user", "dataplane", "zone", "join")),
+        *(f"/tokens/{kind}" for kind in ("user", "dataplane", "zone", "join", "zone-join", "ingress-join")),
         *(f"/login/{step}" for step in ("device", "token", "links")),
         "/global-link/check",
+        "/global-link/enrollment",
     }
 )
 

@@ -76,7 +76,7 @@ async def connected(given: dict[str, list[dict[str, Any]]]) -> AsyncIterator[dic
         for name, store in stores.items():
             await store.preload(resource_of(document) for document in given[name])
         worker = stores["global"].worker
-        server = ZoneServer(worker.config, worker.store, worker.live)
+        server = ZoneServer(worker.config, worker.store, worker.live, worker.resources)
         await server.start(port)
         checks = partial(run_controller, reports.CONTROLLER, worker.store, worker.live, server.reporter)
         worker.background.keep("zone-links", checks)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import secrets
 from collections.abc import Callable, Sequence
 
 import msgspec
@@ -11,16 +12,23 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_at, view_for
 from cp.api.resources.crud import origin_of
-from cp.api.routing import Reply, route
+from cp.api.routing import Reply, read_body, route
 from cp.auth.rights import Right, Scope
+from cp.auth.tokens import InvalidToken, unverified_claims
+from cp.enrollment.join_tokens import CannotEnroll
+from cp.enrollment.zone_tokens import join_of
 from cp.http_errors import Problem, not_valid
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.net.request_body import read_object
 from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.write.checks import control_plane_of
-from cp.write.operations import DeleteOp, Operation, PutOp
+from cp.write.operations import DeleteOp, Expect, Operation, PutOp
+from cp.write.writer import Origin
+from cp.zones.enrollment.client import request_enrollment
+from cp.zones.enrollment.meshes import make_offer, unfinished_rollouts
+from cp.zones.enrollment.messages import TITLE, Request
 from cp.zones.joining import JOINING, LEAVING, kept_on_leaving, named_as_by_global, returned_on_joining
-from cp.zones.link_target import RENEWED_TOKEN
+from cp.zones.link_target import CLUSTER_KEY, RENEWED_TOKEN, cluster_key
 from kds.apply.batch import CopyChange, unit_of
 from kds.apply.writer import Destination
 from kds.channel import CannotConnect, GlobalAddress
@@ -28,24 +36,25 @@ from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.link_check import check_link
 from kds.submission import submit_and_wait
 from mesh.errors import FieldError
-from mesh.records import GLOBAL_LINK
+from mesh.records import GLOBAL_LINK, GLOBAL_REPLICAS
 from mesh.records.links import GlobalLink
 from mesh.resource import ResourceKey
 from mesh.transactions import require_unchanged
 from mesh.view import View
 from raftmesh.api.endpoint import Empty
 from raftmesh.api.headers import INDEX_HEADER
+from raftmesh.api.transport.join_token import InvalidJoinToken, parse_join_token
 from raftmesh.api.zones import (
     CHECK_GLOBAL_LINK,
+    ENROLL_ZONE,
     GET_GLOBAL_LINK,
     JOIN_GLOBAL,
     LEAVE_GLOBAL,
+    EnrolledZone,
     JoinedGlobal,
     JoinRequest,
 )
 from raftstore.types import Absent, Key, Precondition
-
-TITLE = "Could not join Global"
 
 
 @route(GET_GLOBAL_LINK, right=Right.READ, scope=Scope.SHARED, tag="zones")
@@ -79,15 +88,92 @@ async def join_global(request: web.Request, context: Context) -> Reply[Empty]:
     """
     link, token = await _read_link(request, context)
     await _check(context, link, token)
-    record = GLOBAL_LINK.document(link)
-    secret = {"type": "GlobalSecret", "name": TOKEN, "data": base64.b64encode(token.encode()).decode()}
+    return await _record_link(request, context, link, token)
+
+
+@route(ENROLL_ZONE, right=Right.OPERATE, tag="zones")
+async def enroll_zone(request: web.Request, context: Context) -> EnrolledZone:
+    """Join Global with a join token.
+
+    A zone that has already joined this Global gets a new zone token and new addresses.
+    """
+    _require_no_setting(context)
+    body = await read_body(request, ENROLL_ZONE, TITLE)
+    try:
+        token = parse_join_token(body.token, "zone")
+        claims = unverified_claims(token.credential)
+        join = join_of(claims)
+    except (InvalidJoinToken, InvalidToken) as error:
+        raise not_valid(TITLE, [FieldError("token", str(error))]) from None
+    zone = str(claims.get("Zone"))
+    token_id = str(claims.get("jti"))
+    view = await _current_view(context)
+    joined = GLOBAL_LINK.get(view)
+    if joined is not None and joined.join_token == token_id:
+        # A script may repeat the command long after the token has expired.
+        return EnrolledZone(zone, joined.cluster)
+    # Naming the cluster may start a rollout, which a repeated command first follows to its end.
+    may_be_naming = context.zone == zone and body.step != "join"
+    conflicts = [] if joined or may_be_naming else list(unfinished_rollouts(view))
+    if body.step == "join" and context.zone != zone:
+        conflicts.append(
+            f"the token is for zone {zone}, but this is zone {context.zone}; see `raftmesh zone name`"
+        )
+    # After a local conflict, Global is still asked for its own, but must not write anything.
+    step = "check" if conflicts else body.step
+    key = await _ensure_cluster_key(request, context, is_dry_run=step == "check")
+    offer = make_offer(view, prefer_global=body.prefer_global)
+    try:
+        response, urls = await request_enrollment(
+            token, Request(step, key, offer, joined.cluster if joined else "")
+        )
+    except CannotEnroll as error:
+        conflicts += str(error).split("\n")
+    if conflicts and body.step != "check":
+        raise Problem(409, TITLE, "\n".join(conflicts))
+    if conflicts:
+        return EnrolledZone(zone, conflicts=tuple(conflicts))
+    if step == "join":
+        link = GlobalLink(
+            urls,
+            token.ca_cert,
+            cluster=response.global_id,
+            join_token=token_id,
+            discovers_replicas=join.discovers_replicas,
+        )
+        await _record_link(request, context, link, response.token)
+    return EnrolledZone(zone, response.global_id, response.copied)
+
+
+async def _ensure_cluster_key(request: web.Request, context: Context, *, is_dry_run: bool) -> str:
+    """Return this cluster's secret. It is stored before Global sees it, so that an interrupted join can continue."""
+    if key := cluster_key(context.live.view):
+        return key
+    key = secrets.token_hex(32)
+    if not is_dry_run:
+        # Not under the request's ID, which belongs to the write of the link.
+        origin = Origin(origin_of(request, context).actor, JOINING)
+        await context.resources.write(
+            [PutOp(_global_secret(CLUSTER_KEY, key), expect=Expect(absent=True))], origin
+        )
+    return key
+
+
+def _global_secret(name: str, value: str) -> dict[str, str]:
+    return {"type": "GlobalSecret", "name": name, "data": base64.b64encode(value.encode()).decode()}
+
+
+async def _record_link(request: web.Request, context: Context, link: GlobalLink, token: str) -> Reply[Empty]:
+    """Hand this zone's shared resources over to Global, and store the link, which the leader then follows."""
 
     def handed_over(view: View) -> list[CopyChange]:
         return [*named_as_by_global(view), *returned_on_joining(view, link.cluster)]
 
     unchanged = require_unchanged(await _current_view(context), GLOBAL_LINK.key())
     await _change(request, context, handed_over, JOINING, unchanged)
-    return await _write(request, context, [PutOp(secret), PutOp(record)])
+    return await _write(
+        request, context, [PutOp(_global_secret(TOKEN, token)), PutOp(GLOBAL_LINK.document(link))]
+    )
 
 
 @route(LEAVE_GLOBAL, right=Right.OPERATE, tag="zones")
@@ -97,6 +183,7 @@ async def leave_global(request: web.Request, context: Context) -> Empty:
     view = await _current_view(context)
     keys = (
         GLOBAL_LINK.key(),
+        GLOBAL_REPLICAS.key(),
         *(ResourceKey("GlobalSecret", "", name) for name in (TOKEN, RENEWED_TOKEN)),
     )
     if operations := [DeleteOp(key) for key in keys if view.get(*key) is not None]:
@@ -179,7 +266,7 @@ async def _read_link(request: web.Request, context: Context) -> tuple[GlobalLink
 
 async def _check(context: Context, link: GlobalLink, token: str) -> None:
     """Raises Problem if Global cannot be reached at one of the addresses, or does not admit the zone."""
-    zone = ZoneIdentity(name=context.zone, token=token)
+    zone = ZoneIdentity(name=context.zone, token=token, key=cluster_key(context.live.view))
     for url in link.addresses:
         try:
             await check_link(GlobalAddress(url, link.ca.encode(), link.skip_verify), zone)

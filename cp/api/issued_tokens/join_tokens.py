@@ -57,4 +57,5 @@ async def _addresses(context: Context, purpose: Purpose) -> list[str]:
 
 
 def _server_for(purpose: Purpose) -> Server:
-    return "proxies" if purpose == "proxy" else "api"
+    servers: dict[Purpose, Server] = {"proxy": "proxies", "replica": "api", "zone": "kds"}
+    return servers[purpose]

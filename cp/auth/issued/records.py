@@ -42,6 +42,8 @@ def record_of(claims: Mapping[str, Any], issuers: tuple[str, ...] = (), issued_w
         issued_with: The ID of the token with which the issuer authenticated.
     """
     token_type = next((name for claim, name in _TYPE_BY_CLAIM.items() if claim in claims), "zone")
+    if token_type == "join" and "Zone" in claims:
+        token_type = "zone-join"
     return IssuedToken(
         id=str(claims["jti"]),
         type=token_type,
@@ -91,7 +93,7 @@ def keys_of(token: IssuedToken) -> Keys:
     """Locate the signing keys and revocation list for a recorded token. Replica tokens use those of user tokens."""
     if token.mesh:
         return of_dataplanes(token.mesh)
-    return ZONE if token.type == "zone" else USER
+    return ZONE if token.type in ("zone", "zone-join") else USER
 
 
 def unrevoked(reader: Reader, tokens: Iterable[IssuedToken]) -> Iterator[IssuedToken]:

@@ -415,10 +415,10 @@ def _yaml_document(text: str) -> object:
     return documents[0] if len(documents) == 1 else documents
 
 
-def checked_dataplane(document: dict[str, Any]) -> Resource:
-    """Return the Dataplane that a runner sends. Raises BootstrapError."""
+def checked_dataplane(document: dict[str, Any], kind: str = "Dataplane") -> Resource:
+    """Return the Dataplane or zone proxy that a runner sends. Raises BootstrapError."""
     _check_values(document)
-    return _validated(document, "Dataplane", None, None)
+    return _validated(document, kind, None, None)
 
 
 def _check_values(document: dict[str, Any]) -> None:

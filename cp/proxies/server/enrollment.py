@@ -18,6 +18,7 @@ from aiohttp import web
 from cp.auth.issued.records import audit_token, record_of
 from cp.auth.tokens import InvalidToken, NoSigningKey, token_in, unverified_claims
 from cp.enrollment.join_tokens import CannotEnroll, enroll, verify_join_token
+from cp.enrollment.zone_tokens import enroll_ingress, verify_zone_join
 from cp.limits import INDEX_WAIT_S
 from cp.proxies.server.bootstrap import checked_dataplane, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
@@ -58,22 +59,26 @@ class Enroller:
         """Return the HTTP handler."""
         # A runner of an earlier release sends the whole join token.
         token = credential_of(token_in(request.headers))
-        mesh = str(unverified_claims(token).get("Mesh", ""))
+        claimed = unverified_claims(token)
+        mesh = str(claimed.get("Mesh", ""))
+        is_for_ingress = "Zone" in claimed
+        kind = "ZoneIngress" if is_for_ingress else "Dataplane"
         name = ""
 
         def refused(status: int, reason: str) -> web.Response:
             address = plain_address(request.remote) if request.remote else ""
-            self._refusals.note(token, ResourceKey("Dataplane", mesh, name), address, reason)
+            self._refusals.note(token, ResourceKey(kind, mesh, name), address, reason)
             return web.Response(status=status, text=reason)
 
         try:
-            verify_join_token(self._live.view, mesh, token, self._live.clock.now())
-            if not self._config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
-                raise CannotEnroll(
-                    "this control plane does not issue dataplane tokens (enableIssuer is false)"
-                )
+            self._verify(token, kind, mesh)
             asked = msgspec.json.decode(await read_body(request), type=_Request)
-            dataplane = checked_dataplane(asked.dataplane)
+            if asked.dataplane.get("type") == ("Dataplane" if is_for_ingress else "ZoneIngress"):
+                option = "--service" if is_for_ingress else "--ingress"
+                raise CannotEnroll(
+                    f"the join token is for a {kind}; use one from `raftmesh generate join-token {option}`"
+                )
+            dataplane = checked_dataplane(asked.dataplane, kind)
             name = dataplane.name
             if dataplane.mesh != mesh:
                 raise CannotEnroll(f"the join token is for mesh {mesh!r}, not {dataplane.mesh!r}")
@@ -98,12 +103,30 @@ class Enroller:
         except (StoreError, TimeoutError) as error:
             return web.Response(status=503, text=str(error) or "the use was not recorded in time; retry")
 
+    def _verify(self, token: str, kind: str, mesh: str) -> None:
+        """Raise InvalidToken or CannotEnroll unless the join token can be exchanged here."""
+        authn = self._config.dp_server.authn
+        if kind == "ZoneIngress":
+            verify_zone_join(self._live.view, token, "ingress", self._live.clock.now())
+            if not authn.zone_proxy.zone_token.enable_issuer:
+                raise CannotEnroll("this control plane does not issue zone tokens (enableIssuer is false)")
+        else:
+            verify_join_token(self._live.view, mesh, token, self._live.clock.now())
+            if not authn.dp_proxy.dp_token.enable_issuer:
+                raise CannotEnroll(
+                    "this control plane does not issue dataplane tokens (enableIssuer is false)"
+                )
+
     async def _enroll(self, token: str, dataplane: Resource, secret: str) -> str:
         """Decide on a view with everything that is committed, so that a revocation counts; again after a conflict."""
         index = await self._store.read_index(timeout_s=INDEX_WAIT_S)
         while await self._live.wait_for(index, INDEX_WAIT_S):
             zone = zone_name(self._config, self._live.view)
-            issued, txn = enroll(self._live.view, token, dataplane, secret, zone, int(self._live.clock.now()))
+            now_s = int(self._live.clock.now())
+            if dataplane.kind == "ZoneIngress":
+                issued, txn = enroll_ingress(self._live.view, token, dataplane.name, secret, now_s)
+            else:
+                issued, txn = enroll(self._live.view, token, dataplane, secret, zone, now_s)
             if txn is None:
                 return issued
             origin = {"actor": ACTOR, "request_id": secrets.token_hex(16), "via": self._config.raft.node_id}

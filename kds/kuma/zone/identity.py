@@ -12,6 +12,8 @@ LOG_HEADER = "cluster-log"
 MESHES_HEADER = "zone-meshes"
 GLOBAL_HEADER = "global-id"
 PERMITTED_HEADER = "zone-permitted"
+# Marks the health check with which a cluster asks whether it could join.
+JOINING_HEADER = "zone-joining"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

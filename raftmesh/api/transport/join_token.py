@@ -37,7 +37,7 @@ class JoinToken:
     """Everything that a new machine needs to join.
 
     Attributes:
-        addresses: The https URLs of the replicas: their data-plane ports for a proxy, otherwise their APIs.
+        addresses: The https URLs of the replicas: the data-plane port, the API or the KDS port, by purpose.
         ca_cert: The certificates that verify these servers, as PEM.
         credential: The secret that the machine presents, a JSON web token with the claim `Join`.
     """

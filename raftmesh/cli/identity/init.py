@@ -82,7 +82,7 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     message = (
         f'mesh "{mesh}" has mTLS; its services are spiffe://{domain}/service/NAME\n'
         f"{_ALLOWED if allow_all else _DENIED}\n"
-        f"With several zones, run `raftmesh mesh trust-zones --mesh {mesh}` on Global."
+        f"For zones without a join token, run `raftmesh mesh trust-zones --mesh {mesh}` on Global."
     )
     show(output, {"written": True}, message)
 

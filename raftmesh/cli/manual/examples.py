@@ -85,7 +85,8 @@ restore mesh.backup --data-dir /var/lib/raftmesh  # for a single replica
 restore mesh.backup --config /etc/raftmesh/config.yaml  # on each replica of a cluster
 log verify /var/lib/raftmesh  # check every byte of a stopped replica
 zone status  # the links between zones and the global control plane
-zone join https://global:5682 --ca-cert-file global-ca.pem  # connect a running zone
+zone join-token east  # on Global: invite a cluster as the zone east
+zone join --join-token-file east.join  # in that cluster
 migrate kuma --address https://kuma:5682 --ca-cert-file ca.pem --token "$TOKEN"  # the plan; --yes applies it
 generate dataplane-token -f web-1.yaml --valid-for 30d  # for one proxy
 generate join-token -f web-1.yaml --uses 10  # for the machines of an auto-scaling group

@@ -36,6 +36,7 @@ from mesh.formats.durations import format_s
 from mesh.proxies.self_registration import outline
 from mesh.proxies.types import ZONE_PROXY_TYPES
 from mesh.resource import SERVICE_TAG, Resource
+from raftmesh.api.zones import CREATE_INGRESS_JOIN_TOKEN, IngressJoinTokenRequest
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -192,6 +193,7 @@ def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
 @click.option(
     "--label", "labels", multiple=True, metavar="K=V", help="with --service: a label that they must have"
 )
+@click.option("--ingress", is_flag=True, help="for zone ingresses of this zone")
 @var_option
 @mesh_option("", _MESH_HELP)
 @click.option("--uses", default=1, metavar="N", help="how many machines may join (default: 1)")
@@ -216,6 +218,7 @@ def join_token(
     dataplane_file: str | None,
     service: str | None,
     labels: Sequence[str],
+    ingress: bool,
     pairs: Sequence[str],
     mesh: str,
     uses: int,
@@ -226,9 +229,15 @@ def join_token(
     connection: Connection,
 ) -> None:
     """Create a token that gives new machines dataplane tokens of their own."""
-    exclusive({"--dataplane-file": dataplane_file, "--service": service}, required=True)
+    exclusive({"--dataplane-file": dataplane_file, "--service": service, "--ingress": ingress}, required=True)
     if labels and not service:
         raise CommandError("--label: requires --service")
+    if ingress:
+        if pairs or mesh or name_prefix is not None:
+            raise CommandError("--var, --mesh and --name-prefix: cannot be combined with --ingress")
+        request = IngressJoinTokenRequest(uses, format_s(valid_s), format_s(token_valid_s))
+        _print_token(connection.client().request(CREATE_INGRESS_JOIN_TOKEN, request).token, output)
+        return
     tags = {key: [value] for key, value in parse_labels(labels).items()}
     body: dict[str, Any] = {"mesh": mesh or DEFAULT_MESH, "tags": {**tags, SERVICE_TAG: [service]}}
     if dataplane_file:

@@ -16,10 +16,12 @@ import msgspec
 from mesh.formats.durations import format_s
 from raftmesh.api.zones import (
     CHANGE_PERMISSIONS,
+    CREATE_ZONE_JOIN_TOKEN,
     GET_ZONE_LINK,
     LIST_ZONE_LINKS,
     HeldDifferences,
     UncopiedResource,
+    ZoneJoinTokenRequest,
     ZoneLink,
 )
 from raftmesh.cli.command import group
@@ -190,6 +192,29 @@ def _named(problem: UncopiedResource) -> str:
 # --- changing --------------------------------------------------------------------------------
 
 
+@zone_group.command("join-token")
+@zone_argument
+@click.option(
+    "--valid-for", "valid_s", type=LIFETIME, default="1h", help="how long it can be used (default: 1h)"
+)
+@click.option(
+    "--address",
+    "addresses",
+    multiple=True,
+    metavar="URL",
+    help="where the zone reaches Global, e.g. grpcs://global:5685; can be repeated (default: all replicas)",
+)
+@output_option(TABLE)
+@connection_options
+def join_token(
+    zone: str, valid_s: float, addresses: Sequence[str], output: str, connection: Connection
+) -> None:
+    """Create a token with which one running cluster joins Global under this name."""
+    body = ZoneJoinTokenRequest(zone, format_s(valid_s), tuple(addresses))
+    created = _global(connection).request(CREATE_ZONE_JOIN_TOKEN, body)
+    show(output, created, created.token)
+
+
 @zone_group.command()
 @zone_argument
 @click.option(
@@ -198,7 +223,7 @@ def _named(problem: UncopiedResource) -> str:
 @output_option(TABLE)
 @connection_options
 def token(zone: str, valid_s: float, output: str, connection: Connection) -> None:
-    """Create a token with which a zone connects to Global."""
+    """Create a lasting token for a zone that has Global in its settings."""
     body = {"zone": zone, "scope": ["cp"], "validFor": format_s(valid_s)}
     signed = str(_global(connection).call("POST", "/tokens/zone", body=body).body)
     show(output, {"zone": zone, "token": signed}, signed)

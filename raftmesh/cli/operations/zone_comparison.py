@@ -107,7 +107,7 @@ def join_errors(index: Document, config: Document, zone: str, insight: Document 
     if any(each.get("connectTime") and not each.get("disconnectTime") for each in subscriptions):
         errors.append(
             f"Global already has a connected zone named {zone}: two zones with the same name delete each other's "
-            "resources; start this zone with another multizone.zone.name"
+            "resources; give this cluster another name with `raftmesh zone name`"
         )
     return errors
 

@@ -1,7 +1,12 @@
-"""`raftmesh zone join GLOBAL`: connect a running zone with a global control plane, without a restart.
+"""`raftmesh zone join`: connect a running zone with a global control plane, without a restart.
 
-Both sides are compared first, and nothing is written without a confirmation. Each step looks at the present state, so
-an interrupted command is continued by running it again:
+Each step looks at the present state, so an interrupted command is continued by running it again.
+
+With a join token, the zone's control plane talks to Global (cp/zones/enrollment/). The command checks both sides,
+reserves the zone's name at Global, gives that name to the cluster, and lets it join.
+
+Kuma has no join tokens, so the command can also use Global's API as an administrator. It then compares both sides,
+and asks for confirmation before these steps:
 
 1. Global issues a token for the zone, and the zone checks that it reaches Global, which admits it.
 2. What the zone's proxies need, and Global lacks, is copied there: meshes with their CAs and signing keys.
@@ -26,14 +31,19 @@ import msgspec
 from mesh.documents.federation import KINDS_TO_COPY, KINDS_TO_RETURN, kept_from
 from mesh.registry import KINDS
 from mesh.signing_secrets import TOKEN_KEY
+from raftmesh.api.transport.join_token import InvalidJoinToken, is_join_token, parse_join_token
 from raftmesh.api.zones import (
     CHECK_GLOBAL_LINK,
+    ENROLL_ZONE,
     GET_GLOBAL_LINK,
     GET_ZONE_LINK,
     JOIN_GLOBAL,
     LEAVE_GLOBAL,
     TAKE_OVER_ZONE,
+    EnrolledZone,
+    EnrollmentStep,
     JoinRequest,
+    ZoneEnrollment,
 )
 from raftmesh.cli.command import command
 from raftmesh.cli.common import (
@@ -47,8 +57,18 @@ from raftmesh.cli.common import (
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.selection import copy_operation
 from raftmesh.cli.operations.zone_comparison import Comparison, compare, join_errors
+from raftmesh.cli.operations.zone_name import name_zone, preview_naming
 from raftmesh.cli.output import Progress, confirm_write, narration, pluralize, show
-from raftmesh.cli.parameters import DURATION, PATH, TABLE, flag, output_option, pass_flags, yes_option
+from raftmesh.cli.parameters import (
+    DURATION,
+    PATH,
+    TABLE,
+    exclusive,
+    flag,
+    output_option,
+    pass_flags,
+    yes_option,
+)
 from raftmesh.cli.resources.export import read
 from raftmesh.cli.resources.prune import key_of
 from raftmesh.client.client import Client
@@ -57,6 +77,7 @@ from raftmesh.client.errors import NotFound
 
 TOKEN_VALID_FOR = "87600h"
 CERTIFICATE_BYTES_MAX = 1 << 20
+CONTEXT_CHARS_MAX = 300
 POLL_S = 0.5
 Document = dict[str, Any]
 
@@ -115,20 +136,101 @@ def leave(output: str, connection: Connection) -> None:
 
 @command()
 @click.argument(
-    "global_api",
-    metavar="GLOBAL",
+    "target",
+    metavar="[TOKEN|GLOBAL]",
+    default="",
+    envvar="RAFTMESH_ZONE_JOIN_TOKEN",
     shell_complete=complete_contexts,
-    help="URL of Global's API, or the name of a context",
+    help="from `raftmesh zone join-token`; for a Kuma Global, the URL of its API or the name of a context",
 )
+@click.option("--join-token-file", type=PATH, help="a file with TOKEN; RAFTMESH_ZONE_JOIN_TOKEN works, too")
 @pass_flags(JoinFlags)
 @yes_option
 @output_option(TABLE)
 @pass_flags(TargetConnection, "connection")
-def join(global_api: str, flags: JoinFlags, yes: bool, output: str, connection: Connection) -> None:
-    """Connect this running zone with a global control plane.
+def join(
+    target: str,
+    join_token_file: Path | None,
+    flags: JoinFlags,
+    yes: bool,
+    output: str,
+    connection: Connection,
+) -> None:
+    """Connect this running cluster with a global control plane.
 
     The exit status is 1 if something must be decided first, or the zone does not connect in time.
     """
+    exclusive({"TOKEN": target, "--join-token-file": join_token_file}, required=True)
+    if join_token_file:
+        _join_with_token(_content(join_token_file, "--join-token-file"), flags, output, connection)
+    # Another kind of token, or one without its beginning, must not be printed as an unknown context.
+    elif is_join_token(target) or len(target) > CONTEXT_CHARS_MAX:
+        _join_with_token(target, flags, output, connection)
+    else:
+        _join_as_administrator(target, flags, yes, output, connection)
+
+
+def _join_with_token(token: str, flags: JoinFlags, output: str, connection: Connection) -> None:
+    _check_token_flags(token, flags)
+    client = connection.client()
+
+    def enroll(step: EnrollmentStep) -> EnrolledZone:
+        return client.request(
+            ENROLL_ZONE, ZoneEnrollment(token, step, prefer_global=flags.prefer == "global")
+        )
+
+    checked = enroll("check")
+    name = checked.zone
+    conflicts = list(checked.conflicts)
+    try:
+        naming = preview_naming(client, name)
+    except CommandError as error:
+        conflicts.append(str(error))
+    if conflicts:
+        raise CommandError(
+            "\n* ".join([f"this cluster cannot join as {name}, and nothing was changed:", *conflicts])
+        )
+    with narration(output):
+        # A name cannot be changed again, so Global must grant it first.
+        enroll("reserve")
+        for line in (*naming, *_returning(client, name, checked.cluster)):
+            print(line)
+        name_zone(client, name, flags.wait_s)
+        joined = enroll("join")
+        for resource in joined.copied:
+            print(f"copied to Global: {resource}")
+    _wait(client, name, flags.wait_s)
+    _show_connected(output, name, joined.cluster, len(joined.copied))
+
+
+def _check_token_flags(token: str, flags: JoinFlags) -> None:
+    """Raise CommandError for a damaged token, and for flags that only apply to Global's administrators."""
+    try:
+        parse_join_token(token, "zone")
+    except InvalidJoinToken as error:
+        raise CommandError(f"TOKEN: {error}") from None
+    excluded = {
+        "--address": flags.addresses,
+        "--ca-cert-file": flags.ca_cert_file,
+        "--skip-verify": flags.skip_verify,
+        "--token-file": flags.token_file,
+        "--prefer zone": flags.prefer == "zone",
+    }
+    if given := [name for name, value in excluded.items() if value]:
+        raise CommandError(
+            f"{', '.join(given)}: omit this with a join token, which has Global's addresses and CA, "
+            "and cannot replace Global's resources"
+        )
+
+
+def _show_connected(output: str, name: str, cluster: str, copied: int) -> None:
+    document = {"zone": name, "cluster": cluster, "copied": copied, "connected": True}
+    show(output, document, f"{name} is connected; see `raftmesh zone status`")
+
+
+def _join_as_administrator(
+    global_api: str, flags: JoinFlags, yes: bool, output: str, connection: Connection
+) -> None:
     sides = _sides(connection, global_api, flags)
     link, copied = sides.zone.request(GET_GLOBAL_LINK), 0
     with narration(output):
@@ -142,9 +244,8 @@ def join(global_api: str, flags: JoinFlags, yes: bool, output: str, connection: 
             if not confirm_write(yes):
                 return
             copied = _connect(flags, sides, comparison)
-    _wait(sides, flags.wait_s)
-    document = {"zone": sides.name, "cluster": sides.cluster, "copied": copied, "connected": True}
-    show(output, document, f"{sides.name} is connected; see `raftmesh zone status`")
+    _wait(sides.zone, sides.name, flags.wait_s)
+    _show_connected(output, sides.name, sides.cluster, copied)
 
 
 # --- before anything is written --------------------------------------------------------------
@@ -204,7 +305,7 @@ def _compared(flags: JoinFlags, sides: Sides) -> Comparison:
     comparison = compare(read(sides.zone, kinds), read(sides.global_, kinds), sides.version)
     for line in _lines(comparison):
         print(line)
-    for line in _returning(sides):
+    for line in _returning(sides.zone, sides.name, sides.cluster):
         print(line)
     if comparison.differing and not flags.prefer:
         raise CommandError(
@@ -214,15 +315,15 @@ def _compared(flags: JoinFlags, sides: Sides) -> Comparison:
     return comparison
 
 
-def _returning(sides: Sides) -> Iterator[str]:
+def _returning(zone: Client, name: str, cluster: str) -> Iterator[str]:
     """Name what the zone kept when it left this Global."""
-    served = {each["name"] for each in served_kinds(sides.zone.call("GET", "/_resources").body) or ()}
-    labels, kinds = kept_from(sides.cluster), sorted(served.intersection(KINDS_TO_RETURN))
-    kept = [each for kind in kinds for each in sides.zone.list(kind, mesh=None, labels=labels)]
+    served = {each["name"] for each in served_kinds(zone.call("GET", "/_resources").body) or ()}
+    labels, kinds = kept_from(cluster), sorted(served.intersection(KINDS_TO_RETURN))
+    kept = [each for kind in kinds for each in zone.list(kind, mesh=None, labels=labels)]
     for document in kept:
         yield f"replaced by the version of Global: {_named(*key_of(document))}"
     if kept:
-        yield f"if Global has deleted some of these, they may stay until `raftmesh confirm zone/{sides.name}`"
+        yield f"if Global has deleted some of these, they may stay until `raftmesh confirm zone/{name}`"
 
 
 def _lines(comparison: Comparison) -> Iterator[str]:
@@ -308,19 +409,19 @@ def _addresses(sides: Sides) -> Iterator[str]:
         yield f"{scheme}://{f'[{host}]' if ':' in host else host}:{sides.kds['grpcPort']}"
 
 
-def _wait(sides: Sides, timeout_s: float) -> None:
+def _wait(zone: Client, name: str, timeout_s: float) -> None:
     """Wait until the zone is connected. Raises CommandError with the reason if it is not in time."""
     deadline, reason = time.monotonic() + timeout_s, "no attempt has been made yet"
     with Progress() as progress:
         while time.monotonic() < deadline:
             with contextlib.suppress(NotFound):  # this replica has not applied the join yet
-                link = sides.zone.request(GET_ZONE_LINK, zone=sides.name)
+                link = zone.request(GET_ZONE_LINK, zone=name)
                 if link.connected:
                     return
                 reason = link.last_error or reason
             progress.show(f"waiting for the connection: {reason}")
             time.sleep(POLL_S)
-    raise CommandError(f"{sides.name} has joined, but is not connected after {timeout_s:g} s: {reason}")
+    raise CommandError(f"{name} has joined, but is not connected after {timeout_s:g} s: {reason}")
 
 
 def _content(path: Path, option: str) -> str:

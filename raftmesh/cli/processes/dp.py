@@ -44,6 +44,12 @@ from raftmesh.cli.parameters import FILE, output_option, pass_flags
 from raftmesh.cli.processes import dp_host
 from raftmesh.cli.processes.dp_access import with_control_plane
 from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
+from raftmesh.cli.processes.dp_ingress import (
+    describes_ingress,
+    ingress_of,
+    log_ingress_address,
+    with_ingress_address,
+)
 from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
 from raftmesh.cli.processes.dp_service import ServiceFlags, check_flags, dataplane_of, log_ports, with_address
 from raftmesh.cli.processes.dp_variables import read_variables, with_variables
@@ -240,7 +246,7 @@ def _token(flags: RunFlags) -> str:
             raise BadInput(f"{option} excludes --dataplane-token-file and --dataplane-token")
         if not (flags.dataplane_file or flags.dataplane):
             raise BadInput(f"{option}: needs --dataplane-file, or the name of a service")
-        if flags.proxy_type != SIDECAR:
+        if flags.proxy_type not in (SIDECAR, "ingress"):
             raise BadInput(f"{option}: a proxy of type {flags.proxy_type} needs a zone token instead")
     if not path:
         return flags.dataplane_token
@@ -266,9 +272,14 @@ def _port(port: int | None) -> int | None:
 
 def complete_options(service: str | None, described: ServiceFlags, flags: RunFlags) -> Options:
     """Return the options of the runner, with all that a join token or the API provides. Raises RunnerError."""
-    check_flags(service, described, flags)
     has_addresses = bool(flags.cp_addresses or read_variables().control_plane_url)
     connect = partial(with_control_plane, has_addresses=has_addresses, discovers=flags.discover_replicas)
+    if service is None and describes_ingress(described, flags):
+        flags = replace(flags, dataplane=json.dumps(ingress_of(described, flags)))
+        options = connect(with_variables(options_from(flags)), complete=with_ingress_address)
+        log_ingress_address(options)
+        return options
+    check_flags(service, described, flags)
     if service is None:
         return connect(with_variables(options_from(flags)))
     flags = replace(flags, dataplane=json.dumps(dataplane_of(service, described, flags)))
@@ -287,6 +298,7 @@ def run_proxy(service: str | None, described: ServiceFlags, flags: RunFlags, log
     """Bootstrap and supervise one Envoy.
 
     With SERVICE, flags describe the proxy, and its token comes from a join token or from the API.
+    So it is with `--proxy-type ingress` and no file.
     """
     try:
         start_logging(log_flags)

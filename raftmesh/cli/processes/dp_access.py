@@ -30,7 +30,9 @@ TOKEN_LIFETIME = "720h"
 API_WAIT_S = 30.0
 API_PAUSE_S = 0.5
 API_TIMEOUT_S = 10.0
-_USE_JOIN_TOKEN = "pass --join-token with the output of `raftmesh generate join-token --service SERVICE`"
+_USE_JOIN_TOKEN = (
+    "pass --join-token with the output of `raftmesh generate join-token --service SERVICE` or `--ingress`"
+)
 
 Complete = Callable[[Options], Options]
 """Completes the Dataplane, once the addresses of the control plane are known."""
@@ -151,6 +153,7 @@ def _ask_api(connected_to: Callable[[Sequence[str], str], Options], wait_s: floa
     # A runner that has its token does not pay for these imports.
     from raftmesh.api.cluster import GET_ADDRESSES
     from raftmesh.api.transport.urls import is_confidential
+    from raftmesh.api.zones import GET_GLOBAL_LINK
     from raftmesh.client.client import connect
     from raftmesh.client.errors import Error, Unreachable
 
@@ -169,6 +172,13 @@ def _ask_api(connected_to: Callable[[Sequence[str], str], Options], wait_s: floa
                     f"{client.last_url} is Global, which serves no proxies; run this command in a zone"
                 )
             options = connected_to(cluster.proxies, cluster.proxies_ca_cert)
+            if options.proxy_type == "ingress":
+                scope = {
+                    "zone": client.request(GET_GLOBAL_LINK).zone,
+                    "scope": ["ingress"],
+                    "validFor": TOKEN_LIFETIME,
+                }
+                return replace(options, token=str(client.call("POST", "/tokens/zone", body=scope).body))
             body = {"dataplane": options.resource, "validFor": TOKEN_LIFETIME}
             return replace(options, token=str(client.call("POST", "/tokens/dataplane", body=body).body))
         except Error as error:

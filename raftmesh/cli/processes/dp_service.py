@@ -34,7 +34,7 @@ BYPASS_PROBE_S = 0.2
 
 @dataclass(frozen=True)
 class ServiceFlags:
-    """The flags that describe the Dataplane of SERVICE."""
+    """The flags that describe the Dataplane of SERVICE, or a zone ingress."""
 
     ports: Sequence[str] = flag(
         "--port",
@@ -66,12 +66,21 @@ class ServiceFlags:
         type=int,
         multiple=True,
         metavar="PORT",
-        help="where other proxies reach this one, once for each --port (default: 28080 for an application on 8080)",
+        help="where other proxies reach this one, once for each --port (default: 28080 for an application on 8080, "
+        "10001 for a zone ingress)",
+    )
+    advertise: str = flag(
+        "--advertise",
+        default="",
+        metavar="HOST[:PORT]",
+        help="where other zones reach a zone ingress, such as a load balancer (default: its own address and port)",
     )
 
 
 def check_flags(service: str | None, described: ServiceFlags, flags: RunFlags) -> None:
     """Raise BadInput if a flag would have no effect, with or without a service."""
+    if described.advertise:
+        raise BadInput("--advertise: needs --proxy-type ingress, without SERVICE or --dataplane-file")
     if service is None:
         if any(vars(described).values()):
             raise BadInput(
@@ -141,18 +150,18 @@ def with_address(options: Options, flags: RunFlags) -> Options:
     # The Envoy of the previous runner may still have the ports.
     if not options.keep_envoy:
         inbounds = networking["inbound"] if _has_own_ports(flags) else []
-        if problems := list(_port_problems(networking["address"], inbounds, networking["outbound"])):
+        if problems := list(port_problems(networking["address"], inbounds, networking["outbound"])):
             raise Busy("; ".join(problems))
     return replace(options, resource={**options.resource, "networking": networking})
 
 
-def _port_problems(
+def port_problems(
     address: str, inbounds: Sequence[Mapping[str, Any]], outbounds: Sequence[Mapping[str, Any]]
 ) -> Iterator[str]:
     """Yield why Envoy could not have its ports. It would silently share one with another Envoy (SO_REUSEPORT)."""
     listeners = [("--listen-port", address, inbound["port"]) for inbound in inbounds]
     listeners += [("--outbound", LOOPBACK, outbound["port"]) for outbound in outbounds]
-    applications = {(LOOPBACK, inbound["servicePort"]) for inbound in inbounds}
+    applications = {(LOOPBACK, inbound.get("servicePort")) for inbound in inbounds}
     # The sockets stay open until the end, which also finds a port that two flags name.
     with contextlib.ExitStack() as sockets:
         for option, host, port in listeners:

@@ -35,6 +35,7 @@ async def api(make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPa
         RAFTMESH_DP_SERVER_INTERFACE="127.0.0.1",
         RAFTMESH_DP_SERVER_PORT=str(free_port()),
         RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER="true",
+        RAFTMESH_DP_SERVER_AUTHN_ZONE_PROXY_ZONE_TOKEN_ENABLE_ISSUER="true",
     )
     await api.mesh()
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
@@ -50,8 +51,18 @@ async def join_token(api: Api, **fields: str) -> JoinToken:
 async def start(*flags: str, port: int = 0) -> Options:
     """Return the options with the token for which the control plane has returned a bootstrap."""
     arguments = ["dp", "run", "web", "--port", "8080", "--listen-port", str(port or free_port()), *flags]
+    return await bootstrap("web", arguments)
+
+
+async def start_ingress(*flags: str) -> Options:
+    return await bootstrap(
+        None, ["dp", "run", "--proxy-type", "ingress", "--listen-port", str(free_port()), *flags]
+    )
+
+
+async def bootstrap(service: str | None, arguments: list[str]) -> Options:
     parsed = parse_flags(ServiceFlags, *arguments), parse_flags(RunFlags, *arguments)
-    options = replace(await asyncio.to_thread(complete_options, "web", *parsed), refusals_s=0)
+    options = replace(await asyncio.to_thread(complete_options, service, *parsed), refusals_s=0)
     options = replace(options, token=await Credential(options, state_file(options)).obtain())
     await fetch_bootstrap(options, "1.40.0", time.monotonic)
     return options
@@ -118,3 +129,23 @@ async def test_an_installation_needs_only_the_join_token(api: Api, tmp_path: Pat
     token = await asyncio.to_thread(token_to_install, installation, "", text)
     assert unverified_claims(token)["Name"] == "web-1"
     assert installation.discovers_replicas
+
+
+async def test_an_ingress_needs_no_file(api: Api) -> None:
+    ingress = await start_ingress("--advertise", "east.example.com:443")
+    assert unverified_claims(ingress.token)["Scope"] == ["ingress"]
+    assert ingress.resource is not None and ingress.resource["networking"]["advertisedPort"] == 443
+    with pytest.raises(BadInput, match="must be HOST or HOST:PORT"):
+        await start_ingress("--advertise", "https://east.example.com")
+
+
+async def test_the_join_token_of_an_ingress_admits_one_ingress(api: Api) -> None:
+    text = (await api.call("POST", "/tokens/ingress-join", {})).json["token"]
+    with pytest.raises(BootstrapRefused, match="is for a ZoneIngress"):
+        await start("--join-token", text)
+    with pytest.raises(BootstrapRefused, match="is for a Dataplane"):
+        await start_ingress("--join-token", (await join_token(api)).text())
+    ingress = await start_ingress("--join-token", text)
+    assert unverified_claims(ingress.token)["Scope"] == ["ingress"]
+    with pytest.raises(BootstrapRefused, match="limit of uses"):
+        await start_ingress("--join-token", text, "--name", "second")

@@ -1,0 +1,71 @@
+"""docs/howto/federation.md on separate hosts, with requests in both clusters from before they join."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.howto.pages import PAGES, UNSHARE, Step, Terminal, steps, terminal
+
+pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
+
+HOSTS = ("global", "east", "west", "edge")
+ZONES = ("east", "west")
+TRAFFIC = """
+for n in $(seq 3000); do
+  curl -s -m 20 -o /dev/null -w '%{http_code}\\n' http://127.0.0.1:10001 || true
+  sleep 0.1
+done > statuses 2>&1 &
+"""
+
+
+@pytest.fixture
+def hosts(tmp_path: Path) -> Iterator[dict[str, Terminal]]:
+    """Hosts in 10.46.0.0/24, whose bridge is in a namespace of its own."""
+    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
+        pytest.skip("needs unshare and root, to create namespaces")
+    with contextlib.ExitStack() as stack:
+        switch = stack.enter_context(terminal(tmp_path))
+        run(switch, "ip link add switch type bridge; ip link set switch up")
+        shells = {}
+        for number, name in enumerate(HOSTS, 1):
+            (tmp_path / name).mkdir()
+            shell = stack.enter_context(terminal(tmp_path / name))
+            cable = f"ip link add port{number} netns {switch.pid} type veth peer name eth0 netns {shell.pid}"
+            subprocess.run(cable.split(), check=True)
+            run(switch, f"ip link set port{number} master switch up")
+            run(shell, f"ip address add 10.46.0.{number}/24 dev eth0; ip link set eth0 up")
+            shells[name] = shell._replace(environ={"HOSTNAME": name})
+        yield shells
+
+
+def run(shell: Terminal, script: str) -> str:
+    return shell.follow(Step(script, None))
+
+
+def test_two_running_clusters_join_and_call_each_other(hosts: dict[str, Terminal]) -> None:
+    _, *parts = re.split(r"^<!-- on: (.+) -->$", (PAGES / "federation.md").read_text(), flags=re.MULTILINE)
+    for names, text in zip(parts[::2], parts[1::2], strict=True):
+        for step in steps(text):
+            printed = "".join(hosts[name].follow(step) for name in names.split())
+            for zone, token in zip(ZONES, re.findall(r"^rmj2\.\S+", printed, re.MULTILINE), strict=False):
+                hosts[zone] = hosts[zone]._replace(environ={"TOKEN": token})
+                run(hosts[zone], TRAFFIC)
+
+    token = run(hosts["west"], "raftmesh generate join-token --ingress").strip()
+    run(
+        hosts["edge"],
+        f"raftmesh dp run --proxy-type ingress --name edge --join-token {token} > edge.log 2>&1 &",
+    )
+    hosts["global"].follow(Step("raftmesh inspect zoneingresses | grep -c Online", "3\n"))
+    hosts["global"].follow(Step("raftmesh inspect dataplanes | grep -c Online", "6\n"))
+    for name in ("global", *ZONES):
+        hosts[name].follow(Step("raftmesh doctor", "…\n…0 errors, 0 warnings…\n"))
+    for zone in ZONES:
+        assert set(run(hosts[zone], "cat statuses").split()) == {"200"}

@@ -1,0 +1,165 @@
+"""A cluster joins Global with a join token."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from chaos.builders import dataplane, mesh
+from chaos.memory.store import MemoryStore
+from cp.auth.tokens import unverified_claims
+from cp.zones.link_target import link_target
+from mesh.records import LINK_STATUS
+from raftmesh.api.transport.join_token import parse_join_token
+from tests.support.cli.running import Cli
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.identity.documents import root
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.slow
+
+CLOSED_PORT = "https://127.0.0.1:1"
+BUILTIN = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
+
+
+@pytest.fixture
+async def on_global(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
+    monkeypatch.setattr("cp.zones.zone_side.CHECK_S", 0.05)
+    monkeypatch.setattr("raftmesh.cli.operations.zone_join.POLL_S", 0.05)
+    api = await make_api(
+        MemoryStore(node_id="cp-1", cluster_id="global"),
+        KUMA_MODE="global",
+        RAFTMESH_MULTIZONE_GLOBAL_KDS_AUTH_ZONE_TOKEN_ENABLE_ISSUER="true",
+        RAFTMESH_MULTIZONE_GLOBAL_KDS_TLS_ENABLED="true",
+        RAFTMESH_DEFAULTS_SKIP_MESH_CREATION="false",
+    )
+    await eventually(lambda: api.worker.live.view.list("Mesh"))
+    return api
+
+
+def kds_url(on_global: Api) -> str:
+    return f"grpcs://127.0.0.1:{on_global.worker.ports['multizone.global.kds.grpcPort']}"
+
+
+async def invite(cli: Cli, on_global: Api, zone: str = "east") -> str:
+    ran = await cli("zone", "join-token", zone, "--address", kds_url(on_global), api=on_global)
+    assert ran.status == 0, ran.err
+    return ran.out.strip()
+
+
+async def join(cli: Cli, zone: Api, token: str) -> str:
+    ran = await cli("zone", "join", token, api=zone)
+    assert ran.status == 0, ran.err
+    return ran.out
+
+
+async def refusal(cli: Cli, zone: Api, token: str, *flags: str) -> str:
+    """Return the error of a join, which must have left the cluster as it was."""
+    before = (await zone.get("/global-link")).json
+    ran = await cli("zone", "join", token, *flags, api=zone)
+    assert ran.status == 1 and token[-40:] not in ran.err
+    assert (await zone.get("/global-link")).json == before
+    return ran.err
+
+
+async def leave(zone: Api, on_global: Api, name: str = "east") -> None:
+    assert (await zone.delete("/global-link")).status == 200
+    await eventually(lambda: not on_global.worker.live.view.get("ZoneInsight", "", name).spec.is_online)
+
+
+async def test_unnamed_clusters_join_and_trust_each_other(
+    make_api: ApiFactory, on_global: Api, cli: Cli
+) -> None:
+    east = await make_api()
+    west = await make_api()
+
+    def trusted(zone: Api) -> set[str]:
+        return {trust.spec.trust_domain for trust in zone.worker.live.view.list("MeshTrust")}
+
+    for name, zone in (("east", east), ("west", west)):
+        assert (await cli("mesh", "init", api=zone)).status == 0
+        await eventually(lambda zone=zone: trusted(zone))
+        token = await invite(cli, on_global, name)
+        assert f"{name} is connected" in await join(cli, zone, token)
+    assert "west is connected" in await join(cli, west, token)
+    await eventually(lambda: len(trusted(east)) == len(trusted(west)) == 2)
+    await eventually(lambda: LINK_STATUS.get(east.worker.live.view, "east").token_renews)
+    assert not on_global.worker.live.view.list("Secret")
+
+    await leave(west, on_global, "west")
+    assert (await cli("zone", "remove", "west", api=on_global)).status == 0
+    await eventually(lambda: len(trusted(east)) == 1)
+
+
+async def test_an_interrupted_join_continues_only_in_its_cluster(
+    make_api: ApiFactory, api: Api, on_global: Api, cli: Cli
+) -> None:
+    token = parse_join_token(await invite(cli, on_global), "zone")
+    reserved = await api.call("POST", "/global-link/enrollment", {"token": token.text(), "step": "reserve"})
+    assert reserved.status == 200, reserved.text
+    assert "limit of uses" in await refusal(cli, await make_api(), token.text())
+    await join(cli, api, replace(token, addresses=(CLOSED_PORT, *token.addresses)).text())
+
+
+async def test_a_name_stays_with_a_cluster_that_is_away(
+    make_api: ApiFactory, api: Api, on_global: Api, cli: Cli
+) -> None:
+    await join(cli, api, await invite(cli, on_global))
+    await leave(api, on_global)
+    other = await make_api(KUMA_MULTIZONE_ZONE_NAME="east")
+    token = await invite(cli, on_global)
+    assert "raftmesh zone remove east" in await refusal(cli, other, token)
+    flags = ("--address", kds_url(on_global), "--skip-verify", "--yes")
+    as_administrator = await cli("zone", "join", on_global.base, *flags, api=other)
+    assert "belongs to another cluster" in as_administrator.err
+
+    assert (await cli("zone", "remove", "east", api=on_global)).status == 0
+    await eventually(lambda: not on_global.worker.live.view.get("Config", "", "zone-removal.east"))
+    await join(cli, other, token)
+
+
+async def test_a_new_join_token_replaces_a_revoked_zone_token(api: Api, on_global: Api, cli: Cli) -> None:
+    first = await invite(cli, on_global)
+    await join(cli, api, first)
+    zone_token = link_target(api.worker.config, api.worker.live.view).token
+    assert (
+        await cli("revoke", "token", "--id", unverified_claims(zone_token)["jti"], api=on_global)
+    ).status == 0
+    await eventually(lambda: not LINK_STATUS.get(api.worker.live.view, "east").connected)
+    await join(cli, api, await invite(cli, on_global))
+    assert "is revoked" in await refusal(cli, api, first)
+
+
+async def test_unusable_tokens_change_nothing(api: Api, on_global: Api, cli: Cli, tmp_path: Path) -> None:
+    text = await invite(cli, on_global)
+    token = parse_join_token(text, "zone")
+    for broken, reason in (
+        (text[:200], "incomplete or damaged"),
+        (token.credential, "not a join token"),
+        (replace(token, purpose="replica").text(), "is for a replica"),
+        (replace(token, addresses=(CLOSED_PORT,)).text(), "no replica of Global is available"),
+        (replace(token, ca_cert=root().certificate.decode()).text(), "certificate"),
+    ):
+        assert reason in await refusal(cli, api, broken)
+    assert "--prefer zone: omit" in await refusal(cli, api, text, "--prefer", "zone")
+    (tmp_path / "token").write_text(text)
+    assert (await cli("revoke", "token", "-f", str(tmp_path / "token"), api=on_global)).status == 0
+    assert "the token is revoked" in await refusal(cli, api, text)
+    assert "revoked" in (await cli("get", "tokens", api=on_global)).out
+    assert not on_global.worker.live.view.list("Zone")
+
+
+async def test_only_the_first_zone_brings_its_mesh_ca(make_api: ApiFactory, on_global: Api, cli: Cli) -> None:
+    east = await make_api()
+    other = await make_api(KUMA_MULTIZONE_ZONE_NAME="north")
+    for zone in (east, other):
+        await zone.put("/meshes/default", mesh(mtls=BUILTIN))
+        await zone.put("/meshes/default/dataplanes/web", dataplane("web"))
+        await eventually(lambda zone=zone: zone.worker.live.view.list("Secret"))
+    assert "copied to Global: Mesh default" in await join(cli, east, await invite(cli, on_global))
+    error = await refusal(cli, other, await invite(cli, on_global, "west"))
+    assert "has another CA on Global" in error and "north" in error
+    path = "/meshes/default/secrets/default.ca-builtin-cert-ca-1"
+    assert (await on_global.get(path)).json["data"] == (await east.get(path)).json["data"]

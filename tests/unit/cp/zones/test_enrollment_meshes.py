@@ -1,0 +1,71 @@
+"""The resources that a join token may write at Global."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from chaos.builders import dataplane, mesh, mesh_timeout, secret
+from chaos.stored_resources import resource, view_of
+from cp.zones.enrollment.meshes import describe, make_offer, review_offer
+from cp.zones.enrollment.messages import Offer
+from mesh.records import ENROLLED_ZONE, ZONE_PERMISSIONS
+from mesh.records.links import Enrolled
+from mesh.records.permissions import Permissions
+from tests.support.identity.documents import identity
+
+BUILTIN = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
+CA = secret("default.ca-builtin-key-ca-1", b"key")
+SIGNING_KEY = secret("dataplane-token-signing-key-default-2", b"key")
+ZONE = view_of([mesh(mtls=BUILTIN), CA, SIGNING_KEY, secret("other", b"text"), dataplane("web")])
+WEST = {"type": "Zone", "name": "west"}
+
+
+def review(on_global: list[Any], offer: Offer | None = None) -> tuple[list[str], str]:
+    result = review_offer(view_of(on_global), "east", offer or make_offer(ZONE, prefer_global=False))
+    return list(map(describe, result.copies)), "\n".join(result.conflicts)
+
+
+@pytest.mark.parametrize("on_global", [[WEST], [mesh()]], ids=["absent", "untouched"])
+def test_a_new_mesh_is_copied_with_its_ca_only(on_global: list[Any]) -> None:
+    assert review(on_global) == (["Mesh default", "Secret default/default.ca-builtin-key-ca-1"], "")
+
+
+@pytest.mark.parametrize(
+    "on_global",
+    [
+        [mesh(), WEST],
+        [mesh(routing={"localityAwareLoadBalancing": True})],
+        [replace(resource(mesh()), modified_ms=5)],
+        [mesh(), resource(identity(), is_global=True)],
+    ],
+    ids=["another-zone", "configured", "edited", "identity"],
+)
+def test_an_existing_mesh_is_never_written(on_global: list[Any]) -> None:
+    copies, conflicts = review(on_global)
+    assert not copies and "differs on Global in mtls" in conflicts
+    assert review(on_global, make_offer(ZONE, prefer_global=True)) == ([], "")
+
+
+def test_proxies_do_not_switch_to_an_identity_of_global_unasked() -> None:
+    offer = make_offer(view_of([mesh(), dataplane("web")]), prefer_global=False)
+    assert "would switch at once" in review([mesh(), resource(identity(), is_global=True)], offer)[1]
+
+
+@pytest.mark.parametrize("document", [SIGNING_KEY, mesh_timeout("slow"), secret("any", b"x", mesh=""), WEST])
+def test_other_resources_are_refused(document: dict[str, Any]) -> None:
+    copies, conflicts = review([], Offer((mesh(), document)))
+    assert copies == ["Mesh default"] and "cannot be written with a join token" in conflicts
+
+
+def test_the_permissions_of_the_zone_apply() -> None:
+    copies, conflicts = review([ZONE_PERMISSIONS.resource(Permissions(meshes=("shop",)), "east")])
+    assert not copies and "not allowed in the mesh default" in conflicts
+
+
+def test_a_trust_domain_belongs_to_one_zone() -> None:
+    domain = "default.0123abcd.cluster.mesh.local"
+    west = ENROLLED_ZONE.resource(Enrolled((domain,)), "west")
+    assert "belongs to zone west" in review([west], Offer(trust_domains=frozenset({domain})))[1]
