@@ -27,6 +27,7 @@ from raftstore.types import (
     Txn,
 )
 from tests.support.process.cluster import DEADLINE_S, Cluster, StoreProcess
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.process
 
@@ -280,7 +281,8 @@ async def test_a_follower_that_was_away_for_long_gets_a_snapshot(tmp_path: Path)
             outcome = await store.submit(put(f"w{number}", b"x" * 2000))
         away.start()
         assert len(await names(away.store, outcome.index)) == 401
-        assert "installed the snapshot at" in away.log()
+        # The state can be read a moment before that is logged.
+        await eventually(lambda: "installed the snapshot at" in away.log(), "the snapshot is logged")
         await cluster.caught_up()
         away.kill()
         away.start()  # and it starts from what it was sent
