@@ -111,7 +111,7 @@ async def test_a_request_to_join_is_short_json(make_api: ApiFactory) -> None:
     """It needs no user, and to read YAML takes long."""
     api = await make_api()
     headers = {"Content-Type": "application/yaml"}
-    for body, status in ((b"a: 1", 400), (b'{"a": "%b"}' % (b"x" * JOIN_BYTES_MAX), 413)):
+    for body, status in ((b"a: 1", 400), (b"[]", 400), (b'{"a": "%b"}' % (b"x" * JOIN_BYTES_MAX), 413)):
         async with api.session.post(f"{api.base}/cluster/join", data=body, headers=headers) as response:
             assert response.status == status
 

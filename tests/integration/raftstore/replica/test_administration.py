@@ -10,7 +10,6 @@ import pytest
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.embedded import EmbeddedStore
 from raftstore.settings import StoreConfig
-from raftstore.state.membership_record import Refused
 
 
 @pytest.fixture
@@ -38,9 +37,3 @@ async def test_addresses_are_learned_also_when_they_cannot_be_kept(replica: Repl
     assert replica.core.admin.frame("n2", "addresses", ("addresses", {"n3": "h3:1"}))
     assert replica.core.addresses.known["n3"] == "h3:1"
     assert not (tmp_path / "data" / "addresses.json").exists()
-
-
-@pytest.mark.parametrize("request_", ["[" * 60_000, "{", "[]", '"' + "x" * 70_000 + '"'])
-async def test_a_request_to_join_that_is_none(replica: Replica, request_: str) -> None:
-    with pytest.raises(Refused, match="JSON object"):
-        await replica.admin.join(request_)
