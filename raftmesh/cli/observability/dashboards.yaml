@@ -1,10 +1,18 @@
-# The dashboards, from which grafana.py makes Grafana's JSON. In queries, {NAME stands for {selectors[NAME].
+# The dashboards, from which grafana.py makes Grafana's JSON. In queries, {NAME stands for {selectors[NAME],
+# and @NAME for expressions[NAME].
 # Each dashboard opens with `problems`: numbers that are red unless they are 0.
 selectors:
   CP: job="raftmesh", control_plane=~"$control_plane"
   MESH: job="raftmesh", control_plane=~"$control_plane", mesh="$mesh"
+  # A call is an HTTP request or a TCP connection. mesh_traffic_errors_total counts the failures of both.
+  CALLS: __name__=~"mesh_traffic_(requests|connections)_total", job="raftmesh", control_plane=~"$control_plane", mesh="$mesh"
   SERVICE: job="raftmesh-proxies", control_plane=~"$control_plane", mesh="$mesh", service="$service"
   PROXY: job="raftmesh-proxies", control_plane=~"$control_plane", mesh="$mesh", dataplane="$dataplane"
+expressions:
+  # The service of a pod is NAME_NAMESPACE_svc_PORT, but its MeshService is a destination with a name and a namespace.
+  POD_SERVICE: >-
+    label_replace(label_replace(label_replace(vector(1), "tag", "$service", "", ""),
+    "destination", "$1", "tag", "(.+)_.+_svc.*"), "destination_namespace", "$1", "tag", ".+_(.+)_svc.*")
 dashboards:
   mesh:
     title: Mesh
@@ -12,30 +20,44 @@ dashboards:
     variables:
       mesh: mesh_dataplanes{CP}
     problems:
-      Failed requests per second: sum(rate(mesh_traffic_errors_total{MESH}[$__rate_interval]))
+      Failed calls per second, as callers see them: sum(rate(mesh_traffic_errors_total{MESH}[$__rate_interval]))
+      Failed calls per second, as destinations see them: >-
+        sum(rate(mesh_traffic_inbound_failures_total{MESH}[$__rate_interval])) or 0 * sum(mesh_traffic_errors_total{MESH})
       Proxies that reject configuration: count(count by (control_plane, dataplane) (xds_resources_rejected{MESH})) or 0 * max(mesh_dataplanes{MESH})
     graphs:
-    - title: Requests by destination
-      unit: reqps
+    - title: Requests and new TCP connections by destination
+      unit: ops
       queries:
-        "{{destination}}": topk(20, sum by (destination) (rate(mesh_traffic_requests_total{MESH}[$__rate_interval])))
+        "{{destination}} {{destination_namespace}}": topk(20, sum by (destination, destination_namespace) (rate({CALLS}[$__rate_interval])))
     - title: Error rate
       unit: percentunit
       queries:
-        "{{source}} → {{destination}}": >-
-          topk(20, sum by (source, destination) (rate(mesh_traffic_errors_total{MESH}[$__rate_interval]))
-          / (sum by (source, destination) (rate(mesh_traffic_requests_total{MESH}[$__rate_interval])) > 0))
-    - title: Requests by zone
-      unit: reqps
+        "{{source}} → {{destination}} {{destination_namespace}}": >-
+          topk(20, sum by (source, destination, destination_namespace) (rate(mesh_traffic_errors_total{MESH}[$__rate_interval]))
+          / (sum by (source, destination, destination_namespace) (rate({CALLS}[$__rate_interval])) > 0))
+    - title: Failures that callers see
+      unit: ops
+      empty: No failures reported
       queries:
-        "{{source_zone}} → {{destination_zone}}": sum by (source_zone, destination_zone) (rate(mesh_traffic_requests_total{MESH}[$__rate_interval]))
+        "{{destination}} {{destination_namespace}} ({{reason}})": topk(20, sum by (destination, destination_namespace, reason) (rate(mesh_traffic_failures_total{MESH}[$__rate_interval])))
+    # If a TCP application refuses a connection, the caller's proxy only sees that the connection ends.
+    - title: Failures that destinations see
+      unit: ops
+      empty: No failures reported
+      queries:
+        "{{service}} ({{reason}})": topk(20, sum by (service, reason) (rate(mesh_traffic_inbound_failures_total{MESH}[$__rate_interval])))
+    - title: Requests and new TCP connections by zone
+      unit: ops
+      queries:
+        "{{source_zone}} → {{destination_zone}}": sum by (source_zone, destination_zone) (rate({CALLS}[$__rate_interval]))
     - title: Open requests and TCP connections
       queries:
-        "{{destination}} ({{protocol}})": topk(20, sum by (destination, protocol) (mesh_traffic_active{MESH}))
+        "{{destination}} {{destination_namespace}} ({{protocol}})": topk(20, sum by (destination, destination_namespace, protocol) (mesh_traffic_active{MESH}))
     - title: Dataplanes
       queries:
         "{{control_plane}}": max by (control_plane) (mesh_dataplanes{MESH})
     - title: Minimum remaining proxy certificate lifetime
+      empty: No proxy certificates reported
       unit: percentunit
       queries:
         "{{control_plane}}": min by (control_plane) (certificate_proxy_remaining_ratio{MESH})
@@ -47,23 +69,31 @@ dashboards:
       service: up{job="raftmesh-proxies", control_plane=~"$control_plane", mesh="$mesh"}
     problems:
       Proxies down: sum(1 - up{SERVICE})
-      Failed requests per second, as callers see them: sum(rate(mesh_traffic_errors_total{MESH, destination="$service"}[$__rate_interval]))
+      Failed calls per second, as callers see them: >-
+        sum(rate(mesh_traffic_errors_total{MESH, destination="$service"}[$__rate_interval])
+        or (rate(mesh_traffic_errors_total{MESH}[$__rate_interval]) and on (destination, destination_namespace) @POD_SERVICE))
     graphs:
-    - title: Requests by caller
-      unit: reqps
+    - title: Requests and new TCP connections by caller
+      unit: ops
       queries:
-        "{{source}}": sum by (source) (rate(mesh_traffic_requests_total{MESH, destination="$service"}[$__rate_interval]))
-        "{{source}}, failed": sum by (source) (rate(mesh_traffic_errors_total{MESH, destination="$service"}[$__rate_interval]))
-    - title: Requests to other services
-      unit: reqps
+        "{{source}}": >-
+          sum by (source) (rate({CALLS, destination="$service"}[$__rate_interval])
+          or (rate({CALLS}[$__rate_interval]) and on (destination, destination_namespace) @POD_SERVICE))
+        "{{source}} (failed)": >-
+          sum by (source) (rate(mesh_traffic_errors_total{MESH, destination="$service"}[$__rate_interval])
+          or (rate(mesh_traffic_errors_total{MESH}[$__rate_interval]) and on (destination, destination_namespace) @POD_SERVICE))
+    - title: Requests and new TCP connections to other services
+      unit: ops
       queries:
-        "{{destination}}": sum by (destination) (rate(mesh_traffic_requests_total{MESH, source="$service"}[$__rate_interval]))
-        "{{destination}}, failed": sum by (destination) (rate(mesh_traffic_errors_total{MESH, source="$service"}[$__rate_interval]))
+        "{{destination}} {{destination_namespace}}": sum by (destination, destination_namespace) (rate({CALLS, source=~"$service(_.+_svc)?"}[$__rate_interval]))
+        "{{destination}} {{destination_namespace}} (failed)": sum by (destination, destination_namespace) (rate(mesh_traffic_errors_total{MESH, source=~"$service(_.+_svc)?"}[$__rate_interval]))
     - title: Application responses
+      empty: No HTTP requests reported
       unit: reqps
       queries:
         "{{envoy_response_code}}": sum by (envoy_response_code) (rate(envoy_cluster_upstream_rq{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval]))
     - title: Application latency
+      empty: No HTTP requests reported
       unit: ms
       queries:
         p50: histogram_quantile(0.5, sum by (le) (rate(envoy_cluster_upstream_rq_time_bucket{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval])))
@@ -156,9 +186,11 @@ dashboards:
       queries:
         "{{code}}": sum by (code) (rate(api_server_http_request_duration_seconds_count{CP}[$__rate_interval]))
     - title: Connected zones
+      empty: No zone links
       queries:
         "{{zone}}": max by (zone) (zone_link_connected{CP})
     - title: Zone sync lag
+      empty: No zone links
       unit: s
       queries:
         "{{zone}}": max by (zone) (zone_link_lag_seconds{CP})
@@ -170,7 +202,7 @@ dashboards:
       unit: s
       queries:
         "{{instance}}": min by (instance) (certificate_file_expiration_timestamp_seconds{CP}) - time()
-        "CA of {{mesh}}": min by (mesh) (certificate_authority_expiration_timestamp_seconds{CP}) - time()
+        "CA {{mesh}} {{backend}}": min by (mesh, backend) (certificate_authority_expiration_timestamp_seconds{CP}) - time()
         "token of a {{type}}": min by (type) (token_expiration_timestamp_seconds{CP}) - time()
     - title: Worker CPU
       unit: percentunit

@@ -32,11 +32,18 @@ _LINKS = {
 
 
 class _Graph(msgspec.Struct, forbid_unknown_fields=True):
-    """queries: by their legend."""
+    """A time series panel.
+
+    Attributes:
+        queries: PromQL expressions, by their legend.
+        unit: The ID of a Grafana unit.
+        empty: The text that is shown if no query has a result.
+    """
 
     title: str
     queries: dict[str, str]
     unit: str = "short"
+    empty: str = "No data"
 
 
 class _Dashboard(msgspec.Struct, forbid_unknown_fields=True):
@@ -52,7 +59,10 @@ class _Dashboard(msgspec.Struct, forbid_unknown_fields=True):
 def dashboards() -> dict[str, Json]:
     """Return the dashboards by name."""
     text = files(__package__).joinpath("dashboards.yaml").read_text("utf-8")
-    for name, selector in load(text)["selectors"].items():
+    abbreviations = load(text)
+    for name, expression in abbreviations["expressions"].items():
+        text = text.replace("@" + name, expression)
+    for name, selector in abbreviations["selectors"].items():
         text = text.replace("{" + name, "{" + selector)
     declared = msgspec.convert(load(text)["dashboards"], dict[str, _Dashboard])
     return {name: _dashboard(name, each) for name, each in declared.items()}
@@ -121,7 +131,10 @@ def _graphs(graphs: list[_Graph]) -> Iterator[Json]:
                 "w": width,
                 "h": _GRAPH_ROWS,
             },
-            "fieldConfig": {"defaults": {"unit": graph.unit, "min": 0}, "overrides": []},
+            "fieldConfig": {
+                "defaults": {"unit": graph.unit, "min": 0, "noValue": graph.empty},
+                "overrides": [],
+            },
             "targets": [
                 {"refId": chr(ord("A") + position), "expr": query, "legendFormat": legend}
                 for position, (legend, query) in enumerate(graph.queries.items())

@@ -177,7 +177,9 @@ def queries(directory: Path) -> Iterator[str]:
             )
         for target in (target for panel in dashboard["panels"] for target in panel["targets"]):
             found.append(target["expr"])
-            yield with_labels(target["expr"], re.findall(r"{{(\w+)}}", target.get("legendFormat", "")))
+            legend = re.findall(r"{{(\w+)}}", target.get("legendFormat", ""))
+            # Only Kubernetes has namespaces; test_dashboard_values.py covers them.
+            yield with_labels(target["expr"], [name for name in legend if name != "destination_namespace"])
     for group in yaml.safe_load((directory / "prometheus" / "alerts.yaml").read_text())["groups"]:
         for rule in group["rules"]:
             labels = re.findall(r"\$labels\.(\w+)", str(rule["annotations"]))
@@ -220,6 +222,11 @@ async def test_every_query_has_data_and_faults_fire_alerts(world: World, tmp_pat
     await world.put(
         policy("MeshTimeout", {"targetRef": {"kind": "Dataplane", "name": "web"}, "rules": rules})
     )
+    # The panels of failures need some.
+    abort = {"http": [{"abort": {"httpStatus": 500, "percentage": 30}}]}
+    sidecars = {"kind": "Mesh", "proxyTypes": ["Sidecar"]}
+    callers = [{"targetRef": {"kind": "Mesh"}, "default": abort}]
+    await world.put(policy("MeshFaultInjection", {"targetRef": sidecars, "from": callers}))
     every = list(dict.fromkeys(queries(tmp_path)))
     assert len(every) > 80
     await world.until_data(*every)
