@@ -123,8 +123,9 @@ def of_request(logged: Logged, *, is_last_hop: bool, is_inbound: bool = False) -
     # At an inbound, such a request is not that of a caller with a proxy, which would have rejected it.
     if reason is None and not is_inbound and 400 <= status < 500 and logged.details.startswith(_UNACCEPTABLE):
         reason = Reason.REQUEST_REJECTED
-    if reason is None and has_left and status:  # Envoy then infers the gRPC status UNKNOWN
-        grpc = None if grpc is None else 1
+    # A 5xx is a failure even if the caller has left: many clients do not read the body of an error.
+    if reason is None and has_left and 0 < status < 500:
+        grpc = None if grpc is None else 1  # CANCELLED, where Envoy infers UNKNOWN
     elif reason is None and not status:
         reason = Reason.CANCELLED if has_left or is_inbound else Reason.UNKNOWN
     elif reason is None and (status >= 500 or grpc in _GRPC_ERRORS) and not 400 <= status < 500:

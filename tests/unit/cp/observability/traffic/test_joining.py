@@ -221,3 +221,10 @@ def test_a_circuit_breaker_that_interrupts_the_handshake_is_no_tls_failure() -> 
     details = "TLS_error:|268435589:SSL_routines:OPENSSL_internal:CONNECTION_REJECTED:TLS_error_end"
     logged = Logged.parse("0", "-", "UO", "0", details)
     assert of_handshake(logged, logged.details) is None
+
+
+@pytest.mark.parametrize(("status", "errors"), [(500, {"application-error": 15}), (200, {})])
+def test_the_status_decides_if_the_caller_leaves_before_the_body(status: int, errors: dict[str, int]) -> None:
+    zone = Zone()
+    zone.count(web=sent(API, 15, status=status, flags="DC", details="downstream_remote_disconnect"))
+    assert reasons(calls(zone)["web api"]) == errors
