@@ -21,13 +21,19 @@ from xds.envoy.proxies.precompute import ConfigTooLarge
 
 log = logging.getLogger(__name__)
 
+PROBLEM_JSON = "application/problem+json"
 REQUEST_ID = web.RequestKey("request_id", str)  # of a write: the client's, or a generated one
 
 
 def to_response(error: Exception, request: web.Request) -> web.Response:
     """Return the response to a request that failed with `error`."""
     problem = to_problem(error, request)
-    return error_response(problem.body(), problem.status, problem.headers)
+    response = error_response(problem.body(), problem.status, problem.headers)
+    # Clients generated from Kuma's OpenAPI file recognize a 404 only with this type. The weight is ignored,
+    # because Kong's Terraform provider requires the type, but lists it with q=0 (ADR 198).
+    if any(PROBLEM_JSON in accepted.lower() for accepted in request.headers.getall("Accept", ())):
+        response.content_type = PROBLEM_JSON
+    return response
 
 
 def to_problem(error: Exception, request: web.Request) -> Problem:

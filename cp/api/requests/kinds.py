@@ -28,6 +28,9 @@ def expect_kind(plural: str, scope: str, path: str) -> Kind:
             raise Problem(410, "Gone", removed.detail)
         close = difflib.get_close_matches(plural, [k.path for k in KINDS.values() if k.path], n=1)
         hint = f"; did you mean {close[0]}?" if close else ""
+        # Kong Mesh has this kind, and so its Terraform provider offers it.
+        if plural == "accessaudits":
+            hint = "; remove the AccessAudit: the audit log is always on, see `raftmesh docs security/audit`"
         raise Problem(404, "Not Found", f"unknown path: {path}: unknown kind {plural!r}{hint}")
     if kind.scope == scope:
         return kind
