@@ -13,6 +13,8 @@ DOCS = ROOT / "docs"
 LOGO = ROOT / "cp/ui/logo.svg"
 # Pages that convention keeps at the top of the repository.
 TOP_PAGES = {path.name: path for path in ROOT.glob("*.md") if path.name != "README.md"}
+# Factors for the search score, by folder: most readers look for instructions, not for internals (ADR 198).
+SEARCH_BOOSTS = {"start": 2, "howto": 2, "design": 0.5, "development": 0.3, "adr": 0.1}
 
 
 def on_config(config: Any) -> None:
@@ -30,10 +32,12 @@ def on_files(files: Any, config: Any) -> None:
 
 
 def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
-    """Keep decision records out of the search, and adjust links to the pages from the top of the repository."""
+    """Set the rank of a page in the search, and adjust links to the pages from the top of the repository."""
     # The records would crowd out the current pages. Their titles can still be found, through their index.
     if re.match(r"adr/\d", page.file.src_uri):
         page.meta["search"] = {"exclude": True}
+    elif boost := SEARCH_BOOSTS.get(page.file.src_uri.partition("/")[0]):
+        page.meta["search"] = {"boost": boost}
     up = "../" * page.file.src_uri.count("/")
     return re.sub(rf"\]\({re.escape(up)}\.\./(?={'|'.join(TOP_PAGES)})", f"]({up}", markdown)
 
