@@ -214,6 +214,7 @@ class ZoneSide:
         secure = sorted(url for url in urls[:REPLICAS_MAX] if GlobalAddress(url).is_secure)
         if secure and secure != GLOBAL_REPLICAS.get(self._live.view):
             await self._keep(GLOBAL_REPLICAS.document(secure), "the replicas of Global have changed")
+            log.info("the replicas of Global are %s", ", ".join(secure))
 
     async def _keep(self, document: Mapping[str, str], cause: str) -> None:
         """Write a secret or record of the link. The link also works without it, so a failure is only logged."""

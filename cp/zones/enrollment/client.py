@@ -24,7 +24,7 @@ async def request_enrollment(token: JoinToken, request: Request) -> tuple[Respon
     try:
         tls = ssl.create_default_context(cadata=token.ca_cert)
     except (ssl.SSLError, TypeError):
-        raise CannotEnroll("the CA certificate in the join token is damaged; copy the token again") from None
+        raise CannotEnroll("the CA certificate in the join token is corrupt; copy the token again") from None
     # With an operator's own certificate, the token may pin an intermediate CA.
     tls.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     headers = {"Authorization": f"Bearer {token.credential}"}

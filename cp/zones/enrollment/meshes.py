@@ -23,7 +23,7 @@ from mesh.documents.codec import DEFAULT_MESH, decode, to_document
 from mesh.documents.federation import KINDS_TO_RENAME
 from mesh.kinds.mesh import Mesh
 from mesh.kinds.security.meshidentity import origin_of
-from mesh.kinds.security.rollout import rollout_of
+from mesh.kinds.security.rollout import RECORD, rollout_of
 from mesh.proxies.identity import is_cluster_domain
 from mesh.reader import Reader
 from mesh.records import ENROLLED_ZONE, GLOBAL_LINK
@@ -117,6 +117,9 @@ def _is_part_of(mesh: Resource[Mesh], resource: Resource) -> bool:
     """Return whether a resource in a mesh is copied to Global together with that mesh."""
     if resource.kind != "Secret":
         return resource.kind in KINDS_TO_RENAME
+    # The control plane acts on these Secrets, so a reference from the Mesh must not bring them in.
+    if resource.name == RECORD or resource.name.startswith("dataplane-token-"):
+        return False
     if any(name == resource.name for _, name in secret_references(mesh)):
         return True
     ca_prefixes = (f"{mesh.name}.ca-builtin-", f"{mesh.name}.ca-external-")

@@ -44,14 +44,18 @@ from raftmesh.cli.parameters import FILE, output_option, pass_flags
 from raftmesh.cli.processes import dp_host
 from raftmesh.cli.processes.dp_access import with_control_plane
 from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
-from raftmesh.cli.processes.dp_ingress import (
+from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
+from raftmesh.cli.processes.dp_service import (
+    ServiceFlags,
+    check_flags,
+    dataplane_of,
     describes_ingress,
     ingress_of,
     log_ingress_address,
+    log_ports,
+    with_address,
     with_ingress_address,
 )
-from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
-from raftmesh.cli.processes.dp_service import ServiceFlags, check_flags, dataplane_of, log_ports, with_address
 from raftmesh.cli.processes.dp_variables import read_variables, with_variables
 from raftmesh.version import BASED_ON_KUMA, PRODUCT, version
 

@@ -15,13 +15,13 @@ from tests.support.howto.pages import PAGES, UNSHARE, Step, Terminal, steps, ter
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
 
-HOSTS = ("global", "east", "west", "edge")
+HOSTS = ("global", "east", "west", "edge", "spare")
 ZONES = ("east", "west")
 TRAFFIC = """
 for n in $(seq 3000); do
-  curl -s -m 20 -o /dev/null -w '%{http_code}\\n' http://127.0.0.1:10001 || true
+  curl -s -m 20 -o /dev/null -w '%{http_code}\\n' http://127.0.0.1:$PORT || true
   sleep 0.1
-done > statuses 2>&1 &
+done >> statuses 2>&1 &
 """
 
 
@@ -49,6 +49,22 @@ def run(shell: Terminal, script: str) -> str:
     return shell.follow(Step(script, None))
 
 
+def lose_the_first_replica_of_global(hosts: dict[str, Terminal]) -> None:
+    """Zones continue with replicas that did not exist when their join tokens were created."""
+    (token,) = re.findall(r"^rmj2\.\S+", run(hosts["global"], "raftmesh cluster token"), re.MULTILINE)
+    for name in ("edge", "spare"):
+        run(hosts[name], f"RAFTMESH_RAFT_DATA_DIR=data raftmesh cp run --join {token} > cp.log 2>&1 &")
+    for zone in ZONES:
+        hosts[zone].follow(
+            Step("grep 'replicas of Global' cp.log | tail -n 1 | grep -o grpcs | wc -l", "3\n")
+        )
+    hosts["global"].follow(Step("raftmesh cluster members | grep ' yes ' | grep -cv observer", "3\n"))
+    run(hosts["global"], "ip link set eth0 down")
+    hosts["spare"].follow(Step("raftmesh mesh init --mesh later > /dev/null && echo written", "written\n"))
+    for zone in ZONES:
+        hosts[zone].follow(Step("raftmesh get meshes | grep -c later", "1\n"))
+
+
 def test_two_running_clusters_join_and_call_each_other(hosts: dict[str, Terminal]) -> None:
     _, *parts = re.split(r"^<!-- on: (.+) -->$", (PAGES / "federation.md").read_text(), flags=re.MULTILINE)
     for names, text in zip(parts[::2], parts[1::2], strict=True):
@@ -56,7 +72,7 @@ def test_two_running_clusters_join_and_call_each_other(hosts: dict[str, Terminal
             printed = "".join(hosts[name].follow(step) for name in names.split())
             for zone, token in zip(ZONES, re.findall(r"^rmj2\.\S+", printed, re.MULTILINE), strict=False):
                 hosts[zone] = hosts[zone]._replace(environ={"TOKEN": token})
-                run(hosts[zone], TRAFFIC)
+                run(hosts[zone], f"PORT=10001{TRAFFIC}")
 
     token = run(hosts["west"], "raftmesh generate join-token --ingress").strip()
     run(
@@ -67,5 +83,10 @@ def test_two_running_clusters_join_and_call_each_other(hosts: dict[str, Terminal
     hosts["global"].follow(Step("raftmesh inspect dataplanes | grep -c Online", "6\n"))
     for name in ("global", *ZONES):
         hosts[name].follow(Step("raftmesh doctor", "…\n…0 errors, 0 warnings…\n"))
+
+    run(hosts["east"], f"PORT=10003{TRAFFIC}")
+    run(hosts["west"], f"PORT=10002{TRAFFIC}")
+    run(hosts["east"], "raftmesh mesh rotate-ca --identity main --yes")
+    lose_the_first_replica_of_global(hosts)
     for zone in ZONES:
         assert set(run(hosts[zone], "cat statuses").split()) == {"200"}

@@ -10,8 +10,12 @@ import pytest
 from chaos.builders import dataplane, mesh
 from chaos.memory.store import MemoryStore
 from cp.auth.tokens import unverified_claims
+from cp.enrollment.join_tokens import CannotEnroll
+from cp.zones.enrollment.client import request_enrollment
+from cp.zones.enrollment.messages import Offer, Request
 from cp.zones.link_target import link_target
-from mesh.records import LINK_STATUS
+from dp.ports import free_port
+from mesh.records import GLOBAL_REPLICAS, LINK_STATUS
 from raftmesh.api.transport.join_token import parse_join_token
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
@@ -31,6 +35,7 @@ async def on_global(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Ap
     api = await make_api(
         MemoryStore(node_id="cp-1", cluster_id="global"),
         KUMA_MODE="global",
+        RAFTMESH_MULTIZONE_GLOBAL_KDS_GRPC_PORT=str(free_port()),
         RAFTMESH_MULTIZONE_GLOBAL_KDS_AUTH_ZONE_TOKEN_ENABLE_ISSUER="true",
         RAFTMESH_MULTIZONE_GLOBAL_KDS_TLS_ENABLED="true",
         RAFTMESH_DEFAULTS_SKIP_MESH_CREATION="false",
@@ -43,8 +48,8 @@ def kds_url(on_global: Api) -> str:
     return f"grpcs://127.0.0.1:{on_global.worker.ports['multizone.global.kds.grpcPort']}"
 
 
-async def invite(cli: Cli, on_global: Api, zone: str = "east") -> str:
-    ran = await cli("zone", "join-token", zone, "--address", kds_url(on_global), api=on_global)
+async def invite(cli: Cli, on_global: Api, zone: str = "east", *flags: str) -> str:
+    ran = await cli("zone", "join-token", zone, *flags, api=on_global)
     assert ran.status == 0, ran.err
     return ran.out.strip()
 
@@ -86,6 +91,7 @@ async def test_unnamed_clusters_join_and_trust_each_other(
     assert "west is connected" in await join(cli, west, token)
     await eventually(lambda: len(trusted(east)) == len(trusted(west)) == 2)
     await eventually(lambda: LINK_STATUS.get(east.worker.live.view, "east").token_renews)
+    await eventually(lambda: GLOBAL_REPLICAS.get(east.worker.live.view) == [kds_url(on_global)])
     assert not on_global.worker.live.view.list("Secret")
 
     await leave(west, on_global, "west")
@@ -96,11 +102,13 @@ async def test_unnamed_clusters_join_and_trust_each_other(
 async def test_an_interrupted_join_continues_only_in_its_cluster(
     make_api: ApiFactory, api: Api, on_global: Api, cli: Cli
 ) -> None:
-    token = parse_join_token(await invite(cli, on_global), "zone")
-    reserved = await api.call("POST", "/global-link/enrollment", {"token": token.text(), "step": "reserve"})
+    token = await invite(
+        cli, on_global, "east", "--address=grpcs://127.0.0.1:1", f"--address={kds_url(on_global)}"
+    )
+    reserved = await api.call("POST", "/global-link/enrollment", {"token": token, "step": "reserve"})
     assert reserved.status == 200, reserved.text
-    assert "limit of uses" in await refusal(cli, await make_api(), token.text())
-    await join(cli, api, replace(token, addresses=(CLOSED_PORT, *token.addresses)).text())
+    assert "limit of uses" in await refusal(cli, await make_api(), token)
+    await join(cli, api, token)
 
 
 async def test_a_name_stays_with_a_cluster_that_is_away(
@@ -163,3 +171,12 @@ async def test_only_the_first_zone_brings_its_mesh_ca(make_api: ApiFactory, on_g
     assert "has another CA on Global" in error and "north" in error
     path = "/meshes/default/secrets/default.ca-builtin-cert-ca-1"
     assert (await on_global.get(path)).json["data"] == (await east.get(path)).json["data"]
+
+
+async def test_a_mesh_cannot_use_the_files_of_replicas(on_global: Api, cli: Cli) -> None:
+    conf = {"cert": {"file": "/etc/mesh/ca.pem"}, "key": {"file": "/etc/mesh/ca.key"}}
+    offer = Offer((mesh("shop", mtls={"backends": [{"name": "ca-1", "type": "provided", "conf": conf}]}),))
+    token = parse_join_token(await invite(cli, on_global), "zone")
+    with pytest.raises(CannotEnroll, match="an administrator must apply it"):
+        await request_enrollment(token, Request("join", "k" * 32, offer))
+    assert not on_global.worker.live.view.list("Zone")

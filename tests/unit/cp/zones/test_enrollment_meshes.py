@@ -60,6 +60,14 @@ def test_other_resources_are_refused(document: dict[str, Any]) -> None:
     assert copies == ["Mesh default"] and "cannot be written with a join token" in conflicts
 
 
+@pytest.mark.parametrize("name", ["identity-transition", "dataplane-token-signing-public-key-default-1"])
+def test_a_mesh_cannot_bring_the_secrets_of_the_control_plane(name: str) -> None:
+    conf = {"cert": {"secret": name}, "key": {"secret": "key"}}
+    provided = mesh(mtls={"backends": [{"name": "ca-1", "type": "provided", "conf": conf}]})
+    copies, conflicts = review([], Offer((provided, secret(name, b"text"), secret("key", b"text"))))
+    assert copies == ["Mesh default", "Secret default/key"] and name in conflicts
+
+
 def test_the_permissions_of_the_zone_apply() -> None:
     copies, conflicts = review([ZONE_PERMISSIONS.resource(Permissions(meshes=("shop",)), "east")])
     assert not copies and "not allowed in the mesh default" in conflicts
