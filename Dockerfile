@@ -25,9 +25,9 @@ FROM ${BASE}
 LABEL org.opencontainers.image.title="raftmesh" \
       org.opencontainers.image.description="A service-mesh control plane for Envoy that needs no database" \
       org.opencontainers.image.licenses="Apache-2.0"
-# The init container redirects a pod's traffic with iptables.
-RUN command -v iptables-restore >/dev/null \
- || { apt-get update && apt-get install -y --no-install-recommends iptables && rm -rf /var/lib/apt/lists/*; }
+# The init container redirects a pod's traffic with iptables. The Compose overlay also needs `ip`.
+RUN command -v iptables-restore >/dev/null && command -v ip >/dev/null \
+ || { apt-get update && apt-get install -y --no-install-recommends iptables iproute2 && rm -rf /var/lib/apt/lists/*; }
 RUN useradd --system --uid 5678 --home-dir /var/lib/raftmesh --create-home raftmesh \
  && install -d -o raftmesh /certs /tokens
 COPY --from=build /opt/raftmesh /opt/raftmesh

@@ -5,7 +5,7 @@
 #   docker compose -f compose/cluster-3.yml --profile chaos run --rm chaos
 #   docker compose -f compose/cluster-3.yml down --volumes
 #
-# docs/start/compose.md has examples. The API (HTTPS) is on ports 5682, 15682 and 25682 of this machine; to use
+# docs/development/containers.md has examples. The API (HTTPS) is on ports 5682, 15682 and 25682 of this machine; to use
 # others, set RAFTMESH_PORT_1 and so on.
 # Replicas communicate only over the network `peers`, so that a fault can disconnect them from each
 # other, but not from their clients.

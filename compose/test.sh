@@ -91,7 +91,7 @@ say "started $topology"
 faults=()
 for fault in ${FAULT:-}; do faults+=(--fault "$fault"); done
 status=0
-# The same command as in docs/start/compose.md; it uses Docker from inside a container.
+# The same command as in docs/development/containers.md; it uses Docker from inside a container.
 "${compose[@]}" --profile "$injector" run --rm -T "$injector" --seconds "${SECONDS_EACH:-3}" "${faults[@]}" || status=$?
 if ((status)); then
     mapfile -t replicas < <("${compose[@]}" config --services | grep -E '^(cp|global|zone)-')

@@ -6,16 +6,23 @@ containers that take the names by which replicas find each other.
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 
 from chaos import fault_proxy
-from chaos.containers.docker_api import EngineError
-from chaos.containers.rig import DATA_DIR, Containers, Place, python_command
+from chaos.containers.rig import DATA_DIR, Containers, python_command
 from chaos.workload.fault_effects import noticed
 from chaos.workload.trial import Fault
+from raftmesh.compose.faults import (
+    Place,
+    disconnect_leader,
+    kill_all,
+    kill_leader,
+    kill_two,
+    killed,
+    pause_leader,
+    rolling_restart,
+)
 
 RAFT_PORT = "5683"
 RAFT_NAMES = "raft-"  # the host name by which a replica's peers find it
@@ -27,80 +34,12 @@ DELAY, RATE, RESETS = ("--delay", "0.04"), ("--bytes-per-s", "100000"), ("--rese
 
 
 @asynccontextmanager
-async def killed(rig: Containers, victims: Iterable[str]) -> AsyncIterator[None]:
-    victims = list(victims)
-    await asyncio.gather(*(rig.act(name, "kill") for name in victims))
-    try:
-        yield
-    finally:
-        await asyncio.gather(*(rig.act(name, "start") for name in victims))
-
-
-@asynccontextmanager
-async def kill_leader(rig: Containers) -> AsyncIterator[None]:
-    async with killed(rig, [await rig.leader()]):
-        yield
-
-
-@asynccontextmanager
-async def kill_two(rig: Containers) -> AsyncIterator[None]:
-    leader = await rig.leader()
-    other = next(name for name in await rig.voters() if name != leader)
-    async with killed(rig, [leader, other]):
-        yield
-
-
-@asynccontextmanager
 async def kill_observer(rig: Containers) -> AsyncIterator[None]:
     async with killed(rig, (await rig.observers())[:1]):
         yield
 
 
-@asynccontextmanager
-async def kill_all(rig: Containers) -> AsyncIterator[None]:
-    async with killed(rig, rig.replicas):
-        yield
-
-
-@asynccontextmanager
-async def pause_leader(rig: Containers) -> AsyncIterator[None]:
-    victim = await rig.leader()
-
-    async def paused() -> bool:
-        """Pause the container; on a busy machine, the kernel's freezer may fail and is tried again."""
-        with contextlib.suppress(EngineError):
-            await rig.act(victim, "pause")
-            return True
-        return False
-
-    await noticed("the container is paused", paused)
-    try:
-        yield
-    finally:
-        await rig.act(victim, "unpause")
-
-
-@asynccontextmanager
-async def rolling_restart(rig: Containers) -> AsyncIterator[None]:
-    for name in rig.replicas:
-        await rig.act(name, "restart", t="15")
-        await rig.settled()
-    yield
-
-
 # --- network --------------------------------------------------------------------------------------
-
-
-@asynccontextmanager
-async def disconnect_leader(rig: Containers) -> AsyncIterator[Sequence[str]]:
-    """Disconnect the leader from the other replicas, but not from clients."""
-    victim = await rig.leader()
-    place = await rig.place(victim)
-    await rig.engine.disconnect(place.network, place.container)
-    try:
-        yield [victim]
-    finally:
-        await rig.engine.connect(place.network, place.container, place.names)
 
 
 @asynccontextmanager

@@ -11,15 +11,15 @@ import contextlib
 import inspect
 import time
 from types import ModuleType
-from typing import Any, NamedTuple
+from typing import Any
 
-from chaos.containers.docker_api import Engine, EngineError
 from chaos.workload import replica_log
 from chaos.workload.history import Stalled, commits_of_workload
 from cp.net.api_client import FAILURES, ApiClient
+from raftmesh.compose.docker_api import Engine, EngineError
+from raftmesh.compose.faults import PROJECT, SERVICE, Cluster
 from raftstore.types import Commit
 
-SERVICE, PROJECT = "com.docker.compose.service", "com.docker.compose.project"
 DATA_DIR = "/var/lib/raftmesh"
 API_PORT, API_TLS_PORT = "5681", "5682"
 PEERS = "peers"  # the network between replicas; clients use another one
@@ -38,21 +38,12 @@ def python_command(module: ModuleType) -> list[str]:
     return ["python", "-c", inspect.getsource(module)]
 
 
-class Place(NamedTuple):
-    """The connection of one replica to the network of its peers. `names`: by which they find it."""
-
-    container: str
-    image: str
-    network: str
-    names: list[str]
-
-
-class Containers:
+class Containers(Cluster):
     """The replicas of one compose project; implements Rig (chaos/workload/trial.py)."""
 
     def __init__(self, engine: Engine, project: str, by_name: bool) -> None:
-        self.engine, self.project, self.by_name = engine, project, by_name
-        self.replicas: dict[str, str] = {}
+        super().__init__(engine, project, PEERS)
+        self.by_name = by_name
         self.headers: dict[str, str] = {}
         self.api = ApiClient(timeout_s=2.0)
 
@@ -82,23 +73,6 @@ class Containers:
         """The URL of the service `web` through its Envoy; None if the topology has no services."""
         found = await self.engine.containers([f"{PROJECT}={self.project}", f"{SERVICE}={WEB}"])
         return await self._url(found[0]["Id"], WEB, WEB_PORT) if found else None
-
-    async def container(self, name: str) -> str:
-        """The id of a replica's container."""
-        found = await self.engine.containers([f"{PROJECT}={self.project}", f"{SERVICE}={name}"])
-        return str(found[0]["Id"])
-
-    async def act(self, name: str, action: str, **query: str) -> None:
-        await self.engine.act(await self.container(name), action, **query)
-
-    async def place(self, name: str) -> Place:
-        """The connection of a replica to the network of its peers."""
-        container = await self.container(name)
-        found = await self.engine.inspect(container)
-        networks = found["NetworkSettings"]["Networks"]
-        network = next(each for each in networks if each.endswith(f"_{PEERS}"))
-        names = [each for each in networks[network]["Aliases"] if not container.startswith(each)]
-        return Place(container, found["Image"], network, names)
 
     async def voters(self) -> list[str]:
         return [name for name, role in (await self._roles()).items() if role != "observer"]
@@ -152,7 +126,7 @@ class Containers:
                 await asyncio.sleep(POLL_S)
 
     async def _sign_in(self, name: str) -> None:
-        """Get a token in a replica's container, where the command line is the administrator (docs/start/compose.md)."""
+        """Get a token in a replica's container, where the command line is the administrator."""
         command = ["raftmesh", "generate", "user-token", "--name", "chaos", "--group", "mesh-system:admin"]
         with contextlib.suppress(EngineError):  # the signing key does not exist yet
             token = await self.engine.run(await self.container(name), [*command, "--valid-for", "24h"])

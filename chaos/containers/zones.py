@@ -23,9 +23,10 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 
 from chaos.containers.__main__ import flows, own_project
-from chaos.containers.docker_api import SOCKET, Engine, EngineError
-from chaos.containers.rig import PROJECT, SERVICE, NothingToTest
+from chaos.containers.rig import NothingToTest
 from chaos.workload.history import Stalled
+from raftmesh.compose.docker_api import SOCKET, Engine, EngineError
+from raftmesh.compose.faults import PROJECT, SERVICE
 from raftmesh.demo.traffic import Tally, Traffic
 
 URL = "http://web:8080/"

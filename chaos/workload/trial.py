@@ -19,6 +19,7 @@ from chaos.workload.clients import Workload
 from chaos.workload.history import History, Stalled, judge
 from chaos.workload.linearizability import TooComplex
 from chaos.workload.views import wrong_views
+from raftmesh.compose.docker_api import EngineError
 from raftstore.types import Commit
 
 WARM_UP_S = 1.0
@@ -101,7 +102,7 @@ async def trial(rig: Rig, fault: Fault, seconds: float, label: str, progress_s: 
     try:
         async with asyncio.timeout(TRIAL_S):
             await _run(rig, report, seconds, label, progress_s)
-    except (Violation, CommandFailed, TooComplex) as error:
+    except (Violation, CommandFailed, EngineError, TooComplex) as error:
         report.violations.append(
             error if isinstance(error, Violation) else Stalled(f"error of the test: {error}")
         )

@@ -29,6 +29,7 @@ COMPLETION_VARIABLE = "_RAFTMESH_COMPLETE"
 SECTIONS = {
     "Run": {
         "up": "processes.up:up",
+        "compose": "compose:compose",
         "cp": "processes.run:cp",
         "dp": "processes.dp:dp",
         "install": "processes.transparent_proxy:install_group",

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from chaos.containers.docker_api import Engine
+from raftmesh.compose.docker_api import Engine
 
 
 @pytest.mark.parametrize(("oldest", "spoken"), [("1.24", "/v1.41"), ("1.44", "/v1.44")])

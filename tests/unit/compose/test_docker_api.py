@@ -1,8 +1,8 @@
-"""Unit tests of chaos/containers/docker_api.py."""
+"""Unit tests of raftmesh/compose/docker_api.py."""
 
 from __future__ import annotations
 
-from chaos.containers.docker_api import version_for
+from raftmesh.compose.docker_api import version_for
 
 
 def test_an_engine_is_spoken_to_in_a_version_that_it_knows() -> None:

@@ -12,14 +12,12 @@ from typing import Any
 
 import aiohttp
 
-from chaos.commands import CommandFailed
-
 SOCKET = Path("/var/run/docker.sock")
 VERSION = (1, 41)  # Docker Engine 20.10
 CALL_S = 60.0
 
 
-class EngineError(CommandFailed):
+class EngineError(Exception):
     """The error of the engine, with the request."""
 
 

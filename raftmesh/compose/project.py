@@ -1,0 +1,127 @@
+"""Reads a Compose project through the `docker` command, so that Compose's own rules apply to its files."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from raftmesh.compose.errors import ComposeError
+
+OVERLAY_NAME = "compose.raftmesh.yaml"
+COMPOSE_VERSION_MIN = (2, 29)
+_DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+_OVERRIDE_FILES = (
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+)
+
+
+def docker(*arguments: str, stdin: str = "", shows_progress: bool = False) -> str:
+    """Run the `docker` command, and return its output unless that is shown. Raises ComposeError."""
+    output = sys.__stderr__ if shows_progress else subprocess.PIPE
+    try:
+        done = subprocess.run(["docker", *arguments], input=stdin, stdout=output, stderr=output, text=True)
+    except OSError as error:
+        raise ComposeError(f"docker: {error.strerror}; install Docker with its Compose plugin") from None
+    if done.returncode:
+        raise ComposeError(f"`docker {' '.join(arguments)}` failed: {(done.stderr or 'see above').strip()}")
+    return done.stdout or ""
+
+
+def inspect_image(image: str) -> dict[str, Any] | None:
+    """Return the configuration of a local image; None if it does not exist. Raises ComposeError."""
+    try:
+        return dict(json.loads(docker("image", "inspect", "--format", "{{json .Config}}", image)) or {})
+    except ComposeError as error:
+        if "no such image" in str(error).lower():
+            return None
+        raise
+
+
+def engine_socket() -> Path:
+    """Return the socket of the engine that the `docker` command uses. Raises ComposeError for a remote one."""
+    host = os.environ.get("DOCKER_HOST")
+    host = host or docker("context", "inspect", "--format", "{{.Endpoints.docker.Host}}").strip()
+    if not host.startswith("unix://"):
+        raise ComposeError(
+            f"the Docker engine at {host} has no local socket; run this command on its machine"
+        )
+    return Path(host.removeprefix("unix://"))
+
+
+@dataclass(frozen=True)
+class Project:
+    """A Compose project.
+
+    Attributes:
+        files: The application's own files, without the overlay.
+        flags: Further flags of `docker compose`.
+    """
+
+    files: Sequence[Path]
+    flags: Sequence[str] = ()
+
+    @property
+    def overlay_path(self) -> Path:
+        """The path of the overlay, beside the first file."""
+        return self.files[0].with_name(OVERLAY_NAME)
+
+    def config(self, overlay: str = "") -> dict[str, Any]:
+        """Return the normalized model with all profiles, and with the text of an overlay. Raises ComposeError."""
+        overlay_flags = ["--file", "-"] if overlay else []
+        return dict(
+            json.loads(docker(*self._command(), *overlay_flags, "config", "--format", "json", stdin=overlay))
+        )
+
+    def image_config(self, config: Mapping[str, Any], service: str) -> dict[str, Any]:
+        """Return the configuration of a service's image, which is built or pulled if necessary."""
+        definition = config["services"][service]
+        image = definition.get("image") or f"{config['name']}-{service}"
+        if inspect_image(image) is None:
+            docker(
+                *self._command(), "build" if "build" in definition else "pull", service, shows_progress=True
+            )
+        return inspect_image(image) or {}
+
+    def _command(self) -> list[str]:
+        return ["compose", *self.flags, "--profile", "*", *(f"--file={path}" for path in self.files)]
+
+
+def find_project(files: Sequence[Path], flags: Sequence[str]) -> Project:
+    """Return the project of the given files, or else of those that Compose would use. Raises ComposeError."""
+    _require_compose()
+    own_files = [path for path in files or _default_files(flags) if path.name != OVERLAY_NAME]
+    if not own_files:
+        raise ComposeError("this directory has no compose.yaml; name the application's files with --file")
+    return Project(own_files, flags)
+
+
+def _default_files(flags: Sequence[str]) -> list[Path]:
+    # The variable may also be in `.env`. An empty model shows it, even if an outdated overlay no longer loads.
+    environment = docker("compose", *flags, "--file", "-", "config", "--environment", stdin="services: {}")
+    if variable := re.search(r"^COMPOSE_FILE=(.+)$", environment, re.MULTILINE):
+        return [Path(name) for name in variable[1].split(os.pathsep)]
+    files = []
+    for candidates in (_DEFAULT_FILES, _OVERRIDE_FILES):
+        files += [Path(name) for name in candidates if Path(name).exists()][:1]
+    return files
+
+
+def _require_compose() -> None:
+    needed = "the overlay needs Docker Compose {}.{} or newer".format(*COMPOSE_VERSION_MIN)
+    try:
+        version = docker("compose", "version", "--short").strip()
+    except ComposeError:
+        raise ComposeError(f"`docker compose` does not work, and {needed}; install it") from None
+    numbers = tuple(map(int, re.findall(r"\d+", version)[:2]))
+    if numbers and numbers < COMPOSE_VERSION_MIN:
+        raise ComposeError(f"{needed}, but this is {version}; upgrade it")

@@ -1,0 +1,102 @@
+"""The overlay's two jobs, which create all secrets inside volumes. Compose repeats them at each `up`.
+
+python -m raftmesh.compose.provisioning certificates    before the replicas start
+python -m raftmesh.compose.provisioning setup LAYOUT    beside the first replica, with its local token
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+import yaml
+
+from raftmesh.client.client import Client, connect
+from raftmesh.client.errors import Error
+from raftmesh.compose.layout import DATA_DIR, REPLICA_UID, REPLICAS, SIDECAR_UID, VOLUMES_DIR, MeshLayout, Pod
+from raftmesh.compose.resources import dataplane, services_and_permissions
+from raftstore.net.certificates import CA_CERT, create_ca, issue
+from raftstore.private_files import write_private
+
+T = TypeVar("T")
+WAIT_S = 120.0
+POLL_S = 0.2
+
+
+def create_certificates() -> None:
+    """Create the cluster's CA, and give each replica only its own key. Existing certificates are renewed."""
+    ca_dir = DATA_DIR / "ca"
+    if not (ca_dir / CA_CERT).exists():
+        create_ca(ca_dir)
+    for replica in REPLICAS:
+        issue(ca_dir, replica, [replica])
+        for name in (CA_CERT, f"{replica}.key", f"{replica}.pem"):
+            _hand_over(VOLUMES_DIR / replica / "tls" / name, (ca_dir / name).read_bytes(), REPLICA_UID)
+        os.chown(VOLUMES_DIR / replica, REPLICA_UID, REPLICA_UID)
+
+
+def set_up_mesh(layout: MeshLayout) -> None:
+    """Enable mTLS, write the services and permissions, and give each sidecar a token."""
+    client = connect()
+    _wait_for("a leader", client.index)
+    _wait_for("the default mesh", lambda: client.list("Mesh"))
+    if not client.list("MeshIdentity"):
+        _raftmesh("mesh", "init")
+    domains = _wait_for("the mesh's identity", lambda: _trust_domains(client))
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "mesh.yaml").write_text(yaml.safe_dump_all(services_and_permissions(layout, domains)))
+        _raftmesh("sync", folder, "--name", "compose", "--yes", "--allow-mass-deletion")
+    for pod in layout.pods:
+        _issue_token(client, pod)
+
+
+def _trust_domains(client: Client) -> list[str]:
+    statuses = [identity.get("status", {}) for identity in client.list("MeshIdentity")]
+    return sorted({status["trustDomain"] for status in statuses if status.get("trustDomain")})
+
+
+def _issue_token(client: Client, pod: Pod) -> None:
+    # A token is bound to the name, labels and tags. The addresses are not known yet, and do not count.
+    request = {"dataplane": dataplane(pod, "192.0.2.1", "192.0.2.2"), "validFor": "720h"}
+    token = str(client.call("POST", "/tokens/dataplane", body=request).body)
+    volume = VOLUMES_DIR / pod.name
+    _hand_over(volume / CA_CERT, (DATA_DIR / "tls" / CA_CERT).read_bytes(), SIDECAR_UID)
+    _hand_over(volume / "token", token.encode(), SIDECAR_UID)
+
+
+def _hand_over(path: Path, content: bytes, uid: int) -> None:
+    path.parent.mkdir(exist_ok=True)
+    write_private(path, content)
+    os.chown(path, uid, uid)
+    os.chown(path.parent, uid, uid)
+
+
+def _raftmesh(*arguments: str) -> None:
+    if status := subprocess.call(["raftmesh", *arguments]):
+        sys.exit(status)
+
+
+def _wait_for(subject: str, read: Callable[[], T]) -> T:
+    deadline = time.monotonic() + WAIT_S
+    while time.monotonic() < deadline:
+        # `docker compose restart` does not wait until the replicas are ready.
+        with contextlib.suppress(Error):
+            if value := read():
+                return value
+        time.sleep(POLL_S)
+    sys.exit(f"Error: {subject} is missing after {WAIT_S:g} s; see `docker compose logs {REPLICAS[0]}`")
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "certificates":
+        create_certificates()
+    else:
+        set_up_mesh(msgspec.json.decode(sys.argv[2], type=MeshLayout))

@@ -1,0 +1,179 @@
+"""docs/start/compose.md on real Docker, with the application in compose_application."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dp.ports import free_ports
+from tests.support.howto.pages import OUTPUT_S, Step, matches, steps
+from tests.support.howto.vm import BASE
+from tests.support.paths import ROOT
+
+pytestmark = [pytest.mark.compose, pytest.mark.long]
+
+INIT, UP, CALL, TOP, TEST, DOWN = steps((ROOT / "docs/start/compose.md").read_text())
+CHECK = "curl -fsS http://localhost:$WEB_PORT/"
+# Orders through the pod's own server, and prints the interfaces on which the item was readable meanwhile.
+CAPTURE = """
+import contextlib, socket, urllib.request
+capture = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
+capture.setsockopt(socket.SOL_SOCKET, 33, 1 << 24)  # SO_RCVBUFFORCE
+urllib.request.urlopen(f"http://{socket.gethostname()}:8000/").read()
+capture.setblocking(False)
+seen = set()
+with contextlib.suppress(BlockingIOError):
+    while True:
+        packet, (interface, *_) = capture.recvfrom(65536)
+        if b"marzipan" in packet:
+            seen.add(f"plain:{interface[:3]}")
+        if bytes([23, 3, 3]) in packet and (%d).to_bytes(2) in packet[34:38]:
+            seen.add(f"tls:{interface[:3]}")
+print(*sorted(seen))
+"""
+# PostgreSQL responds with N to this request for TLS.
+GREET_DATABASE = """
+import socket
+try:
+    with socket.create_connection((%r, 5432), 10) as connection:
+        connection.sendall(bytes.fromhex("0000000804d2162f"))
+        print("served" if connection.recv(1) == b"N" else "closed")
+except socket.gaierror:
+    print("unknown")
+except ConnectionError:
+    print("closed")
+"""
+
+
+def shell(script: str, stdin: str = "", status: int | None = 0) -> str:
+    script = script.replace("localhost:8080", "localhost:$WEB_PORT")
+    done = subprocess.run(["bash", "-ec", script], input=stdin, capture_output=True, text=True, timeout=900)
+    assert status in (None, done.returncode), done.stdout + done.stderr
+    return done.stdout
+
+
+def python_in(service: str, program: str) -> str:
+    return shell(f"docker compose exec -T {service} python3", program).strip()
+
+
+def follow(step: Step, within_s: float = OUTPUT_S) -> None:
+    deadline = time.monotonic() + within_s
+    while not matches(step.shown or "", printed := shell(f"exec 2>&1; {step.script}", status=None)):
+        assert time.monotonic() < deadline, printed
+        time.sleep(0.5)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def application(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    if subprocess.run(
+        f"docker compose version && docker inspect {BASE}", shell=True, capture_output=True
+    ).returncode:
+        pytest.skip("needs `docker compose` and the base image: make test-compose HOWTO=yes")
+    directory = tmp_path_factory.mktemp("compose") / f"shop-{os.getpid()}"
+    shutil.copytree(Path(__file__).with_name("compose_application"), directory)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.chdir(directory)
+        patch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+        patch.setenv("WEB_PORT", str(free_ports(1)[0]))
+        patch.setenv("RAFTMESH_BASE", BASE)
+        patch.delenv("COMPOSE_PROJECT_NAME", raising=False)
+        patch.delenv("COMPOSE_FILE", raising=False)
+        for target in ("application", "database"):
+            shell(
+                f"docker build --network host --build-arg BASE={BASE} --target {target} -t raftmesh-test-{target} ."
+            )
+        try:
+            follow(INIT, within_s=0)
+            patch.setenv("COMPOSE_FILE", "compose.yaml:compose.raftmesh.yaml")
+            shell(UP.script)
+            follow(CALL)
+            yield
+        finally:
+            print(shell("docker compose logs --tail 5; docker compose down --volumes --remove-orphans"))
+
+
+def test_calls_reach_both_instances_through_the_mesh() -> None:
+    assert len({shell(CHECK) for _ in range(20)}) == 2
+    follow(TOP)
+    assert "ssl.handshake" in shell(
+        "docker compose exec -T raftmesh-1 raftmesh inspect dataplane db --type stats"
+    )
+
+
+@pytest.mark.parametrize(("caller", "port"), [("web", 8000), ("api", 5432)])
+def test_only_tls_is_on_the_wire(caller: str, port: int) -> None:
+    assert python_in(f"{caller}-network", CAPTURE % port) == "plain:lo tls:eth"
+
+
+def test_the_database_serves_only_the_identities_of_its_network() -> None:
+    assert python_in("worker", GREET_DATABASE % "db") == "served"
+    assert python_in("web", GREET_DATABASE % "db") == "unknown"
+    assert python_in("web", GREET_DATABASE % "db.svc.mesh.local") == "closed"
+    for address in shell("docker compose exec -T db hostname -I").split():
+        assert python_in("worker", GREET_DATABASE % address) == "closed"
+
+
+def test_an_application_has_no_rights_and_the_overlay_no_secret() -> None:
+    program = """if True:
+        import http.client, ssl
+        api = http.client.HTTPSConnection("raftmesh-1", 5682, context=ssl._create_unverified_context())
+        api.request("GET", "/meshes")
+        print(api.getresponse().status)
+    """
+    assert python_in("web", program) in ("401", "403")
+    assert "not-for-the-overlay" not in Path("compose.raftmesh.yaml").read_text()
+
+
+def test_an_undeclared_port_is_reported() -> None:
+    shell("docker compose exec --detach worker python3 -m http.server 9999")
+    follow(Step("docker compose logs worker-network", "…\n… worker listens on port 9999, …"))
+
+
+def test_all_scenarios_pass() -> None:
+    follow(TEST, within_s=0)
+
+
+def test_a_failing_check_is_reported_and_a_restarted_database_recovers() -> None:
+    check = f"{CHECK} && ! docker compose ps --status paused | grep Paused"
+    scenarios = "--scenario pause-leader --scenario restart-service:db --duration 1s"
+    paused, restarted = json.loads(
+        shell(f"raftmesh compose test {scenarios} -o json -- sh -c '{check}'", status=1)
+    )
+    assert paused["problem"] and "Paused" in paused["lastFailure"]
+    assert not restarted["problem"]
+
+
+@pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])
+def test_the_application_is_restored_after_an_interruption(ending: signal.Signals) -> None:
+    command = "exec raftmesh compose test --scenario lose-quorum --duration 2m -- true"
+    count_healthy = "docker compose ps raftmesh-{1,2,3} | grep -c '(healthy)'"
+    with subprocess.Popen(["bash", "-c", command]) as process:
+        follow(Step(count_healthy, "1"))
+        process.send_signal(ending)
+    if ending == signal.SIGKILL:
+        shell("raftmesh compose test --scenario kill-leader -- no-such-check", status=2)
+    else:
+        assert process.returncode == 130
+    follow(Step(count_healthy, "3"), within_s=0)
+    shell(CHECK)
+
+
+def test_it_starts_again_with_a_changed_overlay() -> None:
+    (port,) = free_ports(1)
+    shell(DOWN.script)
+    # A caller without a sidecar uses the API's address in its own network, which need not be that of the host name.
+    text = Path("compose.yaml").read_text()
+    Path("compose.yaml").write_text(text.replace("deploy: {replicas: 2}", "environment: {BIND: 0.0.0.0}"))
+    shell(f"raftmesh compose init --exclude web --allow-plaintext api:8000 --api-port {port}")
+    shell(UP.script)
+    follow(CALL)
+    shell(f"curl -fsS http://127.0.0.1:{port}/ready")
