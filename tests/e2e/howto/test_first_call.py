@@ -42,3 +42,9 @@ def test_the_site_has_the_same_steps() -> None:
 
 def test_the_readme_is_short() -> None:
     assert len(README.splitlines()) <= 120
+
+
+def test_the_readme_and_the_site_lead_with_the_same_uses() -> None:
+    uses = README.split("\n## ")[1]
+    front_page = (ROOT / "docs/README.md").read_text()
+    assert front_page.split("\n## ")[1].startswith(uses.replace("](docs/", "]("))
