@@ -8,7 +8,7 @@ import time
 from typing import Any
 
 from chaos import builders
-from chaos.harness.clusters import Cluster
+from chaos.harness.clusters import KDS_PORT, Cluster
 from chaos.harness.mesh import HIDING_KINDS, MESH, permission
 from chaos.harness.proxies import INBOUND_PORTS, REDIRECTION, STREAM_PATH, TCP, Proxy
 from chaos.harness.traffic import request
@@ -295,3 +295,41 @@ async def zone_is_named(rig: Rig) -> None:
     are_open = [_was_still_open(wire) for wire in connections]
     rig.check(all(are_open), f"connections were closed: {are_open}")
     await cluster.raftmesh("doctor", "--wait=1m")
+
+
+async def _join(cluster: Cluster, global_: Cluster) -> None:
+    token = await global_.raftmesh(
+        "zone", "join-token", cluster.name, f"--address=grpcs://{global_.replicas[0].address}:{KDS_PORT}"
+    )
+    await cluster.raftmesh("zone", "join", token.strip())
+
+
+@scenario(NamingIsUnnoticed)
+async def unnamed_clusters_federate(rig: Rig) -> None:
+    """Two clusters with their own CAs join Global. Then one calls the other, which rotates its CA."""
+    global_, east, west = await asyncio.gather(
+        rig.cluster("global", 1, {"mode": "global"}), rig.cluster("east", 1), rig.cluster("west", 1)
+    )
+    await _allow_web(east, MESH, await _mesh_with_identity(east, MESH), f"{MESH}.west.mesh.local")
+    # West has the trust domain of all unnamed clusters, which its join must replace.
+    spec = (await east.call("GET", f"/meshes/{MESH}/meshidentities/main"))["spec"]
+    del spec["spiffeID"]["trustDomain"]
+    await west.put(await east.call("GET", f"/meshes/{MESH}"), builders.policy("MeshIdentity", "main", **spec))
+    await _allow_web(west, MESH, f"{MESH}.default.mesh.local", f"{MESH}.west.mesh.local")
+    await rig.proxy(east, "ingress-east")
+    for cluster in (west, east):
+        backend = await rig.proxy(cluster, f"backend-{cluster.name}")
+        caller = await _caller_of_zone(rig, cluster, f"web-{cluster.name}", MESH, "default")
+        await rig.traffic(caller, "backend", backend, ports=OUTBOUND_PORTS)
+    connection = await _endless_response(caller, OUTBOUND_PORTS[1])
+    await _join(east, global_)
+    await _join(west, global_)
+    remote = await _caller_of_zone(rig, west, "web-remote", MESH, "east")
+    await rig.traffic(remote, "backend", backend, ports=OUTBOUND_PORTS)
+    await rig.watch(5)
+    rig.check(_was_still_open(connection), "a join has closed a connection in east")
+    paused = await east.raftmesh("mesh", "rotate-ca", "--yes")
+    rig.check("other zones must trust" in paused, f"the rotation did not pause: {paused}")
+    await global_.raftmesh("doctor", "--wait=1m")
+    await east.raftmesh("mesh", "rollout", "resume")
+    await rig.watch(5)
