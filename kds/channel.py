@@ -134,6 +134,8 @@ async def _presented_certificate(host: str, port: int, address: GlobalAddress) -
 
 def _tls(address: GlobalAddress) -> ssl.SSLContext:
     context = ssl.create_default_context(cadata=address.ca.decode() or None)
+    # A join token may pin a chain without its root. gRPC accepts that, so this probe must, too.
+    context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     context.set_alpn_protocols(["h2"])
     if address.skip_verify:
         context.check_hostname = False
