@@ -125,12 +125,12 @@ async def test_a_second_connection_neither_displaces_a_zone_nor_acts_as_it(
     await allow(api, "east")
     async with connected(zone := Zone(api, "east")) as connection:
         await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
-        monkeypatch.setattr(
-            claims, "HELD_S_MAX", 0.3
-        )  # only now, or a slow start would end the first connection
-        monkeypatch.setattr(global_side, "ALONE_S", 0.1)
+        # Only now, or a slow start would end the first connection.
+        monkeypatch.setattr(claims, "HELD_S_MAX", 0.3)
         with pytest.raises(CallEnded, match="belongs to another"):
             await asyncio.wait_for(Zone(api, "east").run(), 15)  # with the same instance id
+        # Only now, or a zone that is slow to open its next call would be refused for another reason.
+        monkeypatch.setattr(global_side, "ALONE_S", 0.1)
         guessed = (("cluster-id", "zone-cp-1"), ("cluster-key", "zone-cp-1"))
         async with channel_to(api) as channel:
             assert await status_of(channel, EVENTS, b"", *guessed) == "ALREADY_EXISTS"
