@@ -81,13 +81,13 @@ async def test_a_disk_that_does_not_answer_costs_a_clear_error(
         return name.encode()
 
     monkeypatch.setattr(source_files, "read_beneath", hangs)
-    monkeypatch.setattr(source_files, "READ_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(source_files, "READ_TIMEOUT_S", 1.5)
     changed = asyncio.Event()
     files = SourceFiles(str(folder), changed.set)
     with pytest.raises(NotReadYet):
         files.read("stuck")
     await asyncio.wait_for(changed.wait(), 30)
-    with pytest.raises(Unreadable, match=r"stuck.* within 0\.05 s"):
+    with pytest.raises(Unreadable, match=r"stuck.* within 1\.5 s"):
         files.read("stuck")
     changed.clear()
     with pytest.raises(NotReadYet):

@@ -149,7 +149,7 @@ async def test_what_is_no_envoy_is_not_shown(api: Api, answer: web.Response) -> 
 
 async def test_an_endless_answer_ends(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever runs a proxy keeps no connection of a replica for ever, by a byte now and then."""
-    monkeypatch.setattr(envoy_admin, "RESPONSE_TIMEOUT_S", 0.3)
+    monkeypatch.setattr(envoy_admin, "RESPONSE_TIMEOUT_S", 2.0)
 
     async def drip(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse(headers={"Server": "envoy"})

@@ -179,7 +179,7 @@ async def test_a_request_that_stops_half_way_is_closed(
     certificate: Certificate, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("cp.proxies.server.bootstrap.BODY_TIMEOUT_S", 0.05)
-    async with serving(certificate, mesh(), head_timeout=0.05) as rig, asyncio.timeout(60):
+    async with serving(certificate, mesh(), head_timeout=1.5) as rig, asyncio.timeout(60):
         for sent, answer in (
             (b"POST /bootstrap HTTP/1.1\r\nHost: a", b""),
             (b"POST /bootstrap HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n{", b"HTTP/1.1 408 "),
