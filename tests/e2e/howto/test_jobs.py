@@ -100,7 +100,7 @@ def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
 @pytest.mark.process
 @pytest.mark.envoy
 @pytest.mark.long
-@pytest.mark.parametrize("cache", ["", "--cache-dir cache"])
+@pytest.mark.parametrize("cache", ["", "--cache-dir cache --keep-envoy"])
 def test_a_proxy_outlives_the_only_replica_that_it_was_given(tmp_path: Path, cache: str) -> None:
     if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
         pytest.skip("needs unshare and root, to create namespaces")
