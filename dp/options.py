@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import urlsplit
 
 from dp.errors import BadInput
@@ -21,7 +21,6 @@ from mesh.formats.yaml_loader import YamlError, load
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 
 if TYPE_CHECKING:
-    from dp.discovery.known_replicas import KnownReplicas
     from dp.otel.environment import Variables
     from dp.transparent_proxy.settings import Settings
 
@@ -35,6 +34,15 @@ DNS_PORT = 15053
 POD_WORK_DIR = "/var/lib/raftmesh/dp"
 _TOKEN = re.compile(r"[!-~][ -~]*")
 _VARIABLE = re.compile(r"\{\{\s*([A-Za-z_][\w.-]*)\s*\}\}")
+
+
+class Replicas(Protocol):
+    """The URLs of a control plane's replicas, which change over time (dp/discovery/known_replicas.py)."""
+
+    @property
+    def addresses(self) -> tuple[str, ...]: ...
+
+    def update(self, members: Sequence[str]) -> None: ...
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -78,7 +86,7 @@ class Options:
     token_file: str = ""
     join_token_file: str = ""
     join_token: str | None = None
-    replicas: KnownReplicas | None = None
+    replicas: Replicas | None = None
     issuer_file: Path | None = None
     state_dir: Path | None = None
     work_dir: Path = Path("/nonexistent")
