@@ -68,7 +68,10 @@ async def test_the_trust_domain_of_all_unnamed_clusters_is_replaced(api: Api, cl
     async def domains() -> list[str]:
         return [trust["spec"]["trustDomain"] for trust in (await api.get("/meshtrusts")).json["items"]]
 
-    await until("the identity is ready", domains)
+    async def is_ready() -> bool:
+        return await domains() == ["default.default.mesh.local"]
+
+    await until("the identity is ready", is_ready)
     ran = await cli("zone", "name", "east", "--yes", api=api)
     assert ran.status == 0, ran.err
     assert await domains() == ["default.east.mesh.local"]
