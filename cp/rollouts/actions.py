@@ -205,12 +205,7 @@ def _running(
     pause_after = options.pause_after
     # Only the operator can tell that the other zones trust the new CA. Resuming earlier must not skip that pause.
     is_before_pause = rollout.step == "prepare" or (rollout.step == "trust" and run.pause_after == "trust")
-    if (
-        is_before_pause
-        and pause_after != "prepare"
-        and not run.outline.aborted
-        and trusts_shared_for_zone(state, rollout)
-    ):
+    if is_before_pause and not run.outline.aborted and trusts_shared_for_zone(state, rollout):
         pause_after = "trust"
     return replace(
         run,

@@ -77,7 +77,8 @@ def inbounds_beside(ports: Sequence[ServicePort], listen_ports: Sequence[int]) -
     defaults = [_default_listen_port(port.app_port) for port in ports]
     inbounds = []
     for port, listen_port in zip(ports, listen_ports or defaults, strict=True):
-        inbound = port.inbound() | {"serviceAddress": LOOPBACK, "servicePort": port.app_port}
+        inbound = port.inbound()
+        inbound |= {"serviceAddress": LOOPBACK, "servicePort": port.app_port}
         if listen_port != port.port:
             inbound["port"] = _port_number("--listen-port", listen_port)
             inbound["tags"]["raftmesh.io/target-port"] = str(port.port)
