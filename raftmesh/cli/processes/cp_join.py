@@ -14,7 +14,7 @@ import secrets
 import socket
 import ssl
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -101,8 +101,8 @@ async def join(config: Config, text: str, reload: Reload) -> None:
             f"raft.listen: {error.strerror}; stop the process that has the port, or choose another"
         ) from None
     with contextlib.closing(server):
-        plan = await _ask(token, replace(request, dry_run=True))
-        problems = plan.problems + await _unreachable_members(plan) + await _missing_on_host(config, plan)
+        plan = await probed_plan(lambda: _ask(token, replace(request, dry_run=True)))
+        problems = plan.problems + await _missing_on_host(config, plan)
         problems += _unusable_settings(reload, _member_settings(attempt, addresses, plan))
         if problems:
             raise CannotJoin(*problems)
@@ -172,13 +172,20 @@ def _member_settings(
     return cluster.settings | {"raft": {**raft, **addresses}}
 
 
-async def _unreachable_members(cluster: JoinResponse) -> list[str]:
-    reasons = await asyncio.gather(*map(probes.probe, cluster.connected.values()))
-    return [
+async def probed_plan(dry_run: Callable[[], Awaitable[JoinResponse]]) -> JoinResponse:
+    """Return a dry run's response, with a problem for each member that the cluster can reach but this host cannot."""
+    plan = await dry_run()
+    members = plan.connected
+    reasons = await asyncio.gather(*map(probes.probe, members.values()))
+    if any(reasons):
+        # A member that has just lost power counts as connected, but for less time than its probe has taken.
+        plan = await dry_run()
+    unreachable = [
         f"this host cannot reach {node_id} at {address} ({reason}); open that port"
-        for (node_id, address), reason in zip(cluster.connected.items(), reasons, strict=True)
-        if reason
+        for (node_id, address), reason in zip(members.items(), reasons, strict=True)
+        if reason and node_id in plan.connected
     ]
+    return replace(plan, problems=plan.problems + unreachable)
 
 
 async def _missing_on_host(config: Config, cluster: JoinResponse) -> list[str]:
