@@ -102,6 +102,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.write",
     "cp.zone_naming",
     "cp.zones",
+    "cp.zones.enrollment",
 )
 # This module has further COMPONENTS and CONTROLLER_PACKAGES. Other control planes do not pay for importing it.
 KUBERNETES = "kube.components"

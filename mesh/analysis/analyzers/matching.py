@@ -245,9 +245,10 @@ def _overrides(policy: Resource, effect: Effect, context: AnalysisContext) -> It
     lost = {place: loss for place, loss in effect.lost.items() if place not in effect.won}
     is_default = is_default_policy(policy.kind, policy.mesh, policy.display_name)
     mistakes = []
-    if not is_default and not _is_from_global(policy, context):
+    is_mistake = _loses_to_zone_default if _is_from_global(policy, context) else _is_mistake
+    if not is_default:
         for (path, setting), (own, winners) in lost.items():
-            if any(_is_mistake(own, winner, setting) for winner in winners):
+            if any(is_mistake(own, winner, setting) for winner in winners):
                 mistakes.append((path, setting))
     if lost and not effect.won:
         own, _ = next(iter(lost.values()))
@@ -307,6 +308,12 @@ def _is_mistake(own: Element, winner: Element, setting: str) -> bool:
     return _differs(own, winner, setting) and not is_fallback and not is_local
 
 
+def _loses_to_zone_default(own: Element, winner: Element, setting: str) -> bool:
+    """Return whether a policy of Global is overridden by a default policy that the zone had before it joined."""
+    is_local = winner.policy.meta.origin > own.policy.meta.origin
+    return is_local and _is_default(winner) and _differs(own, winner, setting)
+
+
 def _differs(own: Element, winner: Element, setting: str) -> bool:
     """Return whether a setting of the overridden policy entry `own` would behave differently from that of `winner`."""
     value = winner.settings[setting]
@@ -347,6 +354,10 @@ def _precedence_remedy(own: Element, winner: Element) -> str:
     winning = winner.policy.meta
     if selection_rank(own.entry.top) != selection_rank(winner.entry.top):
         return general
+    if winning.origin > losing.origin and _is_default(winner):
+        return (
+            "a zone's policy takes precedence: apply that default policy on Global, and delete it in the zone"
+        )
     if winning.origin > losing.origin:
         return f"a zone's policy takes precedence over Global's, whatever their names: {general}"
     if winning.role > losing.role:

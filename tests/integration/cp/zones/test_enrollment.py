@@ -180,3 +180,31 @@ async def test_a_mesh_cannot_use_the_files_of_replicas(on_global: Api, cli: Cli)
     with pytest.raises(CannotEnroll, match="an administrator must apply it"):
         await request_enrollment(token, Request("join", "k" * 32, offer))
     assert not on_global.worker.live.view.list("Zone")
+
+
+async def test_unchanged_default_policies_give_way_to_those_of_global(
+    api: Api, on_global: Api, cli: Cli
+) -> None:
+    await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
+    path = "/meshes/default/meshretries/mesh-retry-all-default"
+    edited = (await api.get(path)).json
+    edited["spec"]["to"][0]["default"]["http"]["numRetries"] = 7
+    await api.put(path, edited)
+    await join(cli, api, await invite(cli, on_global))
+
+    def origins(kind: str) -> set[str]:
+        return {policy.origin for policy in api.worker.live.view.list(kind)}
+
+    await eventually(lambda: origins("MeshTimeout") == origins("MeshCircuitBreaker") == {"global"})
+    await eventually(lambda: origins("MeshRetry") == {"global", "zone"})
+
+    # The edited one still overrides Global, and the zone warns about that.
+    await api.put("/meshes/default/dataplanes/web", dataplane("web") | {"labels": {"kuma.io/origin": "zone"}})
+    spec = {"to": [{"targetRef": {"kind": "Mesh"}, "default": {"http": {"numRetries": 1}}}]}
+    retry = {"type": "MeshRetry", "mesh": "default", "name": "fewer", "spec": spec}
+    await on_global.put("/meshes/default/meshretries/fewer", retry)
+
+    async def is_warned() -> bool:
+        return "apply that default policy on Global" in (await cli("doctor", "--quiet", api=api)).out
+
+    await eventually(is_warned)
