@@ -173,6 +173,10 @@ test-wheel: setup ## build the wheel, and run the demo from fresh environments o
 	@dist=$$(mktemp -d); trap 'rm -rf $$dist' EXIT; \
 	PYTHON=$(BIN)/python scripts/wheel.sh $$dist && scripts/test_wheel.sh $$dist/*.whl
 
+.PHONY: journey
+journey: setup ## as root, follow the guides from one replica to two zones, from the wheel and under traffic: [WHEEL=path]
+	$(BIN)/python -m pytest tests/e2e/howto/test_journey.py -s -rs $(ARGS)
+
 .PHONY: release
 release: setup ## make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/development/releasing.md)
 	VENV=$(VENV) scripts/release.sh $(VERSION)

@@ -21,6 +21,7 @@ from tests.support.paths import ROOT
 PAGES = ROOT / "docs/howto"
 BLOCK_S = 400
 OUTPUT_S = 90
+FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 # When the first process of the namespace ends, the kernel ends all that the pages have started.
 UNSHARE = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 
@@ -43,15 +44,35 @@ def reading_order() -> list[str]:
 
 def steps(text: str) -> Iterator[Step]:
     """All code of a page; it may have no block that is not run."""
-    fenced = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-    assert "\n\n    " not in fenced.sub("", text), "an indented block would not be run"
-    for language, block in fenced.findall(text):
+    assert "\n\n    " not in FENCED.sub("", text), "an indented block would not be run"
+    for language, block in FENCED.findall(text):
         if language == "sh":
             yield Step(block, None)
             continue
         assert language == "console" and block.startswith("$ "), f"this block would not be run:\n{block}"
         for each in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]:
             yield Step(*each.split("\n", 1))
+
+
+def block_in(page: str, fragment: str) -> str:
+    """Return the first step of a page below docs/ that contains the fragment."""
+    for step in steps((ROOT / "docs" / page).read_text()):
+        if fragment in step.script:
+            return step.script
+    raise AssertionError(f"docs/{page} has no block with {fragment!r}")
+
+
+def command_in(page: str, fragment: str) -> str:
+    """Return the first line of code, or else inline code, of a page below docs/ that contains the fragment."""
+    text = (ROOT / "docs" / page).read_text()
+    prose = FENCED.sub("", text)
+    lines = [line for _, block in FENCED.findall(text) for line in block.splitlines()]
+    lines += re.findall(r"^    (.+)", prose, re.MULTILINE)
+    lines += re.findall(r"`([^`]+)`", prose)
+    for line in lines:
+        if fragment in line:
+            return str(line).strip().removeprefix("$ ")
+    raise AssertionError(f"docs/{page} has no command with {fragment!r}")
 
 
 def matches(shown: str, printed: str) -> bool:

@@ -1,0 +1,377 @@
+"""One mesh's life, from a single replica to two zones, from the wheel and under traffic: `make journey`.
+
+The commands come from the documentation. Tokens and versions are substituted, and the proxies of the federation guides
+get the two flags of docs/start/services.md. No request may fail, and `doctor` must become clean after each step.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from chaos.commands import missing, run
+from chaos.harness.traffic import Request, Traffic, request
+from chaos.processes.namespaces import Network
+from chaos.trials import until
+from tests.support.howto.hosts import (
+    INSTALLATION,
+    OUTPUT_S,
+    Host,
+    install,
+    next_release,
+    version_of,
+    with_version,
+)
+from tests.support.howto.pages import BLOCK_S, block_in, command_in
+from tests.support.paths import ROOT
+
+pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
+
+CLUSTER = "start/cluster.md"
+SERVICES = "start/services.md"
+REPLACEMENT = "howto/replace-a-replica.md"
+FEDERATION = "howto/federation.md"
+FAILOVER = "howto/zone-failover.md"
+UPGRADE = "howto/upgrade.md"
+BACKUP = "operations/backup.md"
+
+# The outbounds of these pages. The sample application responds with its host's name, `east` or `west`.
+TO_OWN_ZONE = 10001
+TO_EAST = 10002
+TO_WEST = 10003
+TO_ANY_ZONE = 10004
+# The callers in west, and the one that names this zone, with their backends. Nothing can serve them without west.
+NEED_WEST = {("west", TO_OWN_ZONE): "west", ("west", TO_EAST): "east", ("east-probe", TO_WEST): "west"}
+REPLICA = "cp"
+APPLICATION = "application"
+ROW = "{:<24}{:>8}{:>10}{:>10}"
+
+
+class Journey:
+    """The hosts and their traffic.
+
+    Attributes:
+        version: The version that new hosts get.
+        hosts: All hosts by name, including the dead ones.
+        replicas: The running replicas' hosts, by the name of their cluster.
+        traffic: All traffic since the beginning.
+        flowing: The traffic that is being sent, by the caller's host name and outbound port.
+    """
+
+    def __init__(self, directory: Path, network: Network, version: str, next_version: str) -> None:
+        self.directory = directory
+        self.network = network
+        self.version = version
+        self.next_version = next_version
+        self.hosts: dict[str, Host] = {}
+        self.replicas: dict[str, list[Host]] = {"east": [], "west": [], "global": []}
+        self.traffic: list[Traffic] = []
+        self.flowing: dict[tuple[str, int], Traffic] = {}
+
+    async def new_host(self, name: str) -> Host:
+        host = Host(name, self.network, await self.network.add(), self.directory)
+        self.hosts[name] = host
+        await host.use_version(self.version)
+        return host
+
+    async def at(self, cluster: str, page: str, fragment: str) -> str:
+        """Run a documented command on a replica's host, and return its output."""
+        return await self.replicas[cluster][0].shell(command_in(page, fragment))
+
+    async def call(self, caller: str, port: int, *backends: str) -> None:
+        """Wait for a first response from each backend, and from then on count every request."""
+        send = partial(call_backend, self.hosts[caller], port)
+        awaited = set(backends)
+
+        async def have_responded() -> bool:
+            self.hosts[caller].check_services()
+            awaited.discard((await send()).served_by)
+            return not awaited
+
+        await until(f"{backends} respond to {caller}:{port}", have_responded, OUTPUT_S, 0.2)
+        self.traffic.append(Traffic(f"{caller}:{port}", [send]))
+        self.flowing[caller, port] = self.traffic[-1]
+
+    async def take(self, step: Callable[[Journey], Awaitable[None]]) -> None:
+        """Take a step, check all clusters and requests, and print its row of the table."""
+        began_at = time.monotonic()
+        earlier_requests = sum(len(traffic.requests) for traffic in self.traffic)
+        try:
+            await step(self)
+            for hosts in self.replicas.values():
+                # Any replica checks its whole cluster; the newest one is the most likely to lack something.
+                if hosts:
+                    await hosts[-1].expect(command_in(CLUSTER, "raftmesh doctor"), "0 errors, 0 warnings\n")
+        finally:
+            requests = sum(len(traffic.requests) for traffic in self.traffic) - earlier_requests
+            failures = sum(len(traffic.failures()) for traffic in self.traffic)
+            seconds = round(time.monotonic() - began_at)
+            print(ROW.format(step.__name__.replace("_", " "), seconds, requests, failures), flush=True)
+        self.check_requests()
+
+    def check_requests(self) -> None:
+        failed = [traffic.summary() for traffic in self.traffic if traffic.failures()]
+        assert not failed, "\n".join(failed)
+
+    async def close(self) -> None:
+        try:
+            await asyncio.gather(*(traffic.stop() for traffic in self.traffic))
+        finally:
+            await asyncio.gather(*(host.kill() for host in self.hosts.values()))
+
+
+async def call_backend(caller: Host, port: int) -> Request:
+    result = await request(caller, port)
+    return result._replace(served_by=result.served_by and json.loads(result.served_by)["version"])
+
+
+async def wait_for_streams(journey: Journey, proxies: int) -> None:
+    """Wait until east's replicas have this many xDS streams. Traffic cannot show that, because it needs none."""
+    count = "curl -s localhost:5680/metrics | awk '/^xds_streams_active/ {sum += $NF} END {print sum + 0}'"
+
+    async def are_connected() -> bool:
+        return sum([int(await host.shell(count)) for host in journey.replicas["east"]]) == proxies
+
+    await until(f"{proxies} proxies are connected to east", are_connected, OUTPUT_S, 1)
+
+
+async def start_replica(journey: Journey, cluster: str, host: Host, command: str) -> None:
+    await host.start(REPLICA, command)
+    await host.expect("curl -sf -o /dev/null localhost:5680/ready && echo ready", "ready\n")
+    journey.replicas[cluster].append(host)
+
+
+async def join_replicas(journey: Journey, page: str, *names: str) -> None:
+    """Add hosts to east, and wait until exactly its running replicas are members and vote."""
+    token = await journey.at("east", CLUSTER, "cluster token")
+    command = command_in(page, "cp run --join").replace("TOKEN", token)
+    hosts = [await journey.new_host(name) for name in names]
+    await asyncio.gather(*(start_replica(journey, "east", host, command) for host in hosts))
+    addresses_and_votes = "awk 'NR > 1 {print $2, $3 ~ /leader|voter|follower/}' | sort"
+    voters = sorted(f"{host.address}:5683 1\n" for host in journey.replicas["east"])
+    await hosts[0].expect(
+        f"{command_in(CLUSTER, 'cluster members')} | {addresses_and_votes}", "".join(voters)
+    )
+
+
+async def start_application(journey: Journey, host: Host) -> None:
+    activate = with_version(command_in(INSTALLATION, "activate"), journey.version)
+    await host.start(APPLICATION, f"{activate}; {command_in(FEDERATION, 'demo.service')}")
+
+
+async def start_proxy(host: Host, name: str, command: str, token: str = "") -> None:
+    """Start a proxy from a page for one machine, with the flags for other hosts and for upgrades."""
+    flags = f"--join-token {token} --keep-envoy" if token else "--keep-envoy"
+    await host.start(name, f"{command} {flags}")
+
+
+async def start_probe_in_east(journey: Journey, name: str, page: str) -> None:
+    issue = command_in(SERVICES, "--service web").replace("web", "probe")
+    token = await journey.replicas["east"][0].shell(issue)
+    await start_proxy(await journey.new_host(name), "probe", command_in(page, "dp run probe"), token)
+
+
+async def lose_west(journey: Journey) -> None:
+    west = journey.hosts["west"]
+    for caller in NEED_WEST:
+        await journey.flowing.pop(caller).stop()
+    await journey.flowing["east-failover", TO_ANY_ZONE].served_by(west)
+    await west.die()
+    await journey.hosts["global"].expect(
+        command_in(CLUSTER, "raftmesh doctor"), "…\n…west…not connected…\n…\n"
+    )
+
+
+async def upgrade_proxies(host: Host) -> None:
+    old_envoys = set(host.pids("--config-path"))
+    proxies = host.applications.keys() - {REPLICA, APPLICATION}
+    assert len(old_envoys) == len(proxies)
+    for name in proxies:
+        await host.restart(name, signal.SIGKILL)
+
+    async def have_ended() -> bool:
+        return old_envoys.isdisjoint(host.pids())
+
+    await until(f"the old Envoys of {host.name} have ended", have_ended, OUTPUT_S, 1)
+
+
+async def one_replica(journey: Journey) -> None:
+    await start_replica(journey, "east", await journey.new_host("east-1"), command_in(CLUSTER, "cp run"))
+
+
+async def two_services(journey: Journey) -> None:
+    await journey.at("east", SERVICES, "mesh init")
+    hosts = {"backend": await journey.new_host("east"), "web": await journey.new_host("east-web")}
+    await start_application(journey, hosts["backend"])
+    for service, host in hosts.items():
+        token = await journey.at("east", SERVICES, f"--service {service}")
+        await host.start(service, command_in(SERVICES, f"dp run {service}").replace("TOKEN", token))
+    await journey.call("east-web", TO_OWN_ZONE, "east")
+
+
+async def three_replicas(journey: Journey) -> None:
+    await join_replicas(journey, CLUSTER, "east-2", "east-3")
+
+
+async def a_replaced_host(journey: Journey) -> None:
+    # The first host has created the CA, and is the only one that the proxies' join tokens name.
+    await journey.replicas["east"].pop(0).die()
+    await join_replicas(journey, REPLACEMENT, "east-4")
+    await wait_for_streams(journey, 2)
+
+
+async def a_second_cluster(journey: Journey) -> None:
+    west = await journey.new_host("west")
+    await start_replica(journey, "west", west, command_in(FEDERATION, "cp run"))
+    await journey.at("west", FEDERATION, "mesh init")
+    await start_application(journey, west)
+    for service in ("backend", "web"):
+        await start_proxy(west, service, command_in(FEDERATION, f"dp run {service}"))
+    await journey.call("west", TO_OWN_ZONE, "west")
+
+
+async def both_join_global(journey: Journey) -> None:
+    await start_replica(
+        journey, "global", await journey.new_host("global"), command_in(FEDERATION, "MODE=global")
+    )
+    for zone in ("east", "west"):
+        token = await journey.at("global", FEDERATION, f"zone join-token {zone}")
+        await journey.replicas[zone][0].shell(f"TOKEN={token}; {command_in(FEDERATION, 'zone join ')}")
+    ingress = command_in(FEDERATION, "--proxy-type ingress")
+    token = await journey.at("east", FEDERATION, "join-token --ingress")
+    await start_proxy(await journey.new_host("east-ingress"), "ingress", ingress, token)
+    await start_proxy(journey.hosts["west"], "ingress", ingress)
+
+
+async def calls_across_zones(journey: Journey) -> None:
+    await journey.hosts["global"].shell(block_in(FEDERATION, "MeshTrafficPermission"))
+    await start_probe_in_east(journey, "east-probe", FEDERATION)
+    await start_proxy(journey.hosts["west"], "probe", command_in(FEDERATION, "dp run probe"))
+    await journey.call("east-probe", TO_WEST, "west")
+    await journey.call("west", TO_EAST, "east")
+
+
+async def a_service_in_both_zones(journey: Journey) -> None:
+    await journey.hosts["global"].shell(block_in(FAILOVER, "raftmesh apply"))
+    await start_probe_in_east(journey, "east-failover", FAILOVER)
+    await journey.call("east-failover", TO_ANY_ZONE, "east", "west")
+
+
+async def a_zone_lost_and_back(journey: Journey) -> None:
+    await lose_west(journey)
+    west = journey.hosts["west"]
+    await west.boot()
+    for (caller, port), backend in NEED_WEST.items():
+        await journey.call(caller, port, backend)
+    await journey.flowing["east-failover", TO_ANY_ZONE].served_by(west, within_s=OUTPUT_S)
+
+
+async def upgraded_replicas(journey: Journey) -> None:
+    for cluster in journey.replicas:
+        await journey.at(cluster, UPGRADE, "raftmesh backup")
+    journey.version = journey.next_version
+    for host in journey.hosts.values():
+        await host.use_version(journey.version)
+    for cluster, hosts in journey.replicas.items():
+        for host in hosts:
+            await host.restart(REPLICA, signal.SIGTERM)
+            await host.shell(command_in(UPGRADE, "doctor replicas --wait"))
+        status = await journey.at(cluster, UPGRADE, "cluster status")
+        assert status.count(f" {journey.version} ") == len(hosts), status
+
+
+async def upgraded_proxies(journey: Journey) -> None:
+    outdated = command_in(UPGRADE, "outdated-proxies")
+    await journey.replicas["east"][0].expect(outdated, "…\n…backend…\n…\n")
+    for host in journey.hosts.values():
+        await upgrade_proxies(host)
+    for cluster, hosts in journey.replicas.items():
+        await hosts[0].expect(outdated, f"no proxy is older than raftmesh {journey.version}…\n")
+        await journey.at(cluster, UPGRADE, "finish-upgrade")
+
+
+async def a_backup_and_a_restore(journey: Journey) -> None:
+    await journey.at("east", BACKUP, "raftmesh backup")
+    lost = journey.replicas["east"]
+    backup = shutil.copy(lost[0].home / "mesh.backup", journey.directory)
+    await asyncio.gather(*(host.die() for host in lost))
+    journey.replicas["east"] = []
+
+    host = lost[-1]
+    await host.replace_disk()
+    shutil.copy(backup, host.home)
+    await host.shell(command_in(BACKUP, "raftmesh restore"))
+    await start_replica(journey, "east", host, command_in(BACKUP, "cp run"))
+    await join_replicas(journey, CLUSTER, "east-5", "east-6")
+    await journey.at("global", BACKUP, "confirm zone/east")
+
+    # A new proxy shows that the restored cluster issues tokens and certificates, and reports to Global.
+    await start_probe_in_east(journey, "east-new", FEDERATION)
+    await journey.call("east-new", TO_EAST, "east")
+    await wait_for_streams(journey, 6)
+    await journey.hosts["global"].expect(
+        command_in(UPGRADE, "inspect dataplanes"), "…\n…east-new…Online…\n…\n"
+    )
+
+
+async def a_zone_lost_for_good(journey: Journey) -> None:
+    await lose_west(journey)
+    del journey.replicas["west"]
+    await journey.flowing.pop(("east-new", TO_EAST)).stop()
+    for name in ("east-probe", "east-new"):
+        await journey.hosts[name].applications.pop("probe").stop()
+    await journey.hosts["global"].shell(block_in(FAILOVER, "zone remove"))
+
+
+STEPS = (
+    one_replica,
+    two_services,
+    three_replicas,
+    a_replaced_host,
+    a_second_cluster,
+    both_join_global,
+    calls_across_zones,
+    a_service_in_both_zones,
+    a_zone_lost_and_back,
+    upgraded_replicas,
+    upgraded_proxies,
+    a_backup_and_a_restore,
+    a_zone_lost_for_good,
+)
+
+
+async def build_wheel(directory: Path) -> Path:
+    if given := os.environ.get("WHEEL"):
+        return Path(given)
+    await run(
+        str(ROOT / "scripts/wheel.sh"), str(directory), timeout_s=BLOCK_S, environ={"PYTHON": sys.executable}
+    )
+    return next(directory.glob("*.whl"))
+
+
+async def test_from_one_replica_to_two_zones(tmp_path: Path) -> None:
+    if os.geteuid() or missing(["unshare", "ip", "iptables", "curl"]):
+        pytest.skip("needs unshare, ip, iptables, curl and root, to create namespaces")
+    wheel = await build_wheel(tmp_path)
+    next_wheel = next_release(wheel, tmp_path)
+    await asyncio.gather(install(wheel, tmp_path), install(next_wheel, tmp_path))
+
+    print(f"\nThe hosts' logs are in {tmp_path}.\n" + ROW.format("step", "seconds", "requests", "failures"))
+    async with Network(0) as network:
+        journey = Journey(tmp_path, network, version_of(wheel), version_of(next_wheel))
+        try:
+            for step in STEPS:
+                await journey.take(step)
+        finally:
+            await journey.close()
+    journey.check_requests()
