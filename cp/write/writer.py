@@ -45,7 +45,7 @@ from raftstore.port import Store
 from raftstore.types import Outcome, Txn
 
 T = TypeVar("T")
-Amend = Callable[[Plan], None]
+Amend = Callable[[Plan], object]
 """Adds writes to each attempt's plan, or refuses it by raising Problem. It has no other effects."""
 # Statuses that depend on the state: invalid (no such mesh), not found, in use, precondition failed.
 _STATE_MAY_REFUSE = frozenset({400, 404, 409, 412})

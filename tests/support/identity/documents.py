@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from cp.pki.certificates.x509 import Pair, new_ca
 from raftstore.net.certificate_parts import (
-    certificate_builder,
     common_name,
     key_usage,
     new_ec_key,
@@ -75,12 +75,16 @@ def root(name: str = "root", age_s: float = 0.0) -> Pair:
 
 
 def intermediate(*, with_root: bool = True) -> Pair:
-    """An authority that another one has signed."""
-    top, own, now_s = new_ec_key(), new_ec_key(), time.time()
+    """Return a CA that another one has signed. Unlike ours, these certificates have no key identifiers."""
+    top, own, now = new_ec_key(), new_ec_key(), datetime.now(UTC)
     chain = [
-        certificate_builder(
-            common_name(name), common_name("top"), key.public_key(), now_s - 60, now_s + 2 * DAY_S
-        )
+        x509.CertificateBuilder()
+        .subject_name(common_name(name))
+        .issuer_name(common_name("top"))
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(now - timedelta(minutes=1))
+        .not_valid_after(now + timedelta(days=2))
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(key_usage("key_cert_sign"), critical=True)
         .sign(top, hashes.SHA256())
