@@ -9,10 +9,12 @@ from mesh.admission import labels
 from mesh.admission.labels import ControlPlane
 from mesh.documents.federation import KEPT_FROM, KINDS_TO_RENAME, KINDS_TO_RETURN, kept_from
 from mesh.documents.ownership import without_source
+from mesh.kinds.security.meshidentity import origin_of
 from mesh.naming import hashed_name
+from mesh.proxies.identity import is_cluster_domain
 from mesh.records import CLUSTER_ID, LINK_POSITION, RETIRED_STATES
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, ENV, ORIGIN, ZONE
+from mesh.resource import DISPLAY_NAME, ENV, ORIGIN, ZONE, Resource
 from mesh.view import View
 
 # The reasons of the writes in the history.
@@ -31,9 +33,8 @@ def kept_on_leaving(view: View, control_plane: ControlPlane) -> list[CopyChange]
         if stored.origin != "global" or stored.zone not in ("", control_plane.zone):
             continue
         new = None
-        if (
-            stored.name != CLUSTER_ID.name and not KINDS[stored.kind].read_only
-        ):  # those are computed here, too
+        is_computed_here = stored.name == CLUSTER_ID.name or KINDS[stored.kind].read_only
+        if not is_computed_here and not _is_second_trust(view, stored, control_plane.zone):
             own = {label: value for label, value in without_source(stored.labels).items() if label != ORIGIN}
             if stored.kind in KINDS_TO_RETURN:
                 own |= mark
@@ -42,6 +43,22 @@ def kept_on_leaving(view: View, control_plane: ControlPlane) -> list[CopyChange]
     return sorted(
         changes, key=lambda each: CLUSTER_ID.matches(each.key)
     )  # a repeated request still needs the id
+
+
+def _is_second_trust(view: View, copy: Resource, zone: str) -> bool:
+    """Return whether a copy from Global is a MeshTrust for a CA or a random trust domain of this zone itself.
+
+    Nothing would update it after the zone has left, so a CA would stay trusted after its rotation.
+    """
+    if copy.kind != "MeshTrust":
+        return False
+    domain = copy.spec.trust_domain
+    if not copy.display_name.endswith(f"-of-{zone}") and not is_cluster_domain(domain, copy.mesh):
+        return False
+    return any(
+        trust.origin == "zone" and origin_of(trust) and trust.spec.trust_domain == domain
+        for trust in view.list("MeshTrust", copy.mesh)
+    )
 
 
 def returned_on_joining(view: View, cluster: str) -> list[CopyChange]:

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from cp.zones.joining import named_as_by_global
+from chaos.stored_resources import resource
+from cp.zones.joining import kept_on_leaving, named_as_by_global
+from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import decode
+from mesh.kinds.security.meshidentity import MeshTrustStatus, Origin
 from mesh.view import View
 from raftmesh.cli.operations.zone_comparison import compare, join_errors
+from tests.support.identity.documents import root, trust
 
 MTLS = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
 PROVIDED = {
@@ -123,3 +128,22 @@ def test_faults_of_global(index: Any, config: Any, insight: Any, named: str) -> 
 def test_a_mesh_of_kuma_3_0_has_no_settings_that_could_differ() -> None:
     assert compare([mesh(mtls=MTLS)], [mesh()], "3.0.1").differing == ()
     assert compare([mesh(mtls=MTLS)], [mesh()], "2.14.3").differing
+
+
+@pytest.mark.parametrize(
+    ("domain", "name", "is_kept"),
+    [
+        ("default.east.mesh.local", "main-of-east", False),
+        ("default.0123abcd.cluster.mesh.local", "main-of-west", False),
+        ("example.org", "main-of-west", True),
+    ],
+    ids=["own-ca", "ignored-claim", "common-domain"],
+)
+def test_a_zone_that_leaves_keeps_no_second_trust_for_its_own_ca(
+    domain: str, name: str, is_kept: bool
+) -> None:
+    own = resource(trust(domain, root().certificate, "main"), "east")
+    own = replace(own, status=MeshTrustStatus(Origin("kri_mid_default_east__main_")))
+    shared = resource(trust(domain, root().certificate, name), is_global=True)
+    (change,) = kept_on_leaving(View.of([own, shared]), ControlPlane(mode="zone", zone="east"))
+    assert (change.new is not None) == is_kept
