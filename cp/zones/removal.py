@@ -15,6 +15,7 @@ from itertools import islice
 
 from cp.runtime.reconciliation.controller import Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Writes
+from cp.zones.enrollment.withdrawal import withdraw_enrollment
 from kds.rules.incoming import FromZone
 from mesh.reader import Reader
 from mesh.records import RECORDS, ZONE_REMOVAL
@@ -58,6 +59,9 @@ def remove_zone(removals: dict[str, _Removal], zone: str, view: View, now: float
     record, removal = ZONE_REMOVAL.stored(view, zone), removals.pop(zone, None)
     if record is None:
         return None
+    # The name is about to become free, and the removed cluster must not be able to take it again.
+    if withdrawal := withdraw_enrollment(view, zone):
+        return withdrawal
     if removal is None or removal.version != record.version:
         removal = _Removal(view, zone, record.version)
     removals[zone] = removal

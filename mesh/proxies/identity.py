@@ -34,12 +34,17 @@ def identity_for(reader: Reader, dataplane: Resource) -> Resource | None:
 def identities_selecting(reader: Reader, dataplane: Resource) -> list[Resource]:
     """Return the MeshIdentities that select a proxy: those with the most labels first, then by name."""
     identities = [
-        (-len(labels), identity.name, identity)
+        identity
         for identity in MESH_IDENTITY.list(reader, dataplane.mesh)
         if (labels := selector_of(identity)) is not None
         and all(dataplane.labels.get(key) == value for key, value in labels.items())
     ]
-    return [identity for *_, identity in sorted(identities, key=lambda candidate: candidate[:2])]
+    return sorted(identities, key=identity_rank)
+
+
+def identity_rank(identity: Resource[MeshIdentity]) -> tuple[int, str]:
+    """Return the sort key of a MeshIdentity. Of those that select a proxy, the first takes precedence."""
+    return -len(selector_of(identity) or ()), identity.name
 
 
 def selector_of(identity: Resource[MeshIdentity]) -> dict[str, str] | None:

@@ -128,6 +128,8 @@ CONFIRMATION_FOR_ZONE = Record("zone-link-confirmed.", Allowed, deleted_with_zon
 ZONE_HOLDER = Record("zone-link-holder.", Holder, deleted_with_zone=True)
 # By zone: exists if it has joined with a join token (cp/zones/enrollment/).
 ENROLLED_ZONE = Record("zone-link-enrolled.", Enrolled, deleted_with_zone=True)
+# By zone: the random trust domains that it had when it was removed. Permissions may still name them.
+FORMER_TRUST_DOMAINS = Record("zone-link-former-domains.", list[str])
 # By zone: whether Global may serve it (kds/takeover.py).
 ZONE_TAKEOVER = Record("zone-link-takeover.", Takeover, deleted_with_zone=True)
 # By zone: written by `raftmesh zone allow` (mesh/records/permissions.py).

@@ -173,9 +173,11 @@ class Enrolled(Struct, frozen=True):
 
     Attributes:
         trust_domains: The random trust domains that its cluster had chosen before it had a name.
+        token_ids: The IDs of the zone tokens that it got for its join tokens. Renewals keep them.
     """
 
     trust_domains: tuple[str, ...] = ()
+    token_ids: tuple[str, ...] = ()
 
 
 class GlobalLink(Struct, frozen=True, omit_defaults=True, rename="camel"):

@@ -218,12 +218,14 @@ class EnrolledZone(Model, frozen=True):
         cluster: The id of Global.
         copied: The resources that Global takes from the zone, as "KIND MESH/NAME".
         conflicts: For the step "check", the reasons why the zone cannot join. Other steps fail with status 409.
+        notices: The steps that remain for the operator.
     """
 
     zone: str
     cluster: str = ""
     copied: tuple[str, ...] = ()
     conflicts: tuple[str, ...] = ()
+    notices: tuple[str, ...] = ()
 
 
 class ClusterId(Model, frozen=True):

@@ -25,7 +25,7 @@ from cp.write.checks import control_plane_of
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp
 from cp.write.writer import Origin
 from cp.zones.enrollment.client import request_enrollment
-from cp.zones.enrollment.meshes import make_offer, unfinished_rollouts
+from cp.zones.enrollment.meshes import make_offer, revocation_notices, unfinished_rollouts
 from cp.zones.enrollment.messages import TITLE, Request
 from cp.zones.joining import JOINING, LEAVING, kept_on_leaving, named_as_by_global, returned_on_joining
 from cp.zones.link_target import CLUSTER_KEY, RENEWED_TOKEN, cluster_key
@@ -142,7 +142,8 @@ async def enroll_zone(request: web.Request, context: Context) -> EnrolledZone:
             discovers_replicas=join.discovers_replicas,
         )
         await _record_link(request, context, link, response.token)
-    return EnrolledZone(zone, response.global_id, response.copied)
+    notices = () if joined else tuple(revocation_notices(view))
+    return EnrolledZone(zone, response.global_id, response.copied, notices=notices)
 
 
 async def _ensure_cluster_key(request: web.Request, context: Context, *, is_dry_run: bool) -> str:

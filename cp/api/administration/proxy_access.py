@@ -117,7 +117,12 @@ async def readmit_instance(request: web.Request, context: Context, mesh: str, na
     """End the revocation of the instance with this ID. Its token stays revoked."""
     if not INSTANCE_ID.fullmatch(name):
         raise bad_request("name: must be the ID of an instance in the list", READMIT_TITLE)
-    _authorize_list(request, context, mesh, READMIT_TITLE)
+    stored = context.live.view.get(*of_proxies(mesh).revocation_lists[0])
+    if stored is not None and stored.origin == "zone":
+        # A zone keeps the list that it had before it joined, and Global can only add to that.
+        _authorize(request, context, mesh, READMIT_TITLE)
+    else:
+        _authorize_list(request, context, mesh, READMIT_TITLE)
 
     def removed_from(known: Revocations) -> Revocations:
         _authorize_change(request, context, parse_instances(mesh, known.encode()).get(name))

@@ -261,8 +261,14 @@ async def _change(
     keys: Keys,
     change: Callable[[Revocations], Revocations],
     cause: str,
+    *,
+    of_instances: bool = False,
 ) -> None:
-    """Write the changed list, without losing what another replica adds meanwhile. Raises Problem, StoreError."""
+    """Write the changed list, without losing what another replica adds meanwhile. Raises Problem, StoreError.
+
+    Args:
+        of_instances: Whether the change concerns revoked instances, which are only read from their mesh's list.
+    """
     origin = origin_of(request, context)
     # Without the request id: each attempt writes another list, a repetition is harmless, and back-pressure
     # must not delay a revocation.
@@ -271,7 +277,7 @@ async def _change(
         for _ in range(WRITE_RACES_MAX):
             await context.live.wait_for(await context.store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S)
             try:
-                await context.resources.write(_operations(context, keys, change), origin)
+                await context.resources.write(_operations(context, keys, change, of_instances), origin)
             except Problem as problem:
                 if problem.status != 412:
                     raise
@@ -282,10 +288,12 @@ async def _change(
     )
 
 
-def _operations(context: Context, keys: Keys, change: Callable[[Revocations], Revocations]) -> list[PutOp]:
+def _operations(
+    context: Context, keys: Keys, change: Callable[[Revocations], Revocations], of_instances: bool
+) -> list[PutOp]:
     view = context.live.view
     # Global would overwrite its own lists in a zone.
-    is_local = keys != USER and is_federated(context.config, view)
+    is_local = keys != USER and is_federated(context.config, view) and not of_instances
     lists = (LOCAL_REVOCATIONS,) if is_local else keys.kuma_revocation_lists
     known = read_lists(view, lists)
     # Under earlier releases, a mesh owner could write any expiry into its list, which would end a revocation.
@@ -317,5 +325,5 @@ async def change_mesh_list(
     change: Callable[[Revocations], Revocations],
     cause: str,
 ) -> None:
-    """Change the revocation list of a mesh, for a request that is authorized. Raises Problem, StoreError."""
-    await _change(request, context, of_dataplanes(mesh), change, cause)
+    """Change the revoked instances of a mesh, for a request that is authorized. Raises Problem, StoreError."""
+    await _change(request, context, of_dataplanes(mesh), change, cause, of_instances=True)

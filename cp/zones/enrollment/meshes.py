@@ -11,6 +11,7 @@ Token signing keys are never copied. The zone keeps its own, and also gets the p
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -23,10 +24,12 @@ from mesh.documents.codec import DEFAULT_MESH, decode, to_document
 from mesh.documents.federation import KINDS_TO_RENAME
 from mesh.kinds.mesh import Mesh
 from mesh.kinds.security.meshidentity import origin_of
+from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.kinds.security.rollout import RECORD, rollout_of
-from mesh.proxies.identity import is_cluster_domain
+from mesh.naming import copy_name
+from mesh.proxies.identity import identity_for, identity_rank, is_cluster_domain, selector_of
 from mesh.reader import Reader
-from mesh.records import ENROLLED_ZONE, GLOBAL_LINK
+from mesh.records import ENROLLED_ZONE, FORMER_TRUST_DOMAINS, GLOBAL_LINK
 from mesh.redaction import secret_references
 from mesh.resource import Resource
 
@@ -53,8 +56,8 @@ def make_offer(reader: Reader, *, prefer_global: bool) -> Offer:
             resources += [stored for stored in reader.list(kind, mesh.name) if _is_part_of(mesh, stored)]
     return Offer(
         documents=tuple(to_document(_as_copy(resource)) for resource in resources),
-        meshes_in_use=frozenset(mesh.name for mesh in meshes if reader.list("Dataplane", mesh.name)),
-        meshes_with_identity=frozenset(identity.mesh for identity in reader.list("MeshIdentity")),
+        meshes_in_use=frozenset(mesh.name for mesh in meshes if _is_in_use(reader, mesh)),
+        identity_ranks=dict(_identity_ranks(reader, meshes)),
         trust_domains=frozenset(
             trust.spec.trust_domain
             for trust in reader.list("MeshTrust")
@@ -64,11 +67,49 @@ def make_offer(reader: Reader, *, prefer_global: bool) -> Offer:
     )
 
 
+def _is_in_use(reader: Reader, mesh: Resource[Mesh]) -> bool:
+    # A stopped proxy has no Dataplane, but must not return to a mesh that has lost its mTLS or constraints.
+    return bool(reader.list("Dataplane", mesh.name)) or not _has_default_settings(mesh)
+
+
+def _identity_ranks(reader: Reader, meshes: Sequence[Resource]) -> Iterator[tuple[str, tuple[int, str]]]:
+    """Yield the items of `Offer.identity_ranks`."""
+    for mesh in meshes:
+        identities = [identity_for(reader, proxy) for proxy in reader.list("Dataplane", mesh.name)]
+        # While all proxies are stopped, any identity may be theirs.
+        identities = identities or list(reader.list("MeshIdentity", mesh.name))
+        if identities and all(identities):
+            yield mesh.name, max(map(identity_rank, filter(None, identities)))
+
+
 def unfinished_rollouts(reader: Reader) -> Iterator[str]:
     """Yield a conflict for each rollout of a standalone zone, which could not change its Mesh after the join."""
     for mesh in reader.list("Mesh"):
         if rollout_of(reader, mesh.name) is not None:
             yield f"{describe(mesh)} has an unfinished rollout; see `raftmesh mesh rollout follow --mesh {mesh.name}`"
+
+
+def revocation_notices(reader: Reader) -> Iterator[str]:
+    """Yield a message for each instance that a standalone zone has revoked, which other zones do not learn."""
+    for mesh in reader.list("Mesh"):
+        for entry in revoked_instances(reader, mesh.name).values():
+            instance = entry.instance
+            words = [
+                "raftmesh",
+                "revoke",
+                "dataplane",
+                instance.name,
+                "--mesh",
+                mesh.name,
+                "--zone",
+                instance.zone,
+            ]
+            if instance.pod_uid:
+                words += ["--pod-uid", instance.pod_uid]
+            yield (
+                "other zones accept a revoked instance until its certificate expires; "
+                f"on Global, run `{shlex.join(words)}`"
+            )
 
 
 def review_offer(reader: Reader, zone: str, offer: Offer) -> Review:
@@ -132,6 +173,10 @@ def _is_untouched(reader: Reader, mesh: Resource[Mesh], zone: str) -> bool:
         return False
     if reader.list("MeshIdentity", mesh.name) or any(other.name != zone for other in reader.list("Zone")):
         return False
+    return _has_default_settings(mesh)
+
+
+def _has_default_settings(mesh: Resource[Mesh]) -> bool:
     settings = msgspec.structs.replace(mesh.spec, compatibility=None, mesh_services=None)
     return bool(settings == default_mesh().spec)
 
@@ -152,12 +197,13 @@ def _add_copies(review: Review, reader: Reader, resources: Sequence[Resource]) -
 
 
 def _domain_conflicts(reader: Reader, zone: str, offer: Offer) -> Iterator[str]:
-    """Yield the trust domains that another zone has, as after both were restored from one backup."""
-    for other in ENROLLED_ZONE.suffixes(reader):
-        enrolled = ENROLLED_ZONE.get(reader, other)
-        if other == zone or enrolled is None:
-            continue
-        for domain in sorted(offer.trust_domains.intersection(enrolled.trust_domains)):
+    """Yield the trust domains that another zone has or had, as after both were restored from one backup."""
+    zones = {*ENROLLED_ZONE.suffixes(reader), *FORMER_TRUST_DOMAINS.suffixes(reader)}
+    for other in sorted(zones - {zone}):
+        taken = set(FORMER_TRUST_DOMAINS.get(reader, other) or ())
+        if enrolled := ENROLLED_ZONE.get(reader, other):
+            taken.update(enrolled.trust_domains)
+        for domain in sorted(offer.trust_domains & taken):
             yield (
                 f"the trust domain {domain} belongs to zone {other}; move this cluster's proxies to another one "
                 "with `raftmesh mesh migrate-identity --from NAME -f FILE`"
@@ -172,11 +218,29 @@ def _mesh_conflicts(reader: Reader, mesh: Resource[Mesh], offer: Offer) -> Itera
     assert stored is not None
     if fields := _differing_fields(mesh, stored):
         yield f"{describe(mesh)} differs on Global in {', '.join(fields)}; make both equal, {_ACCEPT}"
-    has_identity = any(identity.origin != "zone" for identity in reader.list("MeshIdentity", mesh.name))
-    if has_identity and mesh.name not in offer.meshes_with_identity:
+    yield from _identity_conflicts(reader, mesh, offer.identity_ranks.get(mesh.name))
+
+
+def _identity_conflicts(
+    reader: Reader, mesh: Resource, rank_in_zone: tuple[int, str] | None
+) -> Iterator[str]:
+    """Yield the MeshIdentities of Global that could give the zone's proxies another CA and other SPIFFE IDs."""
+    for identity in reader.list("MeshIdentity", mesh.name):
+        if identity.origin == "zone" or identity.spec.provider is None or selector_of(identity) is None:
+            continue
+        copy = replace(identity, name=copy_name(identity))
+        if rank_in_zone is None:
+            remedy = f"first run `raftmesh mesh migrate-identity --mesh {mesh.name}` in the zone"
+        elif identity_rank(copy) < rank_in_zone:
+            remedy = (
+                "first move them to an identity that selects by more labels, or by as many and has a name before "
+                f"{copy.name!r}, with `raftmesh mesh migrate-identity --from NAME -f FILE`"
+            )
+        else:
+            continue
         yield (
-            f"{describe(mesh)} has a MeshIdentity on Global, to which the zone's proxies would switch at once; "
-            f"first run `raftmesh mesh migrate-identity --mesh {mesh.name}` in the zone, {_ACCEPT}"
+            f"Global has the {describe(identity)}, to which the zone's proxies would switch at once; "
+            f"{remedy}, {_ACCEPT}"
         )
 
 

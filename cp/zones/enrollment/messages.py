@@ -19,15 +19,15 @@ class Offer(Struct, frozen=True):
 
     Attributes:
         documents: Meshes, the Secrets that they need, and MeshMultiZoneServices.
-        meshes_in_use: The meshes that have proxies.
-        meshes_with_identity: The meshes that have a MeshIdentity.
-        trust_domains: The random trust domains of these identities, which other zones are to trust.
+        meshes_in_use: The meshes that have proxies, or other settings than a new mesh.
+        identity_ranks: For each mesh whose proxies all have a MeshIdentity, the last `identity_rank` among these.
+        trust_domains: The random trust domains of its identities, which other zones are to trust.
         prefer_global: Whether the zone's operator accepts Global's version of a resource that differs.
     """
 
     documents: Annotated[tuple[dict[str, Any], ...], Meta(max_length=RESOURCES_MAX)] = ()
     meshes_in_use: frozenset[str] = frozenset()
-    meshes_with_identity: frozenset[str] = frozenset()
+    identity_ranks: dict[str, tuple[int, str]] = {}
     trust_domains: Annotated[frozenset[str], Meta(max_length=RESOURCES_MAX)] = frozenset()
     prefer_global: bool = False
 

@@ -198,9 +198,13 @@ class _Applicant:
         # The writer plans again after a conflict, when one of these meshes may belong to somebody else.
         if [copy.key for copy in self.reserve(draft)] != [copy.key for copy in copies]:
             raise Problem(503, TITLE, "Global's meshes have changed meanwhile")
-        draft.put(
-            ENROLLED_ZONE.resource(Enrolled(tuple(sorted(self.request.offer.trust_domains))), self.zone)
+        earlier = ENROLLED_ZONE.get(draft.base, self.zone) or Enrolled()
+        enrolled = Enrolled(
+            trust_domains=tuple(sorted(self.request.offer.trust_domains)),
+            token_ids=tuple(sorted({*earlier.token_ids, record.id})),
         )
+        draft.depend_on(ENROLLED_ZONE.key(self.zone))
+        draft.put(ENROLLED_ZONE.resource(enrolled, self.zone))
         if not _is_taken_over(draft.base, self.zone):
             draft.put(ZONE_TAKEOVER.resource(CONFIRMED, self.zone))
         if ISSUED_TOKEN.stored(draft.base, record.id) is None:

@@ -199,6 +199,8 @@ def _join_with_token(token: str, flags: JoinFlags, output: str, connection: Conn
         joined = enroll("join")
         for resource in joined.copied:
             print(f"copied to Global: {resource}")
+        for notice in joined.notices:
+            print(notice)
     _wait(client, name, flags.wait_s)
     _show_connected(output, name, joined.cluster, len(joined.copied))
 

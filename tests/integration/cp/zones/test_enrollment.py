@@ -15,7 +15,8 @@ from cp.zones.enrollment.client import request_enrollment
 from cp.zones.enrollment.messages import Offer, Request
 from cp.zones.link_target import link_target
 from dp.ports import free_port
-from mesh.records import GLOBAL_REPLICAS, LINK_STATUS
+from mesh.kinds.security.revoked_instances import revoked_instances
+from mesh.records import GLOBAL_REPLICAS, LINK_STATUS, ZONE_REMOVAL
 from raftmesh.api.transport.join_token import parse_join_token
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
@@ -208,3 +209,43 @@ async def test_unchanged_default_policies_give_way_to_those_of_global(
         return "apply that default policy on Global" in (await cli("doctor", "--quiet", api=api)).out
 
     await eventually(is_warned)
+
+
+async def test_a_removed_zone_loses_its_tokens_but_not_its_trust_domain(
+    api: Api, on_global: Api, cli: Cli
+) -> None:
+    live = api.worker.live
+    assert (await cli("mesh", "init", api=api)).status == 0
+    await eventually(lambda: live.view.list("MeshTrust"))
+    (own_trust,) = live.view.list("MeshTrust")
+    used = await invite(cli, on_global)
+    await join(cli, api, used)
+    zone_token = link_target(api.worker.config, live.view).token
+    await leave(api, on_global)
+    assert (await cli("zone", "remove", "east", api=on_global)).status == 0
+    await eventually(lambda: not ZONE_REMOVAL.stored(on_global.worker.live.view, "east"))
+
+    link = {"addresses": [kds_url(on_global)], "skipVerify": True, "token": zone_token}
+    assert "revoked" in (await api.put("/global-link", link)).text
+    assert "revoked" in await refusal(cli, api, used)
+    of_west = parse_join_token(await invite(cli, on_global, "west"), "zone")
+    offer = Offer(trust_domains=frozenset({own_trust.spec.trust_domain}))
+    with pytest.raises(CannotEnroll, match="belongs to zone east"):
+        await request_enrollment(of_west, Request("join", "k" * 32, offer))
+    await join(cli, api, await invite(cli, on_global))
+
+
+async def test_an_instance_that_was_revoked_before_the_join_can_be_readmitted(
+    make_api: ApiFactory, on_global: Api, cli: Cli
+) -> None:
+    east = await make_api(KUMA_MULTIZONE_ZONE_NAME="east")
+    await east.put("/meshes/default", mesh(mtls=BUILTIN))
+    await east.put("/meshes/default/dataplanes/web", dataplane("web"))
+    await eventually(lambda: len(east.worker.live.view.list("Secret")) >= 2)
+    assert (await cli("revoke", "dataplane", "web", api=east)).status == 0
+    printed = await join(cli, east, await invite(cli, on_global))
+    assert revoked_instances(east.worker.live.view, "default")
+    readmitted = await cli("readmit", "dataplane", "web", api=east)
+    assert readmitted.status == 0, readmitted.err
+    await eventually(lambda: not revoked_instances(east.worker.live.view, "default"))
+    assert "raftmesh revoke dataplane web --mesh default --zone east" in printed

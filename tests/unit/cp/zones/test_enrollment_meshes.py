@@ -77,3 +77,31 @@ def test_a_trust_domain_belongs_to_one_zone() -> None:
     domain = "default.0123abcd.cluster.mesh.local"
     west = ENROLLED_ZONE.resource(Enrolled((domain,)), "west")
     assert "belongs to zone west" in review([west], Offer(trust_domains=frozenset({domain})))[1]
+
+
+@pytest.mark.parametrize(
+    ("in_zone", "on_global", "switches"),
+    [
+        (identity("main"), identity("main"), False),
+        (identity("main"), identity("identity"), True),
+        (identity("main"), identity("other", only="web"), True),
+        (identity("main", only="backend"), identity("other"), True),
+    ],
+    ids=["zone-wins", "by-name", "by-labels", "proxy-without-identity"],
+)
+def test_an_identity_of_global_does_not_displace_that_of_the_zone(
+    in_zone: dict[str, Any], on_global: dict[str, Any], switches: bool
+) -> None:
+    offer = make_offer(view_of([mesh(), dataplane("web"), in_zone]), prefer_global=False)
+    _, conflicts = review([mesh(), resource(on_global, is_global=True)], offer)
+    assert ("would switch at once" in conflicts) == switches
+
+
+def test_a_mesh_does_not_lose_mtls_while_its_proxies_are_stopped() -> None:
+    offer = make_offer(view_of([mesh(mtls=BUILTIN), CA]), prefer_global=False)
+    assert "differs on Global in mtls" in review([mesh(), WEST], offer)[1]
+
+
+def test_a_new_cluster_takes_the_mesh_of_global() -> None:
+    offer = make_offer(view_of([mesh()]), prefer_global=False)
+    assert review([mesh(mtls=BUILTIN), CA], offer) == ([], "")
