@@ -24,7 +24,7 @@ from cp.auth.rights import Right
 from cp.enrollment.addresses import published_version
 from cp.net.request_body import BODY_TIMEOUT
 from cp.net.slow_clients import connection_of
-from raftmesh.api.headers import INDEX_HEADER, REPLICAS_HEADER, REQUEST_ID_HEADER
+from raftmesh.api.headers import INDEX_HEADER, REPLICAS_HEADER, REQUEST_ID_HEADER, STALE_HEADER
 
 log = logging.getLogger(__name__)
 access_log = logging.getLogger("cp.access")
@@ -48,6 +48,8 @@ def create_app(context: Context) -> web.Application:
         cors.mark(request, response)
         if version := published_version(context.live.view):
             response.headers[REPLICAS_HEADER] = version
+            if context.live.cut_off or not context.live.was_current:
+                response.headers[STALE_HEADER] = "true"
 
     app.on_response_prepare.append(prepare)
     app.add_routes(web.route(route.method, prefix + route.path, handler) for route, handler in served)

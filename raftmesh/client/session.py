@@ -4,7 +4,8 @@ Failover: the addresses are tried in turn, beginning with the one that responded
 address freely only if it was certainly not applied. Otherwise it is sent again only if the control plane recognises
 its request id, and with a warning; if that does not succeed, the outcome is reported as unknown (ADR 83).
 
-Discovery: the replicas that the control plane lists are tried after the configured addresses (ADR 194).
+Discovery: the replicas that the control plane lists are tried after the configured addresses (ADR 194). A read
+also leaves a replica without a quorum, if another has one.
 
 Read-your-writes: each request carries the highest log index that the session has seen, and a replica that is behind
 waits until it has reached it.
@@ -15,6 +16,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import ssl
+import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
@@ -25,7 +27,13 @@ import msgspec
 
 from raftmesh.api.cluster import GET_ADDRESSES, ClusterAddresses
 from raftmesh.api.endpoint import Document, Endpoint, RequestT, ResponseT
-from raftmesh.api.headers import INDEX_HEADER, MIN_INDEX_HEADER, REPLICAS_HEADER, REQUEST_ID_HEADER
+from raftmesh.api.headers import (
+    INDEX_HEADER,
+    MIN_INDEX_HEADER,
+    REPLICAS_HEADER,
+    REQUEST_ID_HEADER,
+    STALE_HEADER,
+)
 from raftmesh.api.transport.limits import PAGE_SIZE_MAX
 from raftmesh.api.transport.responses import ApiResponse, ResponseTooLarge
 from raftmesh.api.transport.urls import is_confidential
@@ -39,6 +47,8 @@ log = logging.getLogger("raftmesh.client")
 T = TypeVar("T")
 ITEMS_MAX = 1_000_000
 TRY_ANOTHER = (502, 503, 504)  # this replica could not serve the request, but another one may
+# While no replica has a quorum, not every read should wait for the unreachable ones.
+SEARCH_PAUSE_S = 10.0
 _DEFAULT_HEADERS = {"User-Agent": "raftmesh", "Accept": "*/*"}
 # These concern the replica that the user has named, so a learned one cannot stand in for it.
 _OF_ONE_REPLICA = ("/cluster/checks", "/cluster/snapshot", "/healthy", "/ready")
@@ -85,6 +95,7 @@ class Session:
         self._discovery = discovery
         self._addresses = list(self.known_addresses)  # the one that responded last comes first
         self._unverified: set[str] = set()
+        self._next_search_at = 0.0
         self._index = 0
         self._target = _Target(self._addresses[0], {})  # of the last response
         self._tls: ssl.SSLContext | None = None
@@ -99,6 +110,11 @@ class Session:
         """The configured base URLs, followed by those of the replicas that were learned."""
         learned = self._discovery.replicas.addresses if self._discovery else ()
         return (*self.addresses, *(address for address in learned if address not in self.addresses))
+
+    @property
+    def preferred_address(self) -> str:
+        """The one of `known_addresses` that has responded last."""
+        return self._addresses[0]
 
     @property
     def last_url(self) -> str:
@@ -188,6 +204,12 @@ class Session:
         request = self._request(method, path, query, headers or {}, body)
         is_write = method != "GET" and path not in _HARMLESS and query.get("dryRun") != "true"
         response = self._with_failover(request, Response.read, None, is_write=is_write)
+        if (
+            method == "GET"
+            and path not in _OF_ONE_REPLICA
+            and self._leave_if_stale(self._addresses[0], response)
+        ):
+            response = self._with_failover(request, Response.read, None)
         if response.status < 300 or response.status == 304 or (missing_ok and response.status == 404):
             return response
         raise self._error(response)
@@ -233,7 +255,12 @@ class Session:
             return response if response.status == 200 else response.read()
 
         request = self._request("GET", path, params or {}, {}, None)
-        response = self._with_failover(request, receive, self._timeout_s if silence_s is None else silence_s)
+        silence_s = self._timeout_s if silence_s is None else silence_s
+        response = self._with_failover(request, receive, silence_s)
+        if self._leave_if_stale(self._addresses[0], response):
+            if isinstance(response, Response):
+                response.close()
+            response = self._with_failover(request, receive, silence_s)
         if isinstance(response, ApiResponse):
             raise self._error(response)
         address = self._addresses[0]  # other requests may fail over while the body is read
@@ -243,15 +270,44 @@ class Session:
             except RequestFailed as error:
                 raise Unreachable(f"{address}: {error}") from None
 
-    def refresh_replicas(self) -> None:
-        """Learn of new replicas, for a session that sends no other requests. A failure is ignored."""
-        if self._discovery is None:
+    def refresh_replicas(self, address: str) -> None:
+        """Learn of new replicas from the one that serves a watch. A failed request is ignored.
+
+        Raises:
+            Unreachable: That replica has no quorum, and another has one.
+        """
+        if self._discovery is None or (response := self._probe(address)) is None:
             return
-        address = self._addresses[0]
-        with contextlib.suppress(RequestFailed, ResponseTooLarge):
+        if self._leave_if_stale(address, response):
+            raise Unreachable(f"{address}: has no quorum")
+        self._note_response(address, response, [])
+
+    def _probe(self, address: str) -> Response | None:
+        """Return a replica's response to a health check, for its headers; None if it fails."""
+        try:
             response = self._send(address, Request("GET", "/healthy", {}), VERIFY_S)
-            response.read()
-            self._note_response(address, response, [])
+            return response if response.read().status == 200 else None
+        except (RequestFailed, ResponseTooLarge):
+            return None
+
+    def _leave_if_stale(self, address: str, response: Response | ApiResponse) -> bool:
+        """Prefer a replica with a quorum to one that has responded without. Return whether there is one."""
+        if self._discovery is None or STALE_HEADER not in response.headers:
+            return False
+        # After such a status, all replicas have been tried.
+        if response.status in TRY_ANOTHER or time.monotonic() < self._next_search_at:
+            return False
+        target = self._target
+        for other in self._candidates(""):
+            probe = None if other == address else self._probe(other)
+            if probe is not None and STALE_HEADER not in probe.headers:
+                log.warning("%s: has no quorum; using the replica at %s", address, other)
+                self._addresses.sort(key=lambda url: url == address)
+                self._note_response(other, probe, [])
+                return True
+        self._target = target
+        self._next_search_at = time.monotonic() + SEARCH_PAUSE_S
+        return False
 
     def prefer_next_replica(self) -> None:
         """Send the next request to another replica first."""
@@ -339,6 +395,9 @@ class Session:
             log.warning("%s; using the replica at %s", failures[0], address)
         version = response.headers.get(REPLICAS_HEADER, "")
         if self._discovery is None or response.status >= 300 or version == self._discovery.replicas.version:
+            return
+        # A replica that was replaced still lists the members of its time.
+        if STALE_HEADER in response.headers and self._discovery.replicas.addresses:
             return
         if version:
             # The caller's request has succeeded, and must not fail because of this one.

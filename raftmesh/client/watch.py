@@ -64,11 +64,12 @@ def follow(session: Session, path: str, params: Mapping[str, str]) -> Iterator[M
 
 def _refreshing(session: Session, chunks: Iterator[bytes]) -> Iterator[bytes]:
     """Pass the chunks on, and ask for new replicas in between: a watch may outlive all that it began with."""
+    address = session.preferred_address
     refreshed_at = time.monotonic()
     for chunk in chunks:
         yield chunk
         if time.monotonic() - refreshed_at >= REFRESH_S:
-            session.refresh_replicas()
+            session.refresh_replicas(address)
             refreshed_at = time.monotonic()
 
 

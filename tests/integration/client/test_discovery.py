@@ -11,6 +11,7 @@ from msgspec.structs import replace as changed
 
 import raftmesh
 from chaos.memory.store import MemoryStore
+from cp.runtime.view.live import LiveView
 from dp.ports import free_port
 from mesh.records import REPLICA_URLS
 from mesh.transactions import put_of
@@ -43,9 +44,11 @@ class Replica:
         return raftmesh.Client(control_plane, discovery=discovery)
 
 
-async def start(make_api: ApiFactory, certificates: Path, cluster_id: str = "ours") -> Replica:
+async def start(
+    make_api: ApiFactory, certificates: Path, cluster_id: str = "ours", store: MemoryStore | None = None
+) -> Replica:
     api = await make_api(
-        MemoryStore(cluster_id=cluster_id),
+        store or MemoryStore(cluster_id=cluster_id),
         RAFTMESH_GENERAL_WORK_DIR=str(certificates),
         RAFTMESH_API_SERVER_HTTPS_ENABLED="true",
         RAFTMESH_API_SERVER_HTTPS_INTERFACE="127.0.0.1",
@@ -103,6 +106,33 @@ async def test_a_watch_learns_of_replicas_that_join_later(
     await replica.api.mesh("new")
     await asyncio.to_thread(next, events)
     assert list(client.known_addresses[1:]) == replica.listing.api
+
+
+async def test_reads_and_watches_leave_a_replica_without_a_quorum(
+    make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watch, "REFRESH_S", 0)
+    replaced = await start(make_api, tmp_path)
+    current = await start(make_api, tmp_path, store=replaced.api.store)
+    await replaced.grow()
+    watcher = raftmesh.connect(replaced.api.base, current.api.base, token=replaced.token)
+    events = watcher.watch("Mesh")
+    await asyncio.to_thread(next, events)
+    # A property, because the worker's next check of the quorum would reset an attribute.
+    cut_off = property(lambda live: "no quorum" if live is replaced.api.worker.live else "", lambda *_: None)
+    monkeypatch.setattr(LiveView, "cut_off", cut_off, raising=False)
+
+    reader = replaced.client(replaced.api.base, current.listing.api)
+    await asyncio.to_thread(reader.call, "GET", "/meshes")
+    assert [reader.last_url] == current.listing.api
+
+    await current.api.mesh("new")
+    await asyncio.to_thread(next, events)
+    assert watcher.last_url == current.api.base
+
+    alone = replaced.client(replaced.api.base, ["https://127.0.0.9:1"])
+    await asyncio.to_thread(alone.call, "GET", "/meshes")
+    assert alone.last_url == replaced.api.base
 
 
 @pytest.mark.parametrize(
