@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from dp.control_plane import DISCOVERY_FEATURE
 from dp.credentials.credential import Credential
@@ -22,6 +23,9 @@ from dp.discovery.known_replicas import KnownReplicas
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.options import Options, check_addresses, token_in_file
 from raftmesh.api.transport.join_token import InvalidJoinToken, JoinToken, is_join_token, parse_join_token
+
+if TYPE_CHECKING:
+    from raftmesh.client.client import Client
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -148,24 +152,39 @@ async def _check_token(options: Options) -> Outcome:
     return (await Renewer(options).renew(newest)).outcome
 
 
+def _trusted_client() -> Client:
+    """Return a client of the API that other commands use. Raises BadInput, BootstrapRefused, the client's Error."""
+    from dp.credentials.local_api import trusted_url
+    from raftmesh.api.transport.urls import is_confidential
+    from raftmesh.client.client import Client
+    from raftmesh.client.contexts import default_path, select_control_plane
+    from raftmesh.client.errors import Unreachable
+
+    selected = select_control_plane((), default_path(), "", "")
+    if not all(map(is_confidential, selected.addresses)):
+        raise BadInput(
+            f"the API at {selected.addresses[0]} has no TLS; use https (port 5682), or {_USE_JOIN_TOKEN}"
+        )
+    addresses = tuple(filter(None, map(trusted_url, selected.addresses)))
+    if not addresses:
+        raise Unreachable(
+            f"cannot reach the control plane: nothing listens at {', '.join(selected.addresses)}"
+        )
+    return Client(replace(selected, addresses=addresses), timeout_s=API_TIMEOUT_S)
+
+
 def _ask_api(connected_to: Callable[[Sequence[str], str], Options], wait_s: float) -> Options:
     """Return the options with a new token. Raises NoControlPlane, BootstrapRefused, BadInput."""
     # A runner that has its token does not pay for these imports.
     from raftmesh.api.cluster import GET_ADDRESSES
-    from raftmesh.api.transport.urls import is_confidential
     from raftmesh.api.zones import GET_GLOBAL_LINK
-    from raftmesh.client.client import connect
     from raftmesh.client.errors import Error, Unreachable
 
-    client = connect(timeout_s=API_TIMEOUT_S)
-    if not all(map(is_confidential, client.addresses)):
-        raise BadInput(
-            f"the API at {client.addresses[0]} has no TLS; use https (port 5682), or {_USE_JOIN_TOKEN}"
-        )
     deadline = time.monotonic() + wait_s
     is_logged = False
     while True:
         try:
+            client = _trusted_client()
             cluster = client.request(GET_ADDRESSES)
             if not cluster.proxies:
                 raise BadInput(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
 import time
 from dataclasses import replace
@@ -111,6 +112,17 @@ async def test_without_an_api_the_join_token_is_suggested(api: Api, monkeypatch:
     with reserved_port() as closed, pytest.raises(NoControlPlane, match=r"cp run.*--join-token"):
         monkeypatch.setenv("RAFTMESH_CP_ADDRESS", f"http://127.0.0.1:{closed}")
         await start("--bootstrap-timeout", "1ms")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a socket to another user")
+async def test_the_port_of_another_user_is_not_taken_for_the_api(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        os.fchown(listener.fileno(), 54321, -1)
+        monkeypatch.setenv("RAFTMESH_CP_ADDRESS", f"http://localhost:{listener.getsockname()[1]}")
+        with pytest.raises(BootstrapRefused, match=r"another user \(UID 54321\)"):
+            await start("--bootstrap-timeout", "1ms")
 
 
 async def test_only_a_proxy_learns_the_replicas(api: Api) -> None:
