@@ -132,6 +132,11 @@ def run_program() -> NoReturn:
         import signal
 
         signal.signal(signal.SIGTERM, lambda number, frame: os._exit(128 + number))
+    # Before the imports of the command, which take a second.
+    if any("rmj2." in argument for argument in sys.argv):
+        from raftmesh.cli.process_list import hide_join_tokens
+
+        hide_join_tokens()
     statuses: list[int] = []
 
     @atexit.register  # registered first, so it runs after all other handlers, and after threads have ended
