@@ -6,6 +6,7 @@ import os
 import socket
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from cp.api.encoding.documents import Documents
@@ -29,7 +30,8 @@ from cp.runtime.view.live import LiveView
 from cp.runtime.view.self_check import ViewCheck
 from cp.write.writer import ResourceWriter
 from cp.zones.queries.sending import ZoneQueries
-from raftstore.port import Workers
+from raftstore.net.certificates import CA_CERT, cluster_id
+from raftstore.port import Status, Workers
 
 T = TypeVar("T")
 
@@ -70,6 +72,14 @@ class Context:
         if create not in self._states:
             self._states[create] = create(*arguments)
         return cast(T, self._states[create])
+
+    def cluster_id(self, status: Status) -> str:
+        """Return the ID by which clients tell clusters apart."""
+        raft = self.config.raft
+        # The log of a cluster that grew from one replica has that replica's ID, which is `cp-1` nearly everywhere.
+        if raft.cluster_id and raft.tls_dir:
+            return self.state(cluster_id, Path(raft.tls_dir) / CA_CERT)
+        return status.cluster_id
 
     @property
     def instance(self) -> str:

@@ -86,7 +86,7 @@ async def get_cluster(context: Context) -> ClusterStatus:
     ]
     return ClusterStatus(
         id=status.id,
-        cluster_id=status.cluster_id,
+        cluster_id=context.cluster_id(status),
         role=status.role,
         leader=status.leader,
         term=status.term,
@@ -107,7 +107,7 @@ async def get_addresses(context: Context) -> ClusterAddresses:
     config = context.config
     view = context.live.view
     return ClusterAddresses(
-        cluster_id=(await context.store.status()).cluster_id,
+        cluster_id=context.cluster_id(await context.store.status()),
         api=await replica_urls(config, context.store, view, "api"),
         api_ca_cert=await asyncio.to_thread(server_ca, config, "api"),
         proxies=await replica_urls(config, context.store, view, "proxies"),

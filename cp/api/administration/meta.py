@@ -79,7 +79,7 @@ async def get_index(request: web.Request, context: Context) -> Json | web.Respon
         return web.Response(status=302, headers={"Location": location, "Vary": "Accept"})
     status = await _status(context)
     shared = CLUSTER_ID.get(context.live.view)  # with all zones; see GET /cluster for the replicas'
-    own = status.cluster_id if status else ""
+    own = context.cluster_id(status) if status else ""
     return {
         "hostname": context.hostname,
         "product": PRODUCT,

@@ -19,6 +19,7 @@ from raftmesh.api.cluster import GET_ADDRESSES, ClusterAddresses
 from raftmesh.client import watch
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.discovery import Discovery, discovery_for
+from raftstore.net.certificates import create_ca
 from raftstore.types import Txn
 from tests.support.cp.auth.access import SETTINGS, user
 from tests.support.cp.worker import Api, ApiFactory
@@ -45,7 +46,11 @@ class Replica:
 
 
 async def start(
-    make_api: ApiFactory, certificates: Path, cluster_id: str = "ours", store: MemoryStore | None = None
+    make_api: ApiFactory,
+    certificates: Path,
+    cluster_id: str = "ours",
+    store: MemoryStore | None = None,
+    **environ: str,
 ) -> Replica:
     api = await make_api(
         store or MemoryStore(cluster_id=cluster_id),
@@ -54,6 +59,7 @@ async def start(
         RAFTMESH_API_SERVER_HTTPS_INTERFACE="127.0.0.1",
         RAFTMESH_API_SERVER_HTTPS_PORT=str(free_port()),
         **SETTINGS,
+        **environ,
     )
     listing = await asyncio.to_thread(raftmesh.connect(api.base).request, GET_ADDRESSES)
     headers = await user(api, "ada")
@@ -81,6 +87,27 @@ async def test_only_a_replica_of_the_same_cluster_gets_the_token(
     with pytest.raises(raftmesh.Unreachable, match=r"as a replica of this cluster.*certificate"):
         await asyncio.to_thread(ours.client(LOST, strangers).index)
     client = ours.client(LOST, strangers + ours.listing.api)
+    await asyncio.to_thread(client.index)
+    assert [client.last_url] == ours.listing.api
+
+
+async def test_two_clusters_that_grew_from_one_replica_are_told_apart(
+    make_api: ApiFactory, tmp_path: Path
+) -> None:
+    async def grown(tls_dir: Path) -> Replica:
+        create_ca(tls_dir)
+        return await start(
+            make_api,
+            tmp_path,
+            "cp-1",
+            RAFTMESH_RAFT_CLUSTER_ID="cp-1",
+            RAFTMESH_RAFT_TLS_DIR=str(tls_dir),
+            RAFTMESH_RAFT_EMBEDDED="never",
+        )
+
+    ours = await grown(tmp_path / "ours")
+    theirs = await grown(tmp_path / "theirs")
+    client = ours.client(LOST, theirs.listing.api + ours.listing.api)
     await asyncio.to_thread(client.index)
     assert [client.last_url] == ours.listing.api
 
