@@ -21,6 +21,7 @@ from cp.pki.certificates.x509 import host_names
 from cp.runtime.settings.member import is_managed, member_dir, member_settings_file
 from cp.runtime.settings.ports import StoreUnusable, check_free, raft_listener
 from cp.runtime.settings.schema import Config, Raft
+from mesh.formats import yaml_loader
 from raftmesh.api.transport.local_token import FILE_NAME as LOCAL_TOKEN_FILE
 from raftstore.log.data_directory import read_meta
 from raftstore.net.certificates import CA_CERT, CA_KEY, create_ca
@@ -68,6 +69,14 @@ def save_settings(config: Config, settings: Mapping[str, Any]) -> None:
     """Write the settings of a member, which completes its founding or joining. Raises OSError."""
     write_private(member_settings_file(config), (_HEADER + yaml.safe_dump(dict(settings))).encode())
     sync_dir(member_dir(config).parent)
+
+
+def keep_advertised_address(config: Config) -> None:
+    """Save a member's corrected address, so that a start without it does not return to the former. Raises OSError."""
+    saved = yaml_loader.load(member_settings_file(config).read_text())
+    if config.raft.advertise not in ("", saved["raft"].get("advertise")):
+        saved["raft"]["advertise"] = config.raft.advertise
+        save_settings(config, saved)
 
 
 def renew_certificate(config: Config, now: datetime.datetime) -> None:

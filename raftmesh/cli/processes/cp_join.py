@@ -79,9 +79,18 @@ def attempt_file(config: Config) -> Path:
 
 def check_same_cluster(config: Config, text: str) -> None:
     """Raise CannotJoin if a member is restarted with the token of another cluster. The token may have expired."""
-    _, grant = _parse(text)
-    if grant.ca_id != cluster_id(member_dir(config) / CA_CERT):
+    token, grant = _parse(text)
+    ca_path = member_dir(config) / CA_CERT
+    if grant.ca_id != cluster_id(ca_path):
         raise CannotJoin(_has_other_data(config))
+    # A replica that was replaced while it was down never learns of that, and its operator tries a new token.
+    if unverified_claims(token.credential).get("iat", 0) > ca_path.stat().st_mtime:
+        log.warning(
+            "the join token is not used, because this host has already joined as %s; if `raftmesh cluster members` "
+            "on another host does not list that ID, stop this replica, empty %s, and run this command again",
+            config.raft.node_id,
+            config.raft.data_dir,
+        )
 
 
 async def join(config: Config, text: str, reload: Reload) -> None:
@@ -252,7 +261,8 @@ async def _ask(token: JoinToken, request: JoinRequest) -> JoinResponse:
         if not busy:
             raise CannotJoin(
                 f"this host cannot reach {', '.join(unreachable)}; check that a replica runs there, and open that "
-                "port, and the Raft port (5683 by default) in both directions"
+                "port, and the Raft port (5683 by default) in both directions; if that host has a better address, "
+                "restart its replica with --advertise, and create another token"
             )
         if time.monotonic() >= deadline:
             raise CannotJoin(*busy, *(f"this host cannot reach {failure}" for failure in unreachable))

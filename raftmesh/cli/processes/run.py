@@ -163,6 +163,7 @@ def _prepare_member(config: Config, token: str, reload: Callable[..., Loaded], i
                 cp_join.check_same_cluster(config, token)
             if not is_rebuilt:
                 files.check_log_is_kept(config)
+            files.keep_advertised_address(config)
         elif token:
             asyncio.run(cp_join.join(config, token, lambda member: reload(member).config))
         elif cp_join.attempt_file(config).exists():

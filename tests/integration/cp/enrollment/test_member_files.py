@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 import datetime
+import time
+from functools import partial
 from pathlib import Path
 
+import jwt
 import pytest
 from cryptography import x509
 
 from cp.enrollment.addresses import own_url
+from cp.membership.admission import ReplicaGrant
 from cp.membership.files import check_log_is_kept, found_cluster, renew_certificate
 from cp.pki.certificates.server_tls import self_signed_files, server_files
 from cp.pki.certificates.x509 import host_names, is_issued_by
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import StoreUnusable
 from cp.runtime.settings.schema import Config
+from raftmesh.api.transport.join_token import JoinToken
+from raftmesh.cli.processes.cp_join import check_same_cluster
+from raftmesh.cli.processes.run import _prepare_member
+from raftstore.net.certificates import cluster_id
 
 
 def settings(directory: Path, **environ: str) -> Config:
@@ -59,3 +67,21 @@ def test_a_certificate_follows_the_advertised_address(member: Config, tmp_path: 
 def test_a_member_without_its_log_does_not_start(member: Config) -> None:
     with pytest.raises(StoreUnusable, match="but not its log"):
         check_log_is_kept(member)
+
+
+def test_a_corrected_address_outlasts_a_restart(member: Config, tmp_path: Path) -> None:
+    environ = {"RAFTMESH_RAFT_DATA_DIR": str(tmp_path), "RAFTMESH_RAFT_ADVERTISE": "10.0.0.1:5683"}
+    reload = partial(load, None, environ)
+    _prepare_member(reload().config, "", reload, is_rebuilt=True)
+    assert settings(tmp_path).raft.advertise == "10.0.0.1:5683"
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_member_explains_why_it_ignores_a_new_token(
+    member: Config, caplog: pytest.LogCaptureFixture, is_new: bool
+) -> None:
+    grant = ReplicaGrant(cluster_id(Path(member.raft.tls_dir, "ca.pem")), uses=1, is_voter=True)
+    claims = grant.claims() | {"iat": int(time.time()) + (3600 if is_new else -3600)}
+    token = JoinToken("replica", ("https://cp.test:5682",), "the CA", jwt.encode(claims, "k" * 32))
+    check_same_cluster(member, token.text())
+    assert ("has already joined as cp-1" in caplog.text) == is_new
