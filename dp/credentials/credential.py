@@ -18,7 +18,7 @@ from functools import partial
 from typing import Final
 
 from dp.control_plane import PATIENCE_S, enroll
-from dp.credentials.issuer import save_issuer
+from dp.credentials.issuer import load_issuer, save_issuer
 from dp.credentials.renewal import Outcome, Renewer, TokenResponse
 from dp.credentials.state import State, StateFile
 from dp.errors import BadInput, RunnerError, Unwritable
@@ -92,16 +92,34 @@ class Credential:
         self._state = self._kept = self._file.load()
         if not self._options.enrolls:
             self._state = self._newest_of(self._options.token)
-        elif not self._state.token or await self._must_enroll_again():
+        elif not self._state.token:
             await self._enroll(self._options)
+        elif response := await self._check_kept_token():
+            if self._can_enroll_after(response):
+                await self._enroll(self._options)
+            elif response.outcome is Outcome.VALID and self._replacement():
+                await self._follow_new_join_token()
         return self._state.token
 
-    async def _must_enroll_again(self) -> bool:
+    async def _check_kept_token(self) -> TokenResponse | None:
         """Ask about the kept token if a join token is at hand. A proxy with a cache does not wait long."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PATIENCE_S if self._options.cache_dir else None):
-                return bool(self._given()) and self._can_enroll_after(await self._renew(self._state.token))
-        return False
+                return await self._renew(self._state.token) if self._given() else None
+        return None
+
+    async def _follow_new_join_token(self) -> None:
+        """Keep the addresses of a newer join token, and use it if the Dataplane has changed, as by a label."""
+        options = self._options
+        issuer = load_issuer(options.issuer_file) if options.issuer_file else None
+        try:
+            if issuer is not None and issuer.dataplane != options.resource:
+                await self._enroll(options)
+            else:
+                save_issuer(options)
+        except RunnerError as error:
+            # The kept token may well allow the change.
+            log.warning("%s; continuing with the proxy's own token", error)
 
     def _can_enroll_after(self, response: TokenResponse) -> bool:
         """Another join token may mend any refusal; the one that was used only an expiry."""

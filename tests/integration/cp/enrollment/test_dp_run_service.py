@@ -44,7 +44,7 @@ async def api(make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPa
     return api
 
 
-async def join_token(api: Api, **fields: str) -> JoinToken:
+async def join_token(api: Api, **fields: object) -> JoinToken:
     body = {"mesh": "default", "tags": {"kuma.io/service": ["web"]}, **fields}
     return parse_join_token((await api.call("POST", "/tokens/join", body)).text, "proxy")
 
@@ -87,6 +87,24 @@ async def test_a_restart_needs_no_join_token_and_a_second_instance_does(api: Api
     assert (await start("--join-token", text)).token == (await start()).token == first.token
     with pytest.raises(BootstrapRefused, match=r"^--join-token: .*limit of uses \(1\); generate another"):
         await start("--join-token", text, "--name", "web-2")
+
+
+async def test_a_newer_join_token_allows_a_new_label(api: Api) -> None:
+    used = (await join_token(api)).text()
+    await start("--join-token", used)
+    newer = await join_token(api, tags={"kuma.io/service": ["web"], "team": ["a"]})
+    labelled = await start("--join-token", newer.text(), "--label", "team=a")
+    assert unverified_claims(labelled.token)["Tags"]["team"] == ["a"]
+    assert (await start("--join-token", used, "--label", "team=a")).token == labelled.token
+
+
+async def test_the_addresses_of_a_newer_join_token_are_kept(api: Api) -> None:
+    port = free_port()
+    first = await start("--join-token", (await join_token(api)).text(), port=port)
+    moved = (first.cp_addresses[0].replace("127.0.0.1", "localhost"),)
+    await start("--join-token", replace(await join_token(api), addresses=moved).text(), port=port)
+    restarted = await start(port=port)
+    assert (restarted.cp_addresses, restarted.token) == (moved, first.token)
 
 
 async def test_each_failure_is_named_and_costs_no_use(api: Api) -> None:
