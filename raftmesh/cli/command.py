@@ -6,6 +6,7 @@ import gc
 import importlib
 import inspect
 import os
+import re
 import sys
 from collections import UserDict
 from collections.abc import Callable, Iterable, Iterator
@@ -138,6 +139,8 @@ def report_usage_error(error: click.UsageError) -> int:
         message, status = f"{variable}: {message}", os.EX_USAGE
     elif param:
         message = f"{name_of(param)}: {message}"
+    # A service manager would log a join token whose flag is missing.
+    message = re.sub(r"rmj2\.[\w.-]+", "<join token>", message)
     print(f"Error: {message}\nRun '{path} --help' for usage.", file=sys.stderr)
     return status
 

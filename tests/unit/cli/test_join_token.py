@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from raftmesh.api.transport.join_token import InvalidJoinToken, JoinToken, credential_of, parse_join_token
+from raftmesh.cli import main
 
 TOKEN = JoinToken("replica", ("https://10.0.0.1:5682",), "the CA", "header.claims.signature")
 TEXT = TOKEN.text()
@@ -47,3 +48,8 @@ def test_the_process_list_does_not_show_a_token() -> None:
     assert argument == TEXT
     assert TOKEN.credential not in listed
     assert "\0last\0" in listed
+
+
+def test_a_usage_error_does_not_repeat_a_token(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["revoke", "token", TEXT]) == 2
+    assert "unexpected argument: <join token>\n" in capsys.readouterr().err
