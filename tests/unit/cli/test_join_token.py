@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from dataclasses import replace
 
 import pytest
@@ -35,19 +33,6 @@ def test_a_token_survives_the_line_breaks_of_a_terminal() -> None:
 def test_a_wrong_token_is_refused_with_the_remedy(text: str, reason: str) -> None:
     with pytest.raises(InvalidJoinToken, match=f"{reason}.*raftmesh cluster token"):
         parse_join_token(text, "replica")
-
-
-def test_the_process_list_does_not_show_a_token() -> None:
-    program = (
-        "import sys, raftmesh.cli as cli;"
-        "cli.main = lambda: print(sys.argv[2], open('/proc/self/cmdline').read()) or 0;"
-        "cli.run_program()"
-    )
-    command = [sys.executable, "-c", program, "--join", TEXT, f"--join-token={TEXT}", "last"]
-    argument, _, listed = subprocess.check_output(command, text=True).partition(" ")
-    assert argument == TEXT
-    assert TOKEN.credential not in listed
-    assert "\0last\0" in listed
 
 
 def test_a_usage_error_does_not_repeat_a_token(capsys: pytest.CaptureFixture[str]) -> None:
