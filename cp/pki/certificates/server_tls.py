@@ -26,7 +26,7 @@ from cp.pki.certificates.x509 import Pair, host_names, is_issued_by, self_signed
 from cp.runtime.settings.api_server import Https
 from cp.runtime.settings.kubernetes import AdmissionServer
 from cp.runtime.settings.member import is_managed
-from cp.runtime.settings.ports import Unusable
+from cp.runtime.settings.ports import DATA_DIR_REMEDY, Unusable
 from cp.runtime.settings.proxies import DpServer, MonitoringAssignmentServer
 from cp.runtime.settings.schema import Config, GlobalKds
 from raftstore.net.certificates import CA_CERT
@@ -46,7 +46,9 @@ def server_files(config: Config, cert_file: str = "", key_file: str = "") -> tup
     try:
         write_pair(cert, key, self_signed("raftmesh control plane", own_names(), time.time()))
     except OSError as error:
-        raise Unusable(f"cannot write {cert.parent} (general.workDir, raft.dataDir): {error}") from error
+        raise Unusable(
+            f"cannot write {cert.parent} (general.workDir, raft.dataDir): {error}; {DATA_DIR_REMEDY}"
+        ) from error
     return cert, key
 
 

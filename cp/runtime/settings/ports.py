@@ -20,6 +20,9 @@ class Listener(NamedTuple):
     setting: str
 
 
+DATA_DIR_REMEDY = "set RAFTMESH_RAFT_DATA_DIR to a directory that this user can write"
+
+
 class Unusable(Exception):
     """The control plane cannot run with these settings; the message is one line for its operator.
 

@@ -26,7 +26,14 @@ from cp.process.store import unusable_store
 from cp.process.supervisor import start_again, supervise
 from cp.runtime.settings.loader import Loaded, load
 from cp.runtime.settings.member import is_managed, member_dir, member_settings_file
-from cp.runtime.settings.ports import StoreUnusable, Unusable, check_free, listeners, raft_listener
+from cp.runtime.settings.ports import (
+    DATA_DIR_REMEDY,
+    StoreUnusable,
+    Unusable,
+    check_free,
+    listeners,
+    raft_listener,
+)
 from cp.runtime.settings.schema import Config
 from mesh.formats.settings import SettingsError
 from raftmesh.cli.command import group
@@ -175,6 +182,8 @@ def _prepare_member(config: Config, token: str, reload: Callable[..., Loaded], i
             files.found_cluster(config)
         config = reload().config
         files.renew_certificate(config, datetime.datetime.now(datetime.UTC))
+    except PermissionError as error:
+        raise Unusable(f"raft.dataDir: {error}; {DATA_DIR_REMEDY}") from error
     except OSError as error:
         raise Unusable(f"raft.dataDir: {error}") from error
     return config

@@ -17,7 +17,7 @@ from cp.membership.files import check_log_is_kept, found_cluster, renew_certific
 from cp.pki.certificates.server_tls import self_signed_files, server_files
 from cp.pki.certificates.x509 import host_names, is_issued_by
 from cp.runtime.settings.loader import load
-from cp.runtime.settings.ports import StoreUnusable
+from cp.runtime.settings.ports import StoreUnusable, Unusable
 from cp.runtime.settings.schema import Config
 from raftmesh.api.transport.join_token import JoinToken
 from raftmesh.cli.processes.cp_join import check_same_cluster
@@ -85,3 +85,8 @@ def test_a_member_explains_why_it_ignores_a_new_token(
     token = JoinToken("replica", ("https://cp.test:5682",), "the CA", jwt.encode(claims, "k" * 32))
     check_same_cluster(member, token.text())
     assert ("has already joined as cp-1" in caplog.text) == is_new
+
+
+def test_a_data_directory_that_cannot_be_created_has_a_remedy() -> None:
+    with pytest.raises(Unusable, match="set RAFTMESH_RAFT_DATA_DIR"):
+        server_files(settings(Path("/proc/raftmesh")))
