@@ -54,11 +54,11 @@ def lose_the_first_replica_of_global(hosts: dict[str, Terminal]) -> None:
     (token,) = re.findall(r"^rmj2\.\S+", run(hosts["global"], "raftmesh cluster token"), re.MULTILINE)
     for name in ("edge", "spare"):
         run(hosts[name], f"RAFTMESH_RAFT_DATA_DIR=data raftmesh cp run --join {token} > cp.log 2>&1 &")
+    hosts["global"].follow(Step("raftmesh cluster members | grep ' yes ' | grep -cv observer", "3\n"))
     for zone in ZONES:
         hosts[zone].follow(
             Step("grep 'replicas of Global' cp.log | tail -n 1 | grep -o grpcs | wc -l", "3\n")
         )
-    hosts["global"].follow(Step("raftmesh cluster members | grep ' yes ' | grep -cv observer", "3\n"))
     run(hosts["global"], "ip link set eth0 down")
     hosts["spare"].follow(Step("raftmesh mesh init --mesh later > /dev/null && echo written", "written\n"))
     for zone in ZONES:
