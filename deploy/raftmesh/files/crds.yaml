@@ -3590,7 +3590,8 @@ spec:
                           description: log each failure there.
                           type: boolean
                         noTrafficInterval:
-                          description: between two probes of a destination that was never called.
+                          description: between two probes of a destination that was never called. Keep it above the duration
+                            of the slowest probe, or Envoy may use a changed destination before it has found a healthy instance.
                           type: string
                         tcp:
                           description: Opens a connection; optionally sends and expects bytes (base64).

@@ -66,7 +66,9 @@ class PolicyConfig(Model):
     the first probe. intervalJitter: that of the others. intervalJitterPercent: the same, as a share of `interval`.
     healthyPanicThreshold: if fewer percent are healthy, all get traffic. failTrafficOnPanic: fail all requests
     instead. eventLogPath: a file for changes of health. alwaysLogHealthCheckFailures: log each failure there.
-    noTrafficInterval: between two probes of a destination that was never called. reuseConnection: keep it open
+    noTrafficInterval: between two probes of a destination that was never called. Keep it above the duration of
+    the slowest probe, or Envoy may use a changed destination before it has found a healthy instance.
+    reuseConnection: keep it open
     between probes.
     """
 

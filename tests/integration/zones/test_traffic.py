@@ -31,7 +31,8 @@ PROBES = {  # a killed Envoy refuses them at once; a slow one is not dead
     "unhealthyThreshold": 1,
     "healthyThreshold": 1,
     "noTrafficInterval": "200ms",
-    "healthyPanicThreshold": 0,
+    # A replaced cluster may lack healthy endpoints (findings/envoy-warms-a-cluster-before-all-first-checks.sh).
+    "healthyPanicThreshold": 1,
     "http": {"path": "/", "expectedStatuses": [200, 403]},
 }
 NEAREST = {"localityAwareness": {"crossZone": {"failover": [{"to": {"type": "Only", "zones": ["east"]}}]}}}
