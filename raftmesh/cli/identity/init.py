@@ -9,12 +9,12 @@ from typing import Any
 import click
 
 from mesh.proxies.identity import new_cluster_domain
-from mesh.resource import UNNAMED_ZONE
+from mesh.resource import DISPLAY_NAME, ORIGIN, UNNAMED_ZONE
 from raftmesh.api.transactions import Put
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import mesh_option
+from raftmesh.cli.names import label_of, mesh_option
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import DURATION, output_option, reason_option
 from raftmesh.client.client import Client
@@ -56,7 +56,8 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     """
     client = connection.client()
     _wait_until_ready(client, wait_s)
-    if allow_all and client.call("GET", "/config").body.get("mode") == "global":
+    mode = client.call("GET", "/config").body["mode"]
+    if allow_all and mode == "global":
         raise CommandError(
             "--allow-all: each zone has a trust domain of its own; on Global, write a permission for them"
         )
@@ -66,7 +67,12 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     except NotFound:
         documents.append({"type": "Mesh", "name": mesh, "meshServices": {"mode": "Exclusive"}})
     else:
-        if client.list("MeshIdentity", mesh=mesh):
+        if identities := client.list("MeshIdentity", mesh=mesh):
+            if mode == "global" and all(label_of(identity, ORIGIN) == "zone" for identity in identities):
+                raise CommandError(
+                    f'the MeshIdentities of mesh "{mesh}" only apply in the zones that wrote them; '
+                    "run this command in each zone that has none"
+                )
             if allow_all and _allow_all(client, mesh, reason):
                 show(output, {"written": True}, _ALLOWED)
             else:
@@ -74,7 +80,9 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
             return
         _require_unused(client, stored)
     spec, domain = _identity_spec(client, mesh)
-    documents.append({"type": "MeshIdentity", "mesh": mesh, "name": "main", "spec": spec})
+    # A zone that has joined Global requires this label.
+    labels = {ORIGIN: mode}
+    documents.append({"type": "MeshIdentity", "mesh": mesh, "name": "main", "labels": labels, "spec": spec})
     creations = [Put(document, if_version=0) for document in documents]
     client.transact(creations, reason=reason or "initialization of the mesh")
     if allow_all:
@@ -106,9 +114,10 @@ def _allow_all(client: Client, mesh: str, reason: str) -> bool:
     with contextlib.suppress(NotFound):
         client.get("MeshTrafficPermission", _PERMISSION, mesh=mesh)
         return False
+    name = _main_identity_name(client, mesh)
     deadline = time.monotonic() + _IDENTITY_READY_S
     while True:
-        status = client.get("MeshIdentity", "main", mesh=mesh).document.get("status") or {}
+        status = client.get("MeshIdentity", name, mesh=mesh).document.get("status") or {}
         if status.get("trustDomain"):
             break
         if time.monotonic() >= deadline:
@@ -118,9 +127,25 @@ def _allow_all(client: Client, mesh: str, reason: str) -> bool:
         time.sleep(_POLL_S)
     clients = {"spiffeID": {"type": "Prefix", "value": f"spiffe://{status['trustDomain']}/"}}
     spec = {"rules": [{"default": {"allow": [clients]}}]}
-    permission = {"type": "MeshTrafficPermission", "mesh": mesh, "name": _PERMISSION, "spec": spec}
+    permission = {
+        "type": "MeshTrafficPermission",
+        "mesh": mesh,
+        "name": _PERMISSION,
+        "labels": {ORIGIN: "zone"},
+        "spec": spec,
+    }
     client.transact([Put(permission, if_version=0)], reason=reason or "initialization of the mesh")
     return True
+
+
+def _main_identity_name(client: Client, mesh: str) -> str:
+    """Return the stored name of the MeshIdentity "main", which has a suffix if it comes from Global."""
+    names = [
+        str(identity["name"])
+        for identity in client.list("MeshIdentity", mesh=mesh)
+        if "main" in (identity["name"], label_of(identity, DISPLAY_NAME))
+    ]
+    return min(names, default="main")
 
 
 def _identity_spec(client: Client, mesh: str) -> tuple[dict[str, Any], str]:

@@ -249,3 +249,17 @@ async def test_an_instance_that_was_revoked_before_the_join_can_be_readmitted(
     assert readmitted.status == 0, readmitted.err
     await eventually(lambda: not revoked_instances(east.worker.live.view, "default"))
     assert "raftmesh revoke dataplane web --mesh default --zone east" in printed
+
+
+async def test_a_mesh_gets_mtls_after_the_join(api: Api, on_global: Api, cli: Cli) -> None:
+    assert (await cli("mesh", "init", "--mesh", "shop", api=on_global)).status == 0
+    await join(cli, api, await invite(cli, on_global))
+    live = api.worker.live
+    await eventually(lambda: len(live.view.list("Mesh")) == 2 and live.view.list("MeshIdentity", "shop"))
+    for name in ("default", "shop"):
+        ran = await cli("mesh", "init", "--mesh", name, "--allow-all", api=api)
+        assert ran.status == 0, ran.err
+        permission = await api.get(f"/meshes/{name}/meshtrafficpermissions/allow-all")
+        assert f"spiffe://{name}.east.mesh.local/" in permission.text
+    await eventually(lambda: on_global.worker.live.view.list("MeshIdentity", "default"))
+    assert "in each zone that has none" in (await cli("mesh", "init", api=on_global)).err
