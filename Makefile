@@ -112,7 +112,7 @@ test-faults:
 .PHONY: test-long
 test-long: setup opa ## run the part of test-all that CI leaves to the night (ADR 134)
 	$(call pytest,3,long,$(TIERS))
-	@$(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-pairwise applications fault-matrix mutation-checks
+	@$(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-overlay test-pairwise applications fault-matrix mutation-checks
 
 # Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other. In the usual folders
 # of xdist, the paths of sockets would be too long. The files stay if a test fails. $(call pytest,workers,markers,folders)
@@ -305,6 +305,10 @@ demo-kubernetes: setup ## as root, follow the guides for Kubernetes on a real cl
 test-compose: setup
 	@$(call where_possible,$@,PYTHON=$(BIN)/python TOPOLOGY=mesh FAULT="$(COMPOSE_IN_TEST)" compose/test.sh)
 
+.PHONY: test-overlay
+test-overlay: setup ## test `raftmesh compose` on real Docker; installs Compose 2 from conda-forge if necessary
+	@$(call where_possible,$@,PYTHON=$(BIN)/python compose/test-overlay.sh $(ARGS))
+
 .PHONY: compose-test
 compose-test: setup ## inject faults into replicas in containers: [FAULT="name ..."] [TOPOLOGY=cluster-5|mesh|zones|outages]
 	PYTHON=$(BIN)/python FAULT="$(FAULT)" TOPOLOGY=$(TOPOLOGY) compose/test.sh
@@ -355,4 +359,4 @@ bench-compare: setup ## print ratios to a former build: BASE=commit [NAME=peers|
 
 .PHONY: clean
 clean: ## delete everything that make created
-	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs .venv-kubernetes .venv-opa .venv-vault build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results
+	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs .venv-compose .venv-kubernetes .venv-opa .venv-vault build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results

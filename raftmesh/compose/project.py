@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -98,7 +99,7 @@ class Project:
 
 def find_project(files: Sequence[Path], flags: Sequence[str]) -> Project:
     """Return the project of the given files, or else of those that Compose would use. Raises ComposeError."""
-    _require_compose()
+    require_compose()
     own_files = [path for path in files or _default_files(flags) if path.name != OVERLAY_NAME]
     if not own_files:
         raise ComposeError("this directory has no compose.yaml; name the application's files with --file")
@@ -116,12 +117,16 @@ def _default_files(flags: Sequence[str]) -> list[Path]:
     return files
 
 
-def _require_compose() -> None:
+def require_compose() -> None:
+    """Raise ComposeError unless `docker compose` works and is new enough."""
     needed = "the overlay needs Docker Compose {}.{} or newer".format(*COMPOSE_VERSION_MIN)
     try:
         version = docker("compose", "version", "--short").strip()
     except ComposeError:
-        raise ComposeError(f"`docker compose` does not work, and {needed}; install it") from None
+        remedy = "install Docker with its Compose plugin (https://docs.docker.com/compose/install/linux/)"
+        if shutil.which("docker-compose"):
+            remedy = f"the separate program docker-compose is not enough, so {remedy}"
+        raise ComposeError(f"`docker compose` does not work, and {needed}; {remedy}") from None
     numbers = tuple(map(int, re.findall(r"\d+", version)[:2]))
     if numbers and numbers < COMPOSE_VERSION_MIN:
         raise ComposeError(f"{needed}, but this is {version}; upgrade it")

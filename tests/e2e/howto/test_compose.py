@@ -77,7 +77,7 @@ def application(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     if subprocess.run(
         f"docker compose version && docker inspect {BASE}", shell=True, capture_output=True
     ).returncode:
-        pytest.skip("needs `docker compose` and the base image: make test-compose HOWTO=yes")
+        pytest.skip("needs `docker compose` and the base image: make test-overlay")
     directory = tmp_path_factory.mktemp("compose") / f"shop-{os.getpid()}"
     shutil.copytree(Path(__file__).with_name("compose_application"), directory)
     with pytest.MonkeyPatch.context() as patch:
