@@ -111,7 +111,9 @@ def init(selection: ProjectFlags, flags: InitFlags, output: str) -> None:
 
     Host names, images and published ports stay. Missing images are pulled or built, to read their ports.
     """
-    exclusive({"--image": flags.image, "--base-image": flags.base_image})
+    # A flag takes precedence over the environment.
+    if click.get_current_context().get_parameter_source("base_image") is click.ParameterSource.COMMANDLINE:
+        exclusive({"--image": flags.image, "--base-image": flags.base_image})
     try:
         project = selection.project()
         application = _write_overlay(project, flags)

@@ -109,6 +109,11 @@ def parse_service_port(text: str) -> ServicePort:
     return ServicePort(match[1], int(match[2]), match[3] or "tcp")
 
 
+def lists_capability(definition: Definition, key: str, capability: str) -> bool:
+    """Return whether a service's `cap_add` or `cap_drop` covers a capability, in any spelling that Docker accepts."""
+    return any(name.upper().removeprefix("CAP_") in ("ALL", capability) for name in definition.get(key, []))
+
+
 def analyze(config: Definition, image_config: Callable[[str], Definition], choices: Choices) -> Application:
     """Return the application that a model describes.
 
@@ -171,10 +176,14 @@ def _host_names(config: Definition, service: Service) -> dict[str, list[str]]:
     names = [service.name, definition.get("container_name") or f"{config['name']}-{service.name}-1"]
     if "hostname" in definition:
         names.append(definition["hostname"])
-    return {
-        network: sorted({*names, *(attachment or {}).get("aliases", [])})
-        for network, attachment in definition["networks"].items()
-    }
+    host_names = {}
+    for network, attachment in definition["networks"].items():
+        known = {*names, *(attachment or {}).get("aliases", [])}
+        # Docker also resolves each name with the network's name as its domain.
+        if domain := config["networks"][network].get("name"):
+            known |= {f"{name}.{domain}" for name in known}
+        host_names[network] = sorted(known)
+    return host_names
 
 
 def _outsiders(config: Definition, service: Service, excluded: Sequence[str]) -> Iterator[str]:
@@ -288,5 +297,7 @@ def _warnings(service: Service) -> Iterator[str]:
         )
         if has_socket or definition.get("privileged") or definition.get("use_api_socket"):
             yield f"{member}: is privileged or has Docker's socket, so it can read the mesh's secrets"
-        elif {"ALL", "NET_ADMIN", "CAP_NET_ADMIN"} & set(definition.get("cap_add", [])):
+        elif lists_capability(definition, "cap_add", "NET_ADMIN"):
             yield f"{member}: has the capability NET_ADMIN, so it can remove its own redirection and firewall"
+        elif lists_capability(definition, "cap_add", "NET_RAW"):
+            yield f"{member}: has the capability NET_RAW, so it can pose as the host, whose calls need no mTLS"

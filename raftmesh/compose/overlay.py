@@ -16,7 +16,7 @@ import msgspec
 import yaml
 
 from raftmesh.compose import layout
-from raftmesh.compose.application import Definition, Service
+from raftmesh.compose.application import Definition, Service, lists_capability
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.layout import (
     DATA_DIR,
@@ -142,6 +142,9 @@ class Overlay:
         """Return the changes to one of the application's own services."""
         changes: dict[str, Any] = {"network_mode": f"service:{pod.name}-network"}
         changes |= {key: Reset() for key in (*_MOVED_KEYS, "networks", "links") if key in definition}
+        # The firewalls tell containers from the host by their source addresses, which a raw socket can forge.
+        if not any(lists_capability(definition, key, "NET_RAW") for key in ("cap_add", "cap_drop")):
+            changes["cap_drop"] = ["NET_RAW"]
         if moved := _network_sysctls(definition):
             changes["sysctls"] = Override(
                 {key: value for key, value in definition["sysctls"].items() if key not in moved}

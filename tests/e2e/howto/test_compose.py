@@ -133,6 +133,15 @@ def test_an_application_has_no_rights_and_the_overlay_no_secret() -> None:
     assert "not-for-the-overlay" not in Path("compose.raftmesh.yaml").read_text()
 
 
+def test_root_in_an_application_has_no_raw_sockets() -> None:
+    program = "from socket import *; socket(AF_PACKET, SOCK_RAW)"
+    assert "PermissionError" in shell("docker compose exec -T --user 0 db python3 2>&1", program, status=1)
+
+
+def test_doctor_is_clean() -> None:
+    follow(Step("docker compose exec -T raftmesh-1 raftmesh doctor", "…\n0 errors, 0 warnings"))
+
+
 def test_an_undeclared_port_is_reported() -> None:
     shell("docker compose exec --detach worker python3 -m http.server 9999")
     follow(Step("docker compose logs worker-network", "…\n… worker listens on port 9999, …"))

@@ -15,7 +15,7 @@ from raftmesh.compose.overlay import SETUP, Overlay, Reset
 from raftmesh.compose.resources import dataplane, services_and_permissions
 
 IMAGES = {"db": {"ExposedPorts": {"5432/tcp": {}}}}
-NETWORKS = {"default": {}, "back": {}, "shared": {"external": True}}
+NETWORKS = {"default": {}, "back": {}, "named": {"name": "shop_named"}, "shared": {"external": True}}
 
 
 def application(choices: Choices = Choices(), **services: dict[str, Any]) -> Application:
@@ -64,11 +64,22 @@ def test_no_secret_is_copied() -> None:
 
 def test_an_application_gets_no_volume_or_right_and_a_sidecar_only_its_own_secrets() -> None:
     services = generated(db={}, web={})
-    assert set(services["web"]) == {"network_mode", "networks", "depends_on"}
+    assert set(services["web"]) == {"network_mode", "networks", "depends_on", "cap_drop"}
     sidecar = services["web-sidecar"]
     assert sidecar["volumes"] == ["raftmesh-sidecar-web:/var/lib/raftmesh", "raftmesh-rules:/run/raftmesh:ro"]
     assert "cap_add" not in sidecar
     assert "ports" not in services["raftmesh-1"]
+
+
+def test_an_application_has_no_raw_sockets_unless_it_asks_for_them() -> None:
+    services = generated(web={"scale": 2}, probe={"cap_add": ["cap_net_raw"]})
+    assert services["web"]["cap_drop"] == services["web-2"]["cap_drop"] == ["NET_RAW"]
+    assert "cap_drop" not in services["probe"]
+
+
+def test_a_name_may_have_its_network_as_the_domain() -> None:
+    services = generated(db={"networks": {"named": None}}, web={"networks": {"named": None}})
+    assert {"db", "db.shop_named"} <= aliases(services["web-sidecar"])
 
 
 def test_names_and_permissions_follow_the_networks() -> None:
@@ -157,6 +168,8 @@ def test_errors(arguments: dict[str, Any], message: str) -> None:
         ({"web": {"networks": {"back": {"ipv4_address": "10.0.0.5"}}}}, "use its host name"),
         ({"web": {"volumes": [{"source": "/var/run/docker.sock"}]}}, "secrets"),
         ({"web": {"cap_add": ["NET_ADMIN"]}}, "NET_ADMIN"),
+        ({"web": {"cap_add": ["net_admin"]}}, "NET_ADMIN"),
+        ({"web": {"cap_add": ["NET_RAW"]}}, "pose as the host"),
     ],
 )
 def test_warnings(arguments: dict[str, Any], message: str) -> None:
