@@ -24,4 +24,5 @@ if ! "$python" -c 'from raftmesh.compose.project import require_compose; require
 fi
 
 compose/base.sh || fail "the base image cannot be created"
-"$python" -m pytest -rs -m compose tests/e2e/howto/test_compose.py "$@"
+# pytest exits with 2 if a module cannot be imported, which must not count as an unsupported machine.
+"$python" -m pytest -rs -m compose tests/e2e/howto/test_compose.py "$@" || exit 1
