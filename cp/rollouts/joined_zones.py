@@ -1,7 +1,8 @@
 """On Global: make all zones trust the CAs of the zones that have joined with a join token (ADR 190).
 
-This writes the MeshTrusts of `raftmesh mesh trust-zones`. Nobody reviews them, so a zone's CA is only trusted for
-the trust domain with that zone's name, and for those that the cluster had when it joined.
+This writes the MeshTrusts of `raftmesh mesh trust-zones`. Nobody reviews them, so a zone's CA is only shared for
+the trust domain with that zone's name, and for those that the cluster had when it joined. That does not fully
+confine the CA (ADR 200).
 """
 
 from __future__ import annotations
