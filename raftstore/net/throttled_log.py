@@ -29,7 +29,10 @@ class ThrottledLog:
         self._logged: dict[object, _Logged] = {}
 
     def warning(self, key: object, text: str) -> None:
-        """Log `text`, unless a warning with this key was logged within INTERVAL_S."""
+        self.log(logging.WARNING, key, text)
+
+    def log(self, level: int, key: object, text: str) -> None:
+        """Log `text`, unless a line with this key was logged within INTERVAL_S."""
         now = self._now()
         last = self._logged.get(key)
         if last is not None and now - last.at < INTERVAL_S:
@@ -41,4 +44,4 @@ class ThrottledLog:
         if len(self._logged) >= KEYS_MAX:
             self._logged.clear()
         self._logged[key] = _Logged(now)
-        self._log.warning("%s%s", text, repeated)
+        self._log.log(level, "%s%s", text, repeated)

@@ -429,7 +429,12 @@ class Transport:
         except Exception as error:  # noqa: BLE001 - an unauthenticated client can cause any error
             sock.close()
             self._slots.release(link)
-            self.refused(link.where, f"refused peer at {link.where}", _reason(error))
+            if isinstance(error, ConnectionResetError):
+                # This side refused nothing. A replica that is about to join checks the port in this way.
+                text = f"peer at {link.where} left without completing TLS, as a port probe does"
+                self._throttled.log(logging.INFO, (_host(link.where), "left"), text)
+            else:
+                self.refused(link.where, f"refused peer at {link.where}", _reason(error))
 
     async def _dial(self, peer: str) -> None:
         while True:

@@ -316,6 +316,14 @@ async def test_bytes_that_are_not_tls(net: Net, caplog: pytest.LogCaptureFixture
     await pair_after_abuse(net)
 
 
+async def test_a_port_probe_causes_no_warning(net: Net, caplog: pytest.LogCaptureFixture) -> None:
+    transport = await net.add("a")
+    caplog.set_level(logging.INFO)
+    socket.create_connection(("127.0.0.1", transport.port)).close()
+    await eventually(lambda: "peer at" in caplog.text, "the connection is logged")
+    assert {record.levelname for record in caplog.records if "peer at" in record.getMessage()} == {"INFO"}
+
+
 async def pair_after_abuse(net: Net) -> None:
     await net.add("b")
     net.connect()
