@@ -1,6 +1,6 @@
 """Decides which token a proxy presents, and renews it.
 
-The control plane says when a renewal is due, so the runner neither reads tokens nor needs the right time of day.
+The control plane says when a renewal is due, so the runner does not need the right time of day.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from dp.options import Options, token_in_file
 from dp.workdir import write_token
 from mesh.proxies.types import SIDECAR
 from mesh.tasks.backoff import Backoff
-from raftmesh.api.transport.join_token import credential_of
+from raftmesh.api.transport.join_token import credential_of, unverified_claims
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -99,7 +99,25 @@ class Credential:
                 await self._enroll(self._options)
             elif response.outcome is Outcome.VALID and self._replacement():
                 await self._follow_new_join_token()
+        for label in self._ignored_labels():
+            log.warning(
+                "label %s: is ignored, because the proxy's token does not contain it; remove it, or restart with a "
+                "token from `raftmesh generate join-token --service SERVICE --label %s`",
+                label,
+                label,
+            )
         return self._state.token
+
+    def _ignored_labels(self) -> list[str]:
+        """Return, as KEY=VALUE, the labels that an enrolled proxy's token lacks (cp/auth/proxy_binding.py)."""
+        claims = unverified_claims(self._state.token) if self._options.enrolls else {}
+        labels = (self._options.resource or {}).get("labels")
+        if claims.get("Binding") != "claims" or not isinstance(labels, dict):
+            return []
+        allowed = claims.get("Tags") or {}
+        lacking = [f"{key}={value}" for key, value in labels.items() if value not in allowed.get(key, ())]
+        # Reserved labels have rules of their own, and many need no token.
+        return [label for label in lacking if not label.startswith(("kuma.io/", "raftmesh.io/"))]
 
     async def _check_kept_token(self) -> TokenResponse | None:
         """Ask about the kept token if a join token is at hand. A proxy with a cache does not wait long."""
@@ -109,11 +127,11 @@ class Credential:
         return None
 
     async def _follow_new_join_token(self) -> None:
-        """Keep the addresses of a newer join token, and use it if the Dataplane has changed, as by a label."""
+        """Keep the addresses of a newer join token, and use it if the Dataplane has changed or lost a label."""
         options = self._options
         issuer = load_issuer(options.issuer_file) if options.issuer_file else None
         try:
-            if issuer is not None and issuer.dataplane != options.resource:
+            if issuer is not None and (issuer.dataplane != options.resource or self._ignored_labels()):
                 await self._enroll(options)
             else:
                 save_issuer(options)

@@ -14,7 +14,7 @@ import json
 import re
 import zlib
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Any, Literal
 
 Purpose = Literal["proxy", "replica", "zone"]
 
@@ -64,6 +64,16 @@ def credential_of(text: str) -> str:
     """Return the credential of a join token. Any other text is returned as it is."""
     match = _FORMAT.fullmatch("".join(text.split()))
     return match[3] if match else text
+
+
+def unverified_claims(token: str) -> dict[str, Any]:
+    """Return the claims of any token, for a client, which has no key to verify them; {} if the text is not a token."""
+    try:
+        _, payload, _ = credential_of(token).split(".")
+        claims = json.loads(base64.urlsafe_b64decode(payload + "=="))
+    except (ValueError, RecursionError):
+        return {}
+    return claims if isinstance(claims, dict) else {}
 
 
 def parse_join_token(text: str, purpose: Purpose) -> JoinToken:

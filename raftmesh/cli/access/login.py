@@ -19,8 +19,8 @@ from raftmesh.api.tokens import (
     LoginPoll,
     PendingLogin,
 )
+from raftmesh.api.transport.join_token import unverified_claims
 from raftmesh.api.transport.urls import is_confidential
-from raftmesh.cli.access.claims import unverified_claims
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options, save_contexts
 from raftmesh.cli.errors import CommandError

@@ -10,8 +10,8 @@ import click
 import msgspec
 
 from raftmesh.api.tokens import REVOKE_TOKENS, TokenRevocation, TokenType
+from raftmesh.api.transport.join_token import unverified_claims
 from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
-from raftmesh.cli.access.claims import unverified_claims
 from raftmesh.cli.access.instances import revoke_dataplane
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options

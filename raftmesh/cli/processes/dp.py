@@ -42,7 +42,7 @@ from raftmesh.cli.kuma.recorded import KUMA_DP, entries_of
 from raftmesh.cli.output import is_terminal, show
 from raftmesh.cli.parameters import FILE, output_option, pass_flags
 from raftmesh.cli.processes import dp_host
-from raftmesh.cli.processes.dp_access import with_control_plane
+from raftmesh.cli.processes.dp_access import joined_mesh, with_control_plane
 from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
 from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
 from raftmesh.cli.processes.dp_service import (
@@ -289,9 +289,14 @@ def complete_options(service: str | None, described: ServiceFlags, flags: RunFla
     check_flags(service, described, flags)
     if service is None:
         return connect(with_variables(options_from(flags)))
-    flags = replace(flags, dataplane=json.dumps(dataplane_of(service, described, flags)))
-    options = with_variables(options_from(flags))
-    options = connect(options, complete=partial(with_address, flags=flags))
+    dataplane = dataplane_of(service, described, flags)
+    options = options_from(replace(flags, dataplane=json.dumps(dataplane)))
+    if not (flags.mesh or options.token) and (mesh := joined_mesh(options)):
+        resource = {**(options.resource or {}), "mesh": mesh}
+        options = replace(
+            options, mesh=mesh, resource=resource, work_dir=_work_dir(flags, mesh, options.name)
+        )
+    options = connect(with_variables(options), complete=partial(with_address, flags=flags))
     log_ports(options, flags)
     return options
 

@@ -22,7 +22,13 @@ from dp.credentials.state import file_name, state_file
 from dp.discovery.known_replicas import KnownReplicas
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.options import Options, check_addresses, token_in_file
-from raftmesh.api.transport.join_token import InvalidJoinToken, JoinToken, is_join_token, parse_join_token
+from raftmesh.api.transport.join_token import (
+    InvalidJoinToken,
+    JoinToken,
+    is_join_token,
+    parse_join_token,
+    unverified_claims,
+)
 
 if TYPE_CHECKING:
     from raftmesh.client.client import Client
@@ -50,6 +56,31 @@ def read_join_token(text: str, option: str) -> JoinToken | None:
         return parse_join_token(text, "proxy")
     except InvalidJoinToken as error:
         raise BadInput(f"{option}: {error}") from None
+
+
+def joined_mesh(options: Options) -> str:
+    """Return the mesh of the join token or, without one, the mesh that this proxy has joined; "" if there is none.
+
+    Raises:
+        BadInput: The file has no token, or proxies of this name have joined several meshes.
+    """
+    text = options.join_token
+    # A pipe can be read only once, which `with_control_plane` does.
+    if os.path.isfile(options.join_token_file):
+        text = token_in_file(options.join_token_file, "--join-token-file")
+    if text:
+        return str(unverified_claims(text).get("Mesh") or "")
+    default_path = _state_path(options, ".issuer")
+    if os.path.exists(default_path) or not os.path.isdir(default_path.parent):
+        return ""
+    issuers = map(load_issuer, default_path.parent.glob("*.issuer"))
+    joined = [issuer.dataplane for issuer in issuers if issuer and issuer.is_enrolled]
+    meshes = {str(proxy.get("mesh", "")) for proxy in joined if proxy["name"] == options.name}
+    if len(meshes) > 1:
+        raise BadInput(
+            f"--mesh: is required, because {options.name!r} has joined {' and '.join(sorted(meshes))}"
+        )
+    return meshes.pop() if meshes else ""
 
 
 def with_control_plane(

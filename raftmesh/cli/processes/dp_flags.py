@@ -70,7 +70,10 @@ class RunFlags:
         help="name of the proxy (default: from the file, or SERVICE-HOST-PORT)",
     )
     mesh: str = _flag(
-        "-m", "--mesh", variables="DATAPLANE_MESH", help="mesh of the proxy (default: from the file)"
+        "-m",
+        "--mesh",
+        variables="DATAPLANE_MESH",
+        help="mesh of the proxy (default: from the file, or the join token)",
     )
     proxy_type: str = _flag(
         "--proxy-type",

@@ -19,8 +19,7 @@ from dp.discovery.polling import ReplicaPoller
 from dp.errors import BadInput, BootstrapRefused, Busy, NoControlPlane
 from dp.options import Options
 from dp.ports import free_port, reserved_port
-from raftmesh.api.transport.join_token import JoinToken, parse_join_token
-from raftmesh.cli.access.claims import unverified_claims
+from raftmesh.api.transport.join_token import JoinToken, parse_join_token, unverified_claims
 from raftmesh.cli.processes.dp import complete_options
 from raftmesh.cli.processes.dp_flags import RunFlags
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from, token_to_install
@@ -96,6 +95,33 @@ async def test_a_newer_join_token_allows_a_new_label(api: Api) -> None:
     labelled = await start("--join-token", newer.text(), "--label", "team=a")
     assert unverified_claims(labelled.token)["Tags"]["team"] == ["a"]
     assert (await start("--join-token", used, "--label", "team=a")).token == labelled.token
+
+
+async def test_each_start_warns_of_a_label_that_the_token_lacks(
+    api: Api, caplog: pytest.LogCaptureFixture
+) -> None:
+    token = await join_token(api, tags={"kuma.io/service": ["web"], "app": ["web"]})
+    labels = ("--label", "app=web", "--label", "team=a")
+    port = free_port()
+    await start("--join-token", token.text(), *labels, port=port)
+    await start(*labels, port=port)
+    # The remedy that the warning names ends it, although the Dataplane is the same.
+    newer = await join_token(api, tags={"kuma.io/service": ["web"], "app": ["web"], "team": ["a"]})
+    await start("--join-token", newer.text(), *labels, port=port)
+    assert caplog.text.count("label team=a: is ignored") == 2
+    assert "label app=web:" not in caplog.text
+
+
+async def test_the_mesh_is_that_of_the_join_token_also_after_a_restart(api: Api, tmp_path: Path) -> None:
+    await api.mesh("other")
+    path = tmp_path / "web.join"
+    path.write_text((await join_token(api, mesh="other", uses=2)).text())
+    assert (await start("--join-token", path.read_text(), "--name", "web-2")).mesh == "other"
+    first = await start("--join-token-file", str(path))
+    assert first.mesh == "other"
+    path.unlink()
+    assert (await start("--join-token-file", str(path))).token == (await start()).token == first.token
+    assert (await start("--mesh", "default")).mesh == "default"
 
 
 async def test_the_addresses_of_a_newer_join_token_are_kept(api: Api) -> None:
