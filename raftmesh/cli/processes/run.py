@@ -24,6 +24,7 @@ from cp.process.garbage_collection import configure_worker_gc, pause_collection
 from cp.process.logs import configure
 from cp.process.store import unusable_store
 from cp.process.supervisor import start_again, supervise
+from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.settings.loader import Loaded, load
 from cp.runtime.settings.member import is_managed, member_dir, member_settings_file
 from cp.runtime.settings.ports import (
@@ -231,13 +232,15 @@ async def _main(config: Config, reload: Callable[[], Loaded]) -> bool:
     # A pod has its own handlers.
     for number in () if config.raft.stateful_set.name else (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, terminate)
-    upkeep = asyncio.create_task(
-        _keep_renewing(config) if config.raft.tls_dir else _stop_once_founded(config, reload, stop)
-    )
+    upkeep = BackgroundTasks()
+    if not config.raft.tls_dir:
+        upkeep.start("founding of the cluster", _stop_once_founded(config, reload, stop))
+    elif is_managed(config):
+        upkeep.keep("certificate renewal", lambda: _keep_renewing(config))
     try:
         await _serve(config, stop)
     finally:
-        upkeep.cancel()
+        await upkeep.stop()
     return stop.is_set() and not is_terminated
 
 
@@ -259,9 +262,9 @@ async def _stop_once_founded(config: Config, reload: Callable[[], Loaded], stop:
 
 
 async def _keep_renewing(config: Config) -> None:
-    while is_managed(config):
-        from cp.membership.files import renew_certificate
+    from cp.membership.files import renew_certificate
 
+    while True:
         await asyncio.sleep(RENEWAL_POLL_S)
         try:
             await asyncio.to_thread(renew_certificate, config, datetime.datetime.now(datetime.UTC))

@@ -161,6 +161,8 @@ WATCHED = {
     "cp/net/listener.py": "a proxy's connection is closed unless its task has joined it to gRPC's",
     "cp/auth/pod_tokens.py": "the streams of a pod await the review of its token",
     "cp/pki/certificates/issuer.py": "",
+    "cp/api/administration/checks.py": "the replica that asked polls for the result or the error",
+    "raftmesh/compose/scenarios.py": "the wait for recovery raises the error of the check's task",
     "raftmesh/demo/traffic.py": "the clients' ends are awaited",
     "raftmesh/demo/zone_scenario.py": "the end of the stream of changes is awaited",
     "cp/process/child.py": "without its heartbeats, the supervisor kills an idle worker",
