@@ -54,7 +54,7 @@ async def test_in_its_zone_a_pod_is_found_with_and_without_its_namespace(
     documents = [copy("Dataplane", *each, networking=NETWORKING) | {"name": ".".join(each)} for each in pods]
     for each in map(decode, [{"type": "Mesh", "name": "default"}, *documents]):
         store.begin_with(Record(Key(*each.key), value_of(each), 0, 0, 0))
-    zone = await make_api(store)
+    zone = await make_api(store, KUMA_MULTIZONE_ZONE_NAME="east")
     for arguments, found in (
         ("web-1", "web-1.shop"),
         ("db-0 -n bank", "db-0.bank"),
