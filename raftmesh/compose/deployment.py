@@ -131,7 +131,8 @@ class Deployment(Cluster):
 
     async def _wait_until_healthy(self, name: str) -> None:
         await self.wait_for(
-            f"{name} is not healthy; see `docker compose logs {name}`", partial(self._is_healthy, name)
+            f"{name} is not healthy; see `docker compose logs {name}`, or raise --recovery-timeout",
+            partial(self._is_healthy, name),
         )
 
     async def _is_healthy(self, name: str) -> bool:
