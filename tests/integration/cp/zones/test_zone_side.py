@@ -16,7 +16,7 @@ from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.joining import LEAVING
 from kds.takeover import CONFIRMED
-from mesh.records import GLOBAL_LINK, LINK_STATUS, ZONE_TAKEOVER
+from mesh.records import CLUSTER_ID, GLOBAL_LINK, LINK_STATUS, ZONE_TAKEOVER
 from mesh.records.links import LinkStatus
 from raftmesh.demo.scenario import until
 from raftstore.types import Outcome, Txn
@@ -135,6 +135,9 @@ async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) 
         await central.put({**MESH, "mtls": mtls}, secret(), timeout("a"))
         zone = await make_api(**ENVIRON, KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS=central.url)
         await has(zone, "a")
+        # Each kind arrives by itself.
+        await has(zone, KEY, kind="Secret")
+        await eventually(lambda: CLUSTER_ID.get(zone.worker.live.view) == "before", "Global's ID arrives")
         await link(zone, connected=True, held=())
     async with local_global("after", central.port) as central:
         await central.put(MESH, secret("AQ=="), timeout("new"))
