@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.async_api import Browser, Locator, Page, expect
+from playwright.async_api import Browser, Locator, Page, Request, expect
 
 from tests.support.gui import chromium
 
@@ -40,9 +40,18 @@ class Visitor:
         self.map = page.get_by_role("group", name="Service map")
         self._base = base
         self._clicks = 0
+        self._network_has_changed = False
+        page.on("requestfailed", self._note_failure)
+
+    def _note_failure(self, request: Request) -> None:
+        self._network_has_changed |= request.failure == "net::ERR_NETWORK_CHANGED"
 
     async def open(self, address: str = "") -> None:
+        self._network_has_changed = False
         await self.page.goto(f"{self._base}/gui#/{address}")
+        # Chromium aborts its requests, even to loopback, when another test adds a network to this machine.
+        if self._network_has_changed:
+            await self.page.reload()
         await self.settled()
 
     async def settled(self) -> None:
