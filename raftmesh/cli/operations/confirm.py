@@ -20,6 +20,10 @@ from raftmesh.cli.parameters import DURATION, flag, output_option, pass_flags
 from raftmesh.client.client import Client
 
 _CA_KINDS = {"Mesh", "Secret"}
+_NOT_YET_REPLACEABLE = (
+    "a restored zone can be confirmed once it has connected and Global has lost its former cluster, which takes up to "
+    "a minute after a power loss; in that case, run this command again"
+)
 
 
 @dataclass(frozen=True)
@@ -80,6 +84,8 @@ def _confirm(
     ca_changes = _ca_changes(client, selectors, chosen, force=flags.force)
     if not chosen and not ca_changes:
         print("nothing to confirm")
+        if any(selector.startswith("zone/") for selector in selectors):
+            print(_NOT_YET_REPLACEABLE)
         return Confirmed()
     for line in _consequences(client, chosen, ca_changes):
         print(line)

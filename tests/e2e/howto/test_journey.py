@@ -313,6 +313,7 @@ async def a_backup_and_a_restore(journey: Journey) -> None:
     await host.shell(command_in(BACKUP, "raftmesh restore"))
     await start_replica(journey, "east", host, command_in(BACKUP, "cp run"))
     await join_replicas(journey, CLUSTER, "east-5", "east-6")
+    await journey.hosts["global"].expect(command_in(BACKUP, "confirm --list"), "…\nzone/east…\n…\n")
     await journey.at("global", BACKUP, "confirm zone/east")
 
     # A new proxy shows that the restored cluster issues tokens and certificates, and reports to Global.

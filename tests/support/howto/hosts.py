@@ -103,7 +103,7 @@ class Host(Machine):
         async def is_shown() -> bool:
             nonlocal printed
             self.check_services()
-            printed = await self.shell(f"({script}) 2>&1 || true")
+            printed = await self.shell(f"({script}\n) 2>&1 || true")
             return matches(shown, printed)
 
         try:

@@ -218,6 +218,7 @@ async def test_a_name_stays_with_its_cluster_until_the_operator_gives_it_to_anot
 
     real = await clusters.zone("east", MemoryStore(state=real.store.state))
     await eventually(lambda: is_connected(view(top), "east") and names(real, PERMISSIONS))
+    assert "run this command again" in (await cli("confirm", "zone/east", "--yes", api=top)).out
     await stopped(real)
     await eventually(lambda: waiting_rival(view(top), "east"))
     assert "nothing to confirm" in (await cli("confirm", "zone", "--yes", api=top)).out  # only by name
