@@ -119,6 +119,7 @@ async def zones_upgrade_and_back(rig: Rig) -> None:
     web = await rig.proxy(east, "web-1", calls=["stock"], start=False)
     stock, ingress = [await rig.proxy(west, name, start=False) for name in ("stock-1", "ingress-1")]
     web.program = stock.program = ingress.program = former
+    await _keep_queued_connections(web, stock, ingress)
     await asyncio.gather(web.start(), stock.start(), ingress.start())
     traffic = await rig.traffic(web, "stock", stock)
 
@@ -205,9 +206,17 @@ async def _traffic(
     web = await rig.proxy(cluster, "web-1", calls=["backend"], via=via[::-1], start=False)
     backend = await rig.proxy(cluster, "backend-1", via=via, start=False)
     web.program = backend.program = program
+    await _keep_queued_connections(web, backend)
     await asyncio.gather(web.start(), backend.start())
     await rig.traffic(web, "backend", backend)
     return backend
+
+
+async def _keep_queued_connections(*proxies: Proxy) -> None:
+    """Prepare hosts as docs/howto/upgrade.md says: listeners get new sockets when the build changes their options."""
+    for proxy in proxies:
+        # An old kernel or a container may not allow it; the scenario then rarely loses a request.
+        await proxy.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/tcp_migrate_req", check=False)
 
 
 async def _replace(rig: Rig, cluster: Cluster, replica: Replica, program: Sequence[str]) -> None:
