@@ -11,9 +11,10 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from cp.diagnosis.calls.baselines import baselines_to_keep, needs_usual_latency
 from cp.diagnosis.calls.changes import Noted, changes_in
 from cp.diagnosis.calls.evidence import Evidence
-from cp.diagnosis.calls.problems import baselines_to_keep, diagnose, needs_usual_latency
+from cp.diagnosis.calls.problems import diagnose
 from cp.diagnosis.expirations import of_resources
 from cp.diagnosis.inputs import ClusterState
 from cp.diagnosis.runner import ClusterAnalysis

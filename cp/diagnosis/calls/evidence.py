@@ -11,7 +11,14 @@ from typing import Any, NamedTuple, TypeVar
 
 from cp.diagnosis.calls.changes import Noted, causes_among
 from cp.observability.drains.counts import Drained
-from cp.observability.traffic.edges import TAGGED, Edge, Source, Target, Values
+from cp.observability.traffic.edges import (
+    INBOUND,
+    TAGGED,
+    Edge,
+    Source,
+    Target,
+    Values,
+)
 from cp.observability.traffic.summary import Summary
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.proxies import ProxySummary
@@ -370,6 +377,13 @@ def any_of(*suspects: Suspects) -> Suspects:
 def service_name(target: Target) -> str:
     """Return the name under which a destination appears in the list of services, including any namespace."""
     return target.service.qualified_name
+
+
+def call_of(edge: Edge) -> Call:
+    source, target = edge
+    if target.kind == INBOUND:
+        return Call("", "", service_name(target), target.mesh)
+    return Call(source.name, source.mesh, service_name(target), target.mesh or source.mesh)
 
 
 def named(policy: Resource) -> str:

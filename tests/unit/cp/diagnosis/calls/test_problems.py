@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import view_of
+from cp.diagnosis.calls.baselines import baselines_to_keep, needs_usual_latency
 from cp.diagnosis.calls.changes import Noted, causes_among, changes_in
 from cp.diagnosis.calls.evidence import Evidence
-from cp.diagnosis.calls.problems import baselines_to_keep, diagnose, needs_usual_latency
+from cp.diagnosis.calls.problems import diagnose
 from cp.observability.drains.counts import Drained
 from cp.observability.traffic.edges import INBOUND, TAGGED, Edge, Reporting, Source, Target, Values
 from cp.observability.traffic.failures import DESTINATION, Failure, Reason

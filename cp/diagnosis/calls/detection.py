@@ -1,0 +1,25 @@
+"""The rules that find bad calls in the traffic reports. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cp.diagnosis.calls.evidence import (
+    Evidence,
+    ProbableCause,
+)
+from cp.diagnosis.calls.failed_calls import failed_calls
+from cp.diagnosis.calls.regressions import refused_calls, slow_calls, unanswered_calls
+
+RULES = (
+    failed_calls,
+    slow_calls,
+    refused_calls,
+    unanswered_calls,
+)
+
+
+def detect(evidence: Evidence) -> Iterator[ProbableCause]:
+    """Yield the causes that the rules find. Equal causes are not merged yet."""
+    for rule in RULES:
+        yield from rule(evidence)
