@@ -184,6 +184,8 @@ class Diagnostician:
         start = traffic.clock() - self._window_s
         usual = (await traffic.summary(Query(start, window_s=HOUR_S, at=start))).edges
         usual = {edge: values for edge, values in usual.items() if values.rate}
+        for values in usual.values():
+            values.duration_s = min(start - values.first_seen, HOUR_S)
         if any(values.rate and edge not in usual for edge, values in self._traffic.calls()):
             return (await traffic.summary(Query(start, window_s=HOUR_S))).edges | usual
         return usual

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable
 from typing import get_args
 
@@ -10,7 +11,7 @@ from mesh.resource import Resource
 from raftmesh.api.problems import Diagnostic, Severity
 
 # Analyzers import the type together with its constructors.
-__all__ = ["Diagnostic", "Subject", "about", "by_urgency", "diagnostic"]
+__all__ = ["Diagnostic", "Subject", "about", "by_urgency", "diagnostic", "problem_id"]
 
 Subject = tuple[str, str, str, str]
 """The type, mesh, name and zone of the resource or service that a diagnostic is about."""
@@ -39,6 +40,15 @@ def about(resource: Resource, code: str, message: str, detail: str = "") -> Diag
     # A Mesh counts as part of itself, so that only the users of that mesh see its diagnostics.
     mesh = resource.name if resource.kind == "Mesh" else resource.mesh
     return diagnostic(code, (resource.kind, mesh, resource.name, resource.zone), message, detail)
+
+
+def problem_id(problem: Diagnostic) -> str:
+    """Return 12 hexadecimal digits that identify a problem by its code and subject.
+
+    The severity, the wording and the affected instances change during an outage, so they are not part of it.
+    """
+    identity = "\0".join((problem.code, problem.type, problem.mesh, problem.name, problem.zone))
+    return hashlib.sha256(identity.encode()).hexdigest()[:12]
 
 
 def by_urgency(diagnostics: Iterable[Diagnostic]) -> list[Diagnostic]:

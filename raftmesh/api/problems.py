@@ -65,6 +65,8 @@ class Diagnostic(Model, frozen=True, omit_defaults=True):
         cluster: The cluster of Envoy that is affected, if one is.
         direction: Whether the counter is of calls that the proxy receives, or sends.
         overridden_by: The names of the policies that take precedence; KIND/NAME for those of another kind.
+        id: In the list of problems, identifies the code and the subject. It is the same on every replica, and when
+            the problem returns.
     """
 
     severity: Severity
@@ -86,6 +88,7 @@ class Diagnostic(Model, frozen=True, omit_defaults=True):
     cluster: str = ""
     direction: Direction = ""
     overridden_by: tuple[str, ...] = ()
+    id: str = ""
 
 
 class Diagnostics(Model, frozen=True):

@@ -26,7 +26,7 @@ from cp.diagnosis.calls.selection import Selection
 from cp.diagnosis.diagnostician import Diagnostician, Problems, topology_for
 from cp.http_errors import bad_parameter
 from cp.limits import DIAGNOSTICS_MAX
-from mesh.analysis.diagnostic import Diagnostic, by_urgency
+from mesh.analysis.diagnostic import Diagnostic, by_urgency, problem_id
 from mesh.documents.codec import rfc3339
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
@@ -76,7 +76,8 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
         problems = Selection.of_services(await topology_for(context, view), mesh, services, caller).of(
             problems
         )
-    return Diagnosis(len(problems), problems[:DIAGNOSTICS_MAX], _status(problems), rfc3339(time_ms))
+    listed = [replace(problem, id=problem_id(problem)) for problem in problems[:DIAGNOSTICS_MAX]]
+    return Diagnosis(len(problems), listed, _status(problems), rfc3339(time_ms))
 
 
 def _concerns_mesh(problem: Diagnostic, mesh: str) -> bool:

@@ -102,6 +102,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         requested: The share of each other destination that the caller addressed, and from which a route led here.
         errors_resumed: The end of the first report with errors after their last pause; 0 if they never paused.
         last_drained: The end of the newest report with a connection that the source's proxies have drained.
+        duration_s: Of a baseline: the time that it covers, which turns its rates into counts.
     """
 
     first_seen: float
@@ -130,6 +131,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     requested: list[tuple[Target, float]] = []
     errors_resumed: float = 0.0
     last_drained: float = 0.0
+    duration_s: float = 0.0
 
     def add(self, other: Values) -> None:
         """Add what another worker knows, or another edge. `other` is neither changed nor shared."""
@@ -267,6 +269,7 @@ class Query(msgspec.Struct, frozen=True):
     slot: the time of asking, in units of SHARED_S; 0 if the asker is of a build that does not ask again (ADR 94).
     finds_degraded: asks only for `Part.degraded`.
     degraded: asks only for the edges to these names, and those of `service`; without a service, for `Part.seen` too.
+    with_history: also asks for the baseline and the episodes of each edge (ADR 207).
     """
 
     seen_after: float = 0.0
@@ -280,6 +283,7 @@ class Query(msgspec.Struct, frozen=True):
     # Replicas of other versions know the encoded names, here and in `Part`.
     finds_degraded: bool = msgspec.field(default=False, name="finds_trouble")
     degraded: frozenset[str] | None = msgspec.field(default=None, name="troubled")
+    with_history: bool = False
 
     def is_of_service(self, source: Source, target: Target) -> bool:
         """Return whether an edge has the service at one of its ends; True if the query names none."""
