@@ -31,11 +31,10 @@ def sent(
     ms: float = 4.0,
     attempts: int = 1,
     requested: str = "",
+    grpc: str = "",
 ) -> Report:
     """Return the requests of a caller. requested: the destination that it addressed, if it is not `cluster`."""
-    fields = (
-        f"out;{requested or cluster};{cluster};{version},,default;;{status};;{flags};{attempts};{details}"
-    )
+    fields = f"out;{requested or cluster};{cluster};{version},,default;;{status};{grpc};{flags};{attempts};{details}"
     return Report(histograms=[_histogram(f"raftmesh.timed.k.{fields}", count, ms)])
 
 

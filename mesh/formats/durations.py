@@ -89,6 +89,13 @@ def format_s(seconds: float) -> str:
     return format_ns(round(seconds * 1e9))
 
 
+def format_latency(milliseconds: float) -> str:
+    """Format a measured time for people, without false precision: "4.1 ms", "250 ms", "4.5 s" or "15 s"."""
+    value, unit = (milliseconds, "ms") if round(milliseconds) < 1000 else (milliseconds / 1000, "s")
+    decimals = 1 if round(value, 1) < 10 else 0
+    return f"{value:.{decimals}f} {unit}"
+
+
 def _decimal(total: int, scale: int) -> str:
     whole, fraction = divmod(total, scale)
     digits = f"{fraction:0{len(str(scale)) - 1}d}".rstrip("0") if fraction else ""

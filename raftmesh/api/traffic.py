@@ -84,10 +84,11 @@ class Rates(Model, frozen=True):
 
 
 class RateSeries(Model, frozen=True):
-    """The mean calls and errors per second in each interval of the time axis `Traffic.series`."""
+    """The calls and errors per second, and the mean latency, in each interval of the time axis `Traffic.series`."""
 
     rate: tuple[float, ...]
     error_rate: tuple[float, ...]
+    latency_ms: tuple[float | None, ...] = ()
 
 
 class Flow(Rates, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ from cp.observability.traffic.edges import (
     Edge,
     ProxyKey,
     Shares,
+    TimeSeries,
     Values,
     edge_document,
     timestamp,
@@ -46,8 +47,7 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
             | {"active": round(values.active) if at is None else None}
         )
         if edge in summary.series:
-            rates, errors = (_series(each, values.first_seen, summary.now) for each in summary.series[edge])
-            numbers["series"] = {"rate": rates, "errorRate": errors}
+            numbers["series"] = _series_document(summary.series[edge], values.first_seen, summary.now)
         if target.kind == INBOUND:
             where = {"mesh": target.mesh, "service": target.name, "zone": zone, "port": target.port}
             inbounds.append(
@@ -98,6 +98,18 @@ def _proxy(key: ProxyKey) -> Json:
     return dict(zip(("type", "mesh", "name"), key, strict=True))
 
 
+def _series_document(series: TimeSeries, first_seen: float, now: float) -> Json:
+    return {
+        "rate": _series(series.rate, first_seen, now),
+        "errorRate": _series(series.error_rate, first_seen, now),
+        "latencyMs": [*map(_mean_ms, series.latency_us or _IDLE, series.timed or _IDLE)],
+    }
+
+
+def _mean_ms(latency_us: float, timed: float) -> float | None:
+    return round(latency_us / timed / 1000, 3) if timed else None
+
+
 def _series(means: list[float], first_seen: float, now: float) -> Sequence[float]:
     """The means of the last steps. In the step in which an edge was first seen, the time before does not count."""
     start = first_seen // STEP_S * STEP_S
@@ -113,7 +125,7 @@ def _numbers(values: Values) -> Json:
         "retriedRate": round(values.retried_rate, 4),
         "statuses": {name: round(rate, 4) for name, rate in sorted(values.statuses.items())},
         "grpcStatuses": {name: round(rate, 4) for name, rate in sorted(values.grpc.items())},
-        "latencyMs": round(values.latency_us / values.timed / 1000, 3) if values.timed else None,
+        "latencyMs": _mean_ms(values.latency_us, values.timed),
         **{f"p{each}Ms": round(values.percentile_ms(each / 100) or 0, 3) or None for each in (50, 95, 99)},
         "failures": failure_documents(values.failures),
         "retried": failure_documents(values.retried),

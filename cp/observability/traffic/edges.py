@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterable, Iterator
 from itertools import starmap, zip_longest
-from operator import add, itemgetter
+from operator import add, itemgetter, mul
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -27,6 +27,9 @@ ZONE_PROXIES = ("ZoneIngress", "ZoneEgress")
 """The kinds of the sources that pass the calls of others on."""
 
 Span = tuple[float, float]
+
+# In narrower buckets, nobody notices the error of a plain interpolation.
+_WIDE_BUCKET_MS = 250
 
 
 class Source(NamedTuple):
@@ -188,9 +191,27 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         wanted, lower = share * sum(self.buckets), 0.0
         for rate, upper in zip(self.buckets, LATENCY_BOUNDS_MS, strict=False):
             if rate and wanted <= rate * (1 + 1e-9):
+                if upper - lower >= _WIDE_BUCKET_MS and self.latency_us:
+                    lower, upper = self._occupied_range(rate, lower, upper)
                 return lower + (upper - lower) * wanted / rate
             wanted, lower = wanted - rate, upper
         return lower if any(self.buckets) else None
+
+    def _occupied_range(self, rate: float, lower: float, upper: float) -> tuple[float, float]:
+        """Narrow the bounds of a bucket if its requests cannot be spread evenly, given the sum of all latencies.
+
+        Otherwise requests that all end at a timeout of 15 s would have a median of 12.5 s.
+        """
+        total_ms = self.latency_us / 1000
+        least_ms = sum(map(mul, self.buckets[1:], LATENCY_BOUNDS_MS))
+        most_ms = sum(map(mul, self.buckets, LATENCY_BOUNDS_MS))
+        if any(self.buckets[len(LATENCY_BOUNDS_MS) :]):
+            return lower, upper  # the last bucket has no upper bound, so the sum says nothing
+        # The mean of an even spread is in its middle, so the spread is twice the mean's distance from a bound.
+        return (
+            max(lower, upper - 2 * max(most_ms - total_ms, 0) / rate),
+            min(upper, lower + 2 * max(total_ms - least_ms, 0) / rate),
+        )
 
     def shorten_window(self, start: float, end: float) -> None:
         """Turn the means between two times into those since the edge was first seen, if that was in between."""
@@ -229,6 +250,22 @@ def added_up(shares: Iterable[tuple[_Shared, float]]) -> list[tuple[_Shared, flo
     if len(rates) < 2:
         return list(rates.items())
     return sorted(sorted(rates.items(), key=_FIRST), key=_RATE, reverse=True)  # equal rates keep their order
+
+
+class TimeSeries(NamedTuple):
+    """The means of these fields of `Values` in each step, for one edge. An empty list stands for all zeros."""
+
+    rate: list[float]
+    error_rate: list[float]
+    timed: list[float]
+    latency_us: list[float]
+
+    def plus(self, other: TimeSeries | None) -> TimeSeries:
+        """Return the sum with what another worker or zone has counted."""
+        if other is None:
+            return self
+        pairs = zip(self, other, strict=True)
+        return TimeSeries._make([*starmap(add, zip_longest(*pair, fillvalue=0.0))] for pair in pairs)
 
 
 class Reporting(msgspec.Struct, array_like=True, gc=False):
@@ -298,7 +335,7 @@ class Part(msgspec.Struct):
 
     workers: of its replica. started: since when it counts. dropped_at: the newest time of a call that it had no room
     for. rows: by position in `targets`. observed: when each service reported. proxies: how many of each report now.
-    series: (rates, error rates) of each edge of the query; empty for all zeros.
+    series, latency_series: the halves of the `TimeSeries` of each edge of the query. Earlier builds lack the second.
     has_restarted: an earlier process of this worker knew traffic, and its counts are lost.
     reporting: the proxies that were heard lately; only if the query asks for rates.
     degraded: if the query asks for them, the names of the destinations and inbounds of which some recent calls
@@ -314,6 +351,7 @@ class Part(msgspec.Struct):
     observed: list[tuple[Source, list[Span]]] = []
     proxies: list[tuple[Source, int]] = []
     series: list[tuple[list[float], list[float]]] = []
+    latency_series: list[tuple[list[float], list[float]]] = []
     reporting: list[tuple[ProxyKey, Reporting]] = []
     degraded: set[str] | None = msgspec.field(default=None, name="troubled")
     seen: list[tuple[Source, dict[int, float]]] = []

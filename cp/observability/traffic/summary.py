@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import chain, zip_longest
+from itertools import chain
 from operator import itemgetter
 
 from cp.observability.traffic import limits
@@ -22,6 +22,7 @@ from cp.observability.traffic.edges import (
     Source,
     Span,
     Target,
+    TimeSeries,
     Values,
     decode_part,
     timestamp,
@@ -48,7 +49,7 @@ class Summary:
     edges: dict[Edge, Values] = field(default_factory=dict)
     observed: dict[Source, list[Span]] = field(default_factory=dict)
     proxies: Counter[Source] = field(default_factory=Counter)
-    series: dict[Edge, tuple[list[float], list[float]]] = field(default_factory=dict)
+    series: dict[Edge, TimeSeries] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     reporting: dict[ProxyKey, Reporting] = field(default_factory=dict)
     zones: dict[str, Summary] = field(default_factory=dict)
@@ -78,9 +79,9 @@ class Summary:
                 newest.observed_s = heard.observed_s + other.observed_s
                 newest.since = min(heard.since or other.since, other.since or heard.since)
                 newest.capped_at = max(heard.capped_at, other.capped_at)
-        for edge, (rates, errors) in zip(query.series, part.series, strict=False):
-            before = self.series.get(edge, ([], []))
-            self.series[edge] = _sums(before[0], rates), _sums(before[1], errors)
+        latencies = part.latency_series or [([], [])] * len(part.series)
+        for edge, rates, latency in zip(query.series, part.series, latencies, strict=False):
+            self.series[edge] = TimeSeries(*rates, *latency).plus(self.series.get(edge))
 
     def keep_meshes(self, is_kept: Callable[[str], bool]) -> None:
         """Remove the callers of other meshes."""
@@ -194,7 +195,3 @@ def _last_seen(edges: Mapping[Edge, Values]) -> dict[Target, dict[Source, float]
     for (source, target), values in edges.items():
         seen.setdefault(target, {})[source] = values.last_seen
     return seen
-
-
-def _sums(one: list[float], other: list[float]) -> list[float]:
-    return [a + b for a, b in zip_longest(one, other, fillvalue=0.0)] if one and other else one or other

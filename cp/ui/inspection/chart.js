@@ -1,4 +1,4 @@
-/** Traffic as figures, and as a chart of the last hour with the changes that users made in it. */
+/** Traffic as figures, and as charts of the last hour with the changes that users made in it. */
 import { read } from "../core/data.js";
 import { h } from "../core/dom.js";
 import { clock, milliseconds, percent, perSecond, relative } from "../core/format.js";
@@ -14,7 +14,7 @@ export function trafficCard(mesh, traffic, edges) {
   return card("Traffic", [
     trafficFigures(total(edges)),
     statusClasses(edges),
-    edges.length > 0 && chart(mesh, traffic.data.series, edges),
+    edges.length > 0 && charts(mesh, traffic.data.series, edges),
     traffic.notes.map((note) => notice("info", note)),
   ]);
 }
@@ -57,7 +57,7 @@ export function statusClasses(edges) {
   );
 }
 
-function chart(mesh, { start, stepSeconds, length }, edges) {
+function charts(mesh, { start, stepSeconds, length }, edges) {
   const commits = read("/history/commits", { mesh: mesh.name, automatic: false, size: 20 }).data?.items ?? [];
   const stepOf = (time) => Math.floor((Date.parse(time) - Date.parse(start)) / 1000 / stepSeconds);
   const changes = Map.groupBy(commits, (commit) => stepOf(commit.time));
@@ -66,31 +66,52 @@ function chart(mesh, { start, stepSeconds, length }, edges) {
     time: new Date(Date.parse(start) + n * stepSeconds * 1000).toISOString(),
     rate: sum("rate", n),
     errorRate: sum("errorRate", n),
+    latencyMs: meanLatency(edges, n),
     changes: changes.get(n) ?? [],
   }));
   const first = all.findIndex((step) => step.rate);
   const steps = all.slice(Math.max(Math.min(first, length - STEPS_MIN), 0));
+  return [rateChart(steps), steps.some((step) => step.latencyMs) && latencyChart(steps)];
+}
+
+/** The mean latency of several edges in step `n`, weighted by their rates; null if none was measured. */
+function meanLatency(edges, n) {
+  const timed = edges.map((edge) => edge.series).filter((series) => series?.latencyMs?.[n]);
+  const rate = timed.reduce((sum, series) => sum + series.rate[n], 0);
+  return rate ? timed.reduce((sum, series) => sum + series.rate[n] * series.latencyMs[n], 0) / rate : null;
+}
+
+function rateChart(steps) {
   const peak = Math.max(...steps.map((step) => step.rate));
-  const label = `Requests and errors, at most ${perSecond(peak)}`;
+  const bars = steps.map(({ rate, errorRate, ...step }) =>
+    bar(
+      step,
+      `${perSecond(rate)}, ${percent(errorRate, rate)} errors`,
+      { error: errorRate, info: rate - errorRate },
+      peak,
+    )
+  );
+  return chart(steps, bars, `Requests and errors, peak ${perSecond(peak)}`);
+}
+
+function latencyChart(steps) {
+  const peak = Math.max(...steps.map((step) => step.latencyMs ?? 0));
+  const bars = steps.map((step) => bar(step, milliseconds(step.latencyMs), { info: step.latencyMs ?? 0 }, peak));
+  return chart(steps, bars, `Mean latency, peak ${milliseconds(peak)}`);
+}
+
+function chart(steps, bars, label) {
+  const legend = steps.some((step) => step.changes.length) ? " · ◆ change" : "";
   return [
-    h("div.chart", { role: "img", "aria-label": label }, steps.map((step) => bar(step, peak))),
-    h(
-      "div.axis",
-      muted(relative(steps[0].time)),
-      muted(`peak ${perSecond(peak)} · ◆ configuration change`),
-      muted("now"),
-    ),
+    h("div.chart", { role: "img", "aria-label": label }, bars),
+    h("div.axis", muted(relative(steps[0].time)), muted(label + legend), muted("now")),
   ];
 }
 
-function bar({ time, rate, errorRate, changes }, peak) {
+/** The stacked bar of a step. values: by tone, from top to bottom. peak: the value that fills the chart. */
+function bar({ time, changes }, text, values, peak) {
   const changed = changes.map(({ actor, results: [first] }) => `${actor} ${first.outcome} ${first.type} ${first.name}`);
-  const title = [`${clock(time)}: ${perSecond(rate)}, ${percent(errorRate, rate)} errors`, ...changed].join("\n");
-  const part = (tone, value) => h("span", { class: tone, style: { height: `${(100 * value) / (peak || 1)}%` } });
-  return h(
-    "div",
-    { title, class: changes.length > 0 && "changed" },
-    part("error", errorRate),
-    part("info", rate - errorRate),
-  );
+  const title = [`${clock(time)}: ${text}`, ...changed].join("\n");
+  const part = ([tone, value]) => h("span", { class: tone, style: { height: `${(100 * value) / (peak || 1)}%` } });
+  return h("div", { title, class: changes.length > 0 && "changed" }, Object.entries(values).map(part));
 }

@@ -14,7 +14,7 @@ const NEW_LINKS_SHARE = 0.1; // more of them are worth a new layout
 // gaps: along and across the direction of calls; the first that costs little scale is taken.
 const SIZES = {
   detailed: {
-    width: [176, 230],
+    width: [176, 260],
     indent: 52,
     height: 52,
     group: [176, 52],
@@ -30,7 +30,7 @@ const SIZES = {
     gaps: [[84, 20], [60, 16]],
   },
   compact: {
-    width: [96, 160],
+    width: [96, 200],
     indent: 23,
     height: 26,
     group: [140, 46],
@@ -57,17 +57,21 @@ export function pictureOf({ root, leaves, links }, frame, rowsOf, former) {
   const isVertical = frame.width < 600;
   const sizes = SIZES[isDetailed ? (isVertical ? "vertical" : "detailed") : "compact"];
   const turn = isVertical ? turnedBox : same;
-  const names = leaves.filter((leaf) => !leaf.isCollapsed).map(shortName);
-  const widths = names.map((name) => textWidth(name, isDetailed ? FONTS.large : FONTS.name)).sort((a, b) => a - b);
-  const wanted = sizes.indent + (widths[Math.floor(widths.length * NAMES_THAT_FIT)] ?? 0);
-  const service = [Math.round(Math.min(Math.max(wanted, sizes.width[0]), sizes.width[1])), sizes.height];
+  const nameWidth = (leaf) => textWidth(shortName(leaf), isDetailed ? FONTS.large : FONTS.name);
+  const widths = leaves.filter((leaf) => !leaf.isCollapsed).map(nameWidth).sort((a, b) => a - b);
+  const usualWidth = widths[Math.floor(widths.length * NAMES_THAT_FIT)] ?? 0;
+  // Most boxes are equally wide. A longer name widens only its own box.
+  const serviceSize = (leaf) => {
+    const wanted = sizes.indent + Math.max(usualWidth, nameWidth(leaf));
+    return [Math.round(Math.min(Math.max(wanted, sizes.width[0]), sizes.width[1])), sizes.height];
+  };
   const sized = (item) => {
     if (item.items) {
       const padding = (isVertical ? turnedPadding : same)(item.id ? PADDING : MARGIN);
       const least = turn({ width: item.id ? titleWidth(item) : 0, height: 0 });
       return { id: item.id, items: item.items.map(sized), padding, least };
     }
-    const [width, height] = item.isCollapsed ? sizes.group : service;
+    const [width, height] = item.isCollapsed ? sizes.group : serviceSize(item);
     const rows = isDetailed ? rowsOf(item) : 0;
     return { id: item.id, ...turn({ width, height: height + (rows && rows * VERSION_ROW + 4) }) };
   };

@@ -28,7 +28,7 @@ function group(code, problems, mesh) {
       "div",
       statement(problem, mesh),
       detail && detail !== previous?.detail &&
-        (calls.length ? h("p.evidence", sentence(detail)) : h("pre.quote", detail)),
+        (calls.length ? h("p.evidence", detail) : h("pre.quote", detail)),
       calls.length > 0 && failingCalls(calls),
       change && origin(change),
       remedy && remedy !== next?.remedy && h("p.muted", sentence(remedy)),

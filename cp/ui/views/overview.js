@@ -86,7 +86,7 @@ function verdict(mesh, traffic, ofReplicas) {
       muted(doubt || scope),
     ),
     figures({
-      "Services online": share(monitored, (each) => each.status === "online"),
+      "Services healthy": share(monitored, (each) => each.status === "online"),
       "Proxies connected": share(mesh.proxies, isConnected),
       ...(rejecting && { "Rejecting config": h("span.error.toned", rejecting) }),
       ...(traffic.calls.length > 0 && { Requests: perSecond(rate), Errors: rate ? percent(errorRate, rate) : "–" }),

@@ -11,7 +11,6 @@ import copy
 import dataclasses
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
-from itertools import zip_longest
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -117,11 +116,7 @@ def add_zones(query: Query, zones: dict[str, Summary], unknown: Mapping[str, str
                 total.edges[edge] = copy.deepcopy(other)
                 total.edges[edge].add(values)
         for edge, series in summary.series.items():
-            rates, errors = (
-                [a + b for a, b in zip_longest(*each, fillvalue=0.0)]
-                for each in zip(total.series.get(edge, ([], [])), series, strict=True)
-            )
-            total.series[edge] = rates, errors
+            total.series[edge] = series.plus(total.series.get(edge))
     return total
 
 

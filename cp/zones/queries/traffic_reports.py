@@ -27,6 +27,7 @@ from cp.observability.traffic.edges import (
     Source,
     Span,
     Target,
+    TimeSeries,
     Values,
 )
 from cp.observability.traffic.failures import Failure
@@ -76,6 +77,7 @@ class _Report(Struct):
     series: Annotated[list[tuple[Edge, _Steps, _Steps]], Meta(max_length=limits.SERIES_MAX)] = []
     reporting: Annotated[list[tuple[ProxyKey, Reporting]], Meta(max_length=ROWS_MAX)] = []
     warnings: Annotated[list[str], Meta(max_length=_WARNINGS_MAX)] = []
+    latency_series: Annotated[list[tuple[_Steps, _Steps]], Meta(max_length=limits.SERIES_MAX)] = []
 
 
 def encode_report(summary: Summary) -> bytes:
@@ -93,6 +95,7 @@ def encode_report(summary: Summary) -> bytes:
     left_out = len(summary.edges) - len(rows)
     warnings = [f"{left_out} edges are too many for Global; ask the zone"] if left_out else []
     observed = [(source, summary.spans(source)[-limits.SPANS_MAX :]) for source in summary.observed]
+    series = list(summary.series.items())[: limits.SERIES_MAX]
     report = _Report(
         summary.now,
         summary.started,
@@ -101,9 +104,10 @@ def encode_report(summary: Summary) -> bytes:
         rows,
         observed[: limits.SOURCES_MAX],
         list(summary.proxies.items())[: limits.SOURCES_MAX],
-        [(edge, *each) for edge, each in summary.series.items()][: limits.SERIES_MAX],
+        [(edge, each.rate, each.error_rate) for edge, each in series],
         list(summary.reporting.items())[:ROWS_MAX],
         (warnings + summary.warnings)[:_WARNINGS_MAX],
+        [(each.timed, each.latency_us) for _, each in series],
     )
     return zlib.compress(msgspec.msgpack.encode(report), 1)
 
@@ -178,9 +182,10 @@ class _Reader:
         for source, count in report.proxies:
             if source in own:
                 summary.proxies[source] = min(max(count, 0), counts["Dataplane", source.mesh])
-        for (source, target), rates, errors in report.series:
+        latencies = report.latency_series or [([], [])] * len(report.series)  # earlier builds send none
+        for ((source, target), rates, errors), latency in zip(report.series, latencies, strict=False):
             if (edge := self._edge(source, target)) is not None:
-                summary.series[edge] = _steps(rates), _steps(errors)
+                summary.series[edge] = TimeSeries._make(map(_steps, (rates, errors, *latency)))
         ahead_s = _number(report.now) - self._now  # of the zone's clock
         for key, heard in report.reporting:
             if key in self._members.proxies:

@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.errors import closest
+from mesh.formats.durations import format_latency
 from raftmesh.api.problems import Change, Diagnosis, FailingCall
 from raftmesh.api.topology import GET_TOPOLOGY, ServiceSummary
 from raftmesh.cli.doctor.results import CheckResult
@@ -138,7 +139,7 @@ def _other_calls(
         is_wanted = (all if caller else any)((ends[0] in sources, ends[1] == service))
         if edge.rate and ends not in affected and is_wanted:
             unit = "requests" if edge.protocol == "http" else "connections"
-            latency = f", p95 {edge.p95_ms:.3g} ms" if edge.p95_ms else ""
+            latency = f", p95 {format_latency(edge.p95_ms)}" if edge.p95_ms else ""
             message = (
                 f"{ends[0]} to {ends[1] or 'addresses outside the mesh'}: {edge.rate:.2g} {unit}/s{latency}"
             )

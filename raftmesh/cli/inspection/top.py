@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from mesh.analysis.diagnostic import Diagnostic
-from mesh.formats.durations import format_s
+from mesh.formats.durations import format_latency, format_s
 from raftmesh.api.traffic import GET_TRAFFIC, Traffic, TrafficEdge
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
@@ -28,7 +28,11 @@ REFRESH_S = 2.0
 # Long tables are refreshed less often: a thousand edges cost the control plane a tenth of a second.
 ROWS_PER_S = 1_000
 PROBLEMS_SHOWN_MAX = 5
-COLUMNS = ("MESH", "SOURCE", "FROM", "DESTINATION", "ZONE", "RATE", "ERRORS", "P50", "P99", "OPEN", "SEEN")
+STATUS_CLASSES = ("1XX", "2XX", "3XX", "4XX", "5XX")
+COLUMNS = (
+    *("MESH", "SOURCE", "FROM", "DESTINATION", "ZONE"),
+    *("RATE", "ERRORS", *STATUS_CLASSES, "GRPC", "P50", "P99", "OPEN", "SEEN"),
+)
 _OWN_SCREEN, _FORMER_SCREEN, _CLEAR = "\033[?1049h", "\033[?1049l", "\033[H\033[J"
 
 
@@ -107,11 +111,12 @@ def lines_of(traffic: Traffic, problems: Sequence[Diagnostic] = ()) -> list[str]
         "FROM": traffic.unknown_zones is not None
         or any(each.seen_by for each in edges),  # callers of several zones
         "ZONE": any(each.destination.zone != each.source.zone for each in edges),
-        **dict.fromkeys(("P50", "P99"), any(each.p50_ms for each in edges)),
     }
-    columns = [name for name in COLUMNS if needed.get(name, True)]
     now = datetime.fromisoformat(traffic.time)
-    rows = (_cells(each, now) for each in edges)
+    rows = [_cells(each, now) for each in edges]
+    for name in (*STATUS_CLASSES, "GRPC", "P50", "P99"):
+        needed[name] = any(row[name] != "-" for row in rows)
+    columns = [name for name in COLUMNS if needed.get(name, True)]
     return lines + table(columns, ([row[name] for name in columns] for row in rows)).splitlines()
 
 
@@ -126,6 +131,8 @@ def _cells(edge: TrafficEdge, now: datetime) -> dict[str, str]:
         "ZONE": to.zone,
         "RATE": f"{rate:.{2 if 0 < rate < 1 else 1}f} {'req' if is_http else 'conn'}/s",
         "ERRORS": errors + (f" for {age(edge.errors_since, now)}" if edge.errors_since else ""),
+        **{name: _share(edge.statuses.get(name.lower(), 0.0), rate) for name in STATUS_CLASSES},
+        "GRPC": _commonest_grpc_error(edge),
         "P50": _milliseconds(edge.p50_ms),
         "P99": _milliseconds(edge.p99_ms),
         "OPEN": str(edge.active),
@@ -133,5 +140,20 @@ def _cells(edge: TrafficEdge, now: datetime) -> dict[str, str]:
     }
 
 
+def _share(part: float, whole: float) -> str:
+    if not part or not whole:
+        return "-"
+    return "<1%" if part < whole / 100 else f"{part / whole:.0%}"
+
+
+def _commonest_grpc_error(edge: TrafficEdge) -> str:
+    """gRPC responds with the HTTP status 200 even if a call fails, so the status classes say little about it."""
+    errors = [(rate, name) for name, rate in edge.grpc_statuses.items() if rate and name != "OK"]
+    if not errors:
+        return "-"
+    rate, name = max(errors)
+    return f"{name} {_share(rate, edge.rate)}"
+
+
 def _milliseconds(value: float | None) -> str:
-    return "-" if value is None else f"{value:.1f} ms"
+    return "-" if value is None else format_latency(value)

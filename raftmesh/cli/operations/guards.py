@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 import click
 import msgspec
 
-from mesh.formats.durations import format_s
+from mesh.formats.durations import format_latency, format_s
 from raftmesh.api.guards import Guard, GuardedResource, Sample
 from raftmesh.api.transactions import Written
 from raftmesh.cli.command import command, group
@@ -133,7 +133,7 @@ def _subject(guard: Guard) -> str:
 
 def _details(guard: Guard) -> Iterator[str]:
     def numbers(sample: Sample) -> str:
-        latency = "" if sample.p95_ms is None else f", p95 {sample.p95_ms:.0f} ms"
+        latency = "" if sample.p95_ms is None else f", p95 {format_latency(sample.p95_ms)}"
         return f"{sample.failures} of {sample.calls} failed{latency}"
 
     yield f"guard {guard.id}: {_subject(guard)}, by {guard.author} at index {guard.index}"

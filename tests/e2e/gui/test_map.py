@@ -54,6 +54,7 @@ async def test_sixty_services_are_all_legible_and_stay_in_place(browser: Browser
         await user.sees(user.main, "60 services, 112 calls")
         await user.sees_on_map("storefront-worker.storefront", "v1 90%, v2 10%")
         assert await legible_names(user) == 60
+        await expect(user.map.locator(".name", has_text="…")).to_have_count(0)
         places = await user.map.locator(".node").evaluate_all(_PLACES)
         mesh.failing = "shipping-api"
         await user.sees_on_map("shipping-api.shipping", "calls failing", "error")

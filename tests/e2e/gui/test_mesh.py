@@ -78,6 +78,7 @@ async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, brow
         await user.click("edge → catalog")
         await user.sees("Failure reasons", "Aborted by fault injection")
         await user.sees("Traffic", r"p99[\d.]+ m?s", r"2xx [\d.]+%5xx")
+    await user.sees("Traffic", r"Mean latency, peak [\d.]+ m?s")
     await user.screenshot("call", 860)
     async with user.asks("Which proxies does this policy hit?", clicks=2):
         await user.click("Policies")

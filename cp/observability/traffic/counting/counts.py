@@ -26,6 +26,7 @@ from cp.observability.traffic.failures import Reason
 from cp.observability.traffic.limits import RECENT_S, SLOW_MS, STEP_S, STEPS
 
 LANE = (1 << 64) - 1
+_TWO_LANES = (1 << 128) - 1
 COUNT_MAX = (1 << 32) - 1
 _BUCKETS = len(LATENCY_BOUNDS_MS) + 1
 _BEYOND = sum((LANE - COUNT_MAX) << 64 * lane for lane in range(_BUCKETS))
@@ -72,7 +73,7 @@ def pack_histogram(sum_us: float, counts: bytes) -> int:
 def unpack_latencies(count: int) -> tuple[int, Sequence[int]]:
     """Return the sum of the latencies of a count, and its buckets without trailing zeros."""
     buckets = count >> 192
-    return count >> 64 & (1 << 128) - 1, array(
+    return count >> 64 & _TWO_LANES, array(
         "Q", buckets.to_bytes((buckets.bit_length() + 63) // 64 * 8, "little")
     )
 
@@ -93,13 +94,21 @@ class Sample(NamedTuple):
                 sums[series] = get(series, 0) + count * weight
 
 
+class Means(NamedTuple):
+    """The fields of `TimeSeries` in one step, by row. Rows at the end may be missing."""
+
+    rate: Sequence[float] = ()
+    error_rate: Sequence[float] = ()
+    timed: Sequence[float] = ()
+    latency_us: Sequence[float] = ()
+
+
 class _Minute(NamedTuple):
-    """The reports that ended in one step. counts: compressed. rates, errors: the counts by row."""
+    """The reports that ended in one step. counts: compressed."""
 
     series: Sequence[Series]
     counts: bytes
-    rates: Sequence[float]
-    errors: Sequence[float]
+    means: Means
 
 
 class Counts:
@@ -127,7 +136,7 @@ class Counts:
         sums, self.open = self.open, {}
         if sums:
             counts = _compress(sums.values())
-            self._minutes[self._step] = _Minute(tuple(sums), counts, *_by_row(sums, 1.0))
+            self._minutes[self._step] = _Minute(tuple(sums), counts, _by_row(sums, 1 / STEP_S))
             self._on_minute(sums)
         self._step = step
         self._minutes = {
@@ -163,24 +172,12 @@ class Counts:
                 sample.add_to(sums, round(_WHOLE * inside_s / (sample.end - sample.start)), rows)
         return sums, 1 / _WHOLE / (end - start)
 
-    def by_step(
-        self, step: int, now: float, holding: Sequence[Sample], rows: Container[int]
-    ) -> tuple[Sequence[float], Sequence[float]]:
-        """Return the requests and the errors per second in one step, by row; only `rows` are certain to be complete,
-        and rows at the end may be missing."""
+    def by_step(self, step: int, now: float, holding: Sequence[Sample], rows: Container[int]) -> Means:
+        """Return the means of one step; only `rows` are certain to be complete."""
         start = step * STEP_S
-        if start >= self._recent_from():
-            return (
-                _by_row(*self.between(start, min(start + STEP_S, now), holding, rows))
-                if start < now
-                else ((), ())
-            )
-        minute = self._minutes.get(step)
-        return (
-            ((), ())
-            if minute is None
-            else ([*map(_per_second, minute.rates)], [*map(_per_second, minute.errors)])
-        )
+        if self._recent_from() <= start < now:
+            return _by_row(*self.between(start, min(start + STEP_S, now), holding, rows))
+        return self._minutes[step].means if step in self._minutes else Means()
 
     def _recent_from(self) -> float:
         return self._step * STEP_S - RECENT_S
@@ -200,16 +197,16 @@ def _compress(counts: Iterable[int]) -> bytes:
     )
 
 
-def _per_second(count: float) -> float:
-    return count / STEP_S
-
-
-def _by_row(sums: Sums, factor: float) -> tuple[Sequence[float], Sequence[float]]:
+def _by_row(sums: Sums, factor: float) -> Means:
     size = max((series.row for series in sums), default=-1) + 1
-    rates, errors = array("f", bytes(4 * size)), array("f", bytes(4 * size))
+    rates, errors, timed, latency_us = (array("f", bytes(4 * size)) for _ in Means._fields)
     for series, count in sums.items():
         if series.total is not None and series.total.counts:
-            rates[series.row] += (count & LANE) * factor
+            row, rate = series.row, (count & LANE) * factor
+            rates[row] += rate
             if series.failing:
-                errors[series.row] += (count & LANE) * factor
-    return rates, errors
+                errors[row] += rate
+            if count > LANE:
+                timed[row] += rate
+                latency_us[row] += (count >> 64 & _TWO_LANES) * factor
+    return Means(rates, errors, timed, latency_us)

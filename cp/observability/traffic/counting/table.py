@@ -303,7 +303,10 @@ class Table:
             means = [column[row] if row is not None and row < len(column) else 0.0 for column in columns]
             return means if any(means) else []
 
-        return Part(series=[(points(0, row), points(1, row)) for row in rows])
+        return Part(
+            series=[(points(0, row), points(1, row)) for row in rows],
+            latency_series=[(points(2, row), points(3, row)) for row in rows],
+        )
 
     def _row(self, source: Source, target: Target, first: float, last: float) -> int | None:
         """The row of an edge, a new one if necessary; None if there is no room."""

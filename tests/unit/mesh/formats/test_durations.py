@@ -14,6 +14,7 @@ from mesh.formats.durations import (
     DURATION_CHARS_MAX,
     DURATION_PATTERN,
     canonical,
+    format_latency,
     format_ns,
     format_s,
     parse_long_ms,
@@ -146,3 +147,10 @@ def test_a_resource_with_a_duration_out_of_range_is_refused() -> None:
         decode(document)
     default["http"]["requestTimeout"] = "200000h"
     assert decode(document)
+
+
+@pytest.mark.parametrize(
+    ("ms", "text"), [(4.12, "4.1 ms"), (9.97, "10 ms"), (999.7, "1.0 s"), (4_490, "4.5 s"), (14_999, "15 s")]
+)
+def test_a_latency_has_few_digits(ms: float, text: str) -> None:
+    assert format_latency(ms) == text

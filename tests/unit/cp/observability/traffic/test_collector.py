@@ -72,7 +72,7 @@ def test_the_past_shows_when_errors_began() -> None:
     past = only(zone, 60, at=START + 180)
     assert (round(past.rate, 3), past.error_rate, past.errors_since) == (1, 0, 0)
     found = zone.summary(series=tuple(zone.summary().edges), first_step=int(START // 60))
-    ((rates, errors),) = found.series.values()
+    ((rates, errors, _, _),) = found.series.values()
     assert rates[:6] + errors[:6] == pytest.approx([2, 1, 1, 1, 3, 3, 1, 0, 0, 0, 2, 2], abs=0.001)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from chaos.traffic_reports import DENIED, REFUSED, attempted, received, report_of, sent
 from cp.observability.traffic.counting.outcomes import Logged, of_handshake, of_request
-from cp.observability.traffic.documents import gaps_document
+from cp.observability.traffic.documents import gaps_document, traffic_document
 from cp.observability.traffic.edges import Values
 from cp.observability.traffic.failures import Reason, describe
 from cp.observability.traffic.joining import join_ends
@@ -102,6 +102,24 @@ def test_zones_are_joined_with_each_other() -> None:
     summaries = [east.summary(), west.summary()]
     join_ends(summaries)
     assert [reasons(values) for _, values in summaries[0].calls()] == [{"application-refused": 15}]
+
+
+@pytest.mark.parametrize("ms", [1_001, 4_490, 14_999, 15_001])
+def test_the_median_of_equal_latencies_is_not_the_middle_of_their_bucket(ms: int) -> None:
+    zone = Zone()
+    zone.count(web=sent(API, 9, ms=ms))
+    assert calls(zone)["web api"].percentile_ms(0.5) == pytest.approx(ms)
+
+
+def test_the_time_series_has_the_mean_latency_of_each_minute() -> None:
+    zone = Zone()
+    zone.now -= 0.001  # a report belongs to the minute in which it ends
+    for ms in [10] * 4 + [100, 300] * 2 + [40] * 16:
+        zone.count(web=sent(API, 9, ms=ms))
+    summary = zone.summary(60)
+    summary.series = zone.summary(series=tuple(summary.edges), first_step=int(zone.now // 60) - 59).series
+    (edge,) = traffic_document(summary, "default", None)["edges"]
+    assert edge["series"]["latencyMs"][-7:] == [None, 10, 200, 40, 40, 40, 40]
 
 
 def test_percentiles_come_from_the_buckets_of_all_reports() -> None:
