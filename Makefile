@@ -241,6 +241,14 @@ outages: setup ## cause outages of a live control plane under traffic: [ARGS="lo
 fault-matrix: setup opa ## as root, cross outages with workloads, credentials and features: [ARGS="proxyless disk-is-full"]
 	@$(call where_possible,$@,$(BIN)/python -m tests.fault_matrix $(ARGS))
 
+.PHONY: generated-outages
+generated-outages: setup ## as root, grade the diagnosis of outages drawn from a seed: [ARGS="--seed 7 network/"]
+	$(BIN)/python -m tests.generated_outages $(ARGS)
+
+.PHONY: noise
+noise: setup ## as root, check that a healthy public site raises no error and no alert: [MINUTES=30] [ARGS="--seed 7"]
+	$(BIN)/python -m tests.generated_outages --noise $(MINUTES) $(ARGS)
+
 .PHONY: pairwise
 pairwise: setup opa ## as root, test all triples of destination, identity and policy, then broken builds: [ARGS=--verbose]
 	$(WITH_OPA) $(BIN)/python -m tests.pairwise --triples $(ARGS)

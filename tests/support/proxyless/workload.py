@@ -24,7 +24,7 @@ from typing import Any
 
 import grpc
 
-TIMEOUT_S = 20
+TIMEOUT_S = float(os.environ.get("CALL_TIMEOUT_S", "20"))
 
 
 class Service(grpc.GenericRpcHandler):  # type: ignore[type-arg]

@@ -1,0 +1,101 @@
+"""The control planes and meshes that all deployments share. Policies and intervals are the default ones."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from chaos import builders
+from chaos.harness.clusters import START_S, Cluster
+from chaos.harness.isolation import use_absent_resolver
+from chaos.harness.machines import Machine
+from chaos.harness.mesh import MESH, MeshHarness, permission
+from chaos.processes.namespaces import Network
+from chaos.trials import until
+from mesh.resource import PROXYLESS
+from raftmesh.api.problems import Diagnosis, Diagnostic
+from raftmesh.demo.launcher import THIS_BUILD
+from tests.generated_outages.certificates import Authority
+
+PROXYLESS_MESH = "grpc"
+POLL_S = 3.0
+_STARTS_MAX = 6
+
+
+class Site:
+    """A running control plane.
+
+    Attributes:
+        home: The cluster to which proxies connect. Its `issuer` is Global, or itself if the site is not federated.
+        internet: The machine of the clients outside the mesh.
+        authority: The CA that these clients trust.
+        starting: Limits how many processes start at once, because that would delay the calls of others.
+    """
+
+    def __init__(self, harness: MeshHarness, home: Cluster, internet: Machine) -> None:
+        self.harness = harness
+        self.home = home
+        self.internet = internet
+        self.authority = Authority()
+        self.starting = asyncio.Semaphore(_STARTS_MAX)
+        self._polls: dict[Cluster, tuple[float, asyncio.Task[list[Diagnostic]]]] = {}
+
+    async def add_mesh(self, name: str, **settings: Any) -> None:
+        """Create a mesh with strict mTLS in which all calls are allowed."""
+        settings = {"mtls": builders.MTLS, "meshServices": {"mode": "Exclusive"}, **settings}
+        await self.home.issuer.put(
+            builders.mesh(name, **settings), permission("allow-all", {"*": "Allow"}, name)
+        )
+        await until_exists(self.home, f"/meshes/{name}")
+
+    async def problems(self, cluster: Cluster) -> list[Diagnostic]:
+        """Return the problems that a cluster lists. All readers share one request every POLL_S."""
+        now = time.monotonic()
+        if cluster not in self._polls or now - self._polls[cluster][0] >= POLL_S:
+            self._polls[cluster] = now, asyncio.create_task(_read_problems(cluster))
+        return await asyncio.shield(self._polls[cluster][1])
+
+
+async def _read_problems(cluster: Cluster) -> list[Diagnostic]:
+    return msgspec.convert(await cluster.call("GET", "/problems?size=1000"), Diagnosis).items
+
+
+async def until_exists(cluster: Cluster, path: str) -> None:
+    """Wait until a cluster has a resource. Raises RigFailed."""
+
+    async def exists() -> bool:
+        return (await cluster.ask("GET", path)).status == 200
+
+    await until(f"{cluster.name} has {path}", exists, START_S, 0.5)
+
+
+@contextlib.asynccontextmanager
+async def running(
+    directory: Path,
+    *,
+    is_federated: bool = False,
+    environ: Mapping[str, str] | None = None,
+    build: Sequence[str] = THIS_BUILD,
+) -> AsyncIterator[Site]:
+    """Run a site in the block. The process must be root, inside `chaos.harness.isolation.isolated`."""
+    directory.chmod(0o755)  # redirected proxies do not run as root
+    async with Network(0) as network:
+        await use_absent_resolver(directory, network)
+        harness = MeshHarness(directory, network, environ, build)
+        try:
+            if is_federated:
+                home = await harness.zone("home", await harness.cluster("global", 1, {"mode": "global"}))
+            else:
+                home = await harness.cluster("home", 1)
+            site = Site(harness, home, await harness.machine(Machine, "internet"))
+            await site.add_mesh(MESH)
+            await site.add_mesh(PROXYLESS_MESH, labels={PROXYLESS: "true"})
+            yield site
+        finally:
+            await harness.close()
