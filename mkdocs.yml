@@ -91,6 +91,7 @@ nav:
     - traffic/*
   - Observability:
     - observability/troubleshooting.md
+    - observability/diagnosis.md
     - observability/traffic.md
     - observability/tap.md
     - observability/monitoring.md

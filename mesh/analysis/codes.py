@@ -179,10 +179,6 @@ CODES: dict[str, Code] = {
         "check that a service has this address, that reachableBackends includes it, and that the proxies are connected",
     ),
     "health-checks-failing": Code("error", "correct the check, or make the application pass it"),
-    "instance-avoided": Code(
-        "warning",
-        "check its application and the network to it, or replace it; callers use it again when it has recovered",
-    ),
     "instances-ejected": Code(
         "error",
         "find out why they failed in the application's log, or lower maxEjectionPercent; they return after "
@@ -219,8 +215,14 @@ CODES: dict[str, Code] = {
     "calls-failing": Code("error", "watch the calls with raftmesh tap, and see the logs of both proxies"),
     "proxy-not-starting": Code("error", "search the replicas' logs for this proxy and its mesh"),
     "zone-disconnected": Code("error", "check the control planes at both ends, and the zone's token"),
+    "slow-network": Code(
+        "warning", "check the network between the hosts for loss and delay, and the CPU of both proxies"
+    ),
+    "endless-redirects": Code(
+        "error", "check where the redirects lead; a redirect must not match its own target"
+    ),
     "client-errors": Code(
-        "warning",
+        "error",
         "watch them with raftmesh tap, and check the routes, the callers' credentials and the application's log",
     ),
     "connections-drained": Code(

@@ -143,7 +143,7 @@ async def doctor_names_an_ejected_instance(rig: Rig) -> None:
     traffic = await rig.traffic(web, "backend", *backends, ports=web.ports_of("backend")[:1])
     traffic.excused.append((0, math.inf))
     backends[0].status = 500
-    await _until_named(cluster, backends[0], "instance-avoided")
+    await _until_named(cluster, backends[0], "application-errors")
 
 
 @scenario(BadInstancesAreAvoided, broken={"ejecting-ingresses": EJECTS_INGRESSES})

@@ -4,15 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cp.diagnosis.calls.regressions import (
-    ANSWERED_FACTOR,
-    CLIENT_ERROR_FACTOR,
-    SLOW_QUANTILES,
-    answered_share,
-    client_error_share,
-)
+from cp.diagnosis.calls.displacement import HALVED
+from cp.observability.traffic.comparison import Sample, slower_than
 from cp.observability.traffic.edges import Edge, Values
-from cp.observability.traffic.failures import TIMEOUTS
 from cp.observability.traffic.limits import SLOW_MS
 from cp.observability.traffic.summary import Summary
 
@@ -20,10 +14,7 @@ from cp.observability.traffic.summary import Summary
 def needs_usual_latency(traffic: Summary) -> bool:
     """Return whether any traffic looks slow or faulty enough to need a comparison with the last hour's baseline."""
     return any(
-        (values.percentile_ms(max(SLOW_QUANTILES)) or 0) > SLOW_MS
-        or any(failure.reason in TIMEOUTS for failure, _ in values.failures)
-        or client_error_share(values) > 1 - 1 / CLIENT_ERROR_FACTOR
-        or values.unanswered_rate() > (1 - ANSWERED_FACTOR) * values.rate
+        values.failures or values.suspects or slower_than(values.buckets, SLOW_MS).events
         for values in traffic.edges.values()
     )
 
@@ -43,6 +34,10 @@ def baselines_to_keep(traffic: Summary, usual: Mapping[Edge, Values], since: flo
         baseline = usual.get(edge)
         if baseline is None or baseline.last_seen <= since:
             continue
-        if not values.rate or answered_share(values) < ANSWERED_FACTOR * answered_share(baseline):
+        if not values.rate or _success_share(values) < HALVED * _success_share(baseline):
             kept[edge] = baseline
     return kept
+
+
+def _success_share(values: Values) -> float:
+    return Sample.from_values(values, 1).successes / values.rate if values.rate else 0.0

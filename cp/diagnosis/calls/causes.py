@@ -13,8 +13,8 @@ from http import HTTPStatus
 from msgspec.structs import replace
 
 from cp.diagnosis.calls import destinations, reached_limits
+from cp.diagnosis.calls.delivery import undelivered
 from cp.diagnosis.calls.evidence import (
-    Evidence,
     ProbableCause,
     Suspects,
     any_of,
@@ -23,15 +23,17 @@ from cp.diagnosis.calls.evidence import (
     of_resources,
     of_service,
 )
+from cp.diagnosis.calls.latency import overdue
 from cp.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
-from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason, describe, grpc_name
+from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason, describe
 from mesh.analysis.analyzers.denied_traffic import denies_everything
 from mesh.analysis.diagnostic import diagnostic
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.proxyless import unfollowed
+from mesh.proxies.external_access import DIRECT, DIRECT_FROM
 from mesh.proxies.selection import is_redirected
 from mesh.registry import ROUTE_KINDS, policies_with
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey, is_proxyless
@@ -40,8 +42,6 @@ from xds.envoy.policies import revocation
 PERMISSION = "MeshTrafficPermission"
 _GLOBAL_LIMIT = "MeshGlobalRateLimit"
 _IDENTITY_KINDS = ("MeshIdentity", "MeshTrust")
-# Only the destination's zone can tell these statuses of its proxies from those of the application.
-_OF_POLICIES = {401: "MeshJWT", 403: PERMISSION, 429: "MeshRateLimit"}
 _PERMISSION_DENIED = 7  # of gRPC
 HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
 DNS_LOOKUP_S = 60.0  # Envoy keeps the former cluster until the first lookup of a new host name has ended
@@ -55,11 +55,11 @@ OF_DESTINATION = frozenset({
 
 def cause_of(symptom: Symptom) -> ProbableCause:
     """Return the probable cause of a failure. The caller fills in the affected calls and the start time."""
-    cause = _closed(symptom) or _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
+    cause = proxyless_closed(symptom) or _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
     return cause or _unavailable_elsewhere(symptom) or _unexplained(symptom)
 
 
-def _closed(symptom: Symptom) -> ProbableCause | None:
+def proxyless_closed(symptom: Symptom) -> ProbableCause | None:
     """Blame a security policy that a proxyless gRPC server cannot enforce, so that it denies all calls; or None."""
     failure = symptom.failure
     if failure.reason not in (Reason.DENIED, Reason.GRPC_ERROR) and failure.grpc_status != _PERMISSION_DENIED:
@@ -101,7 +101,7 @@ def _unexplained(symptom: Symptom) -> ProbableCause:
     problem = symptom.problem("calls-failing", "is failing calls", of_instance=True)
     if symptom.is_remote:
         problem = replace(problem, message=f"is failing calls in zone {symptom.zone}", remedy=ASK_ITS_ZONE)
-    return ProbableCause(problem, any_of(symptom.of_servers, _of_routes_to(symptom)), is_inferred=True)
+    return ProbableCause(problem, any_of(symptom.of_servers, of_routes_to(symptom)), is_inferred=True)
 
 
 # --- the call found no instance --------------------------------------------------------------------
@@ -117,7 +117,7 @@ def _no_endpoints(symptom: Symptom) -> ProbableCause | None:
         )
         if cause is None:
             cause = destinations.without_instances(symptom.evidence, symptom.target)
-            cause.suspects = any_of(cause.suspects, _of_routes_to(symptom))
+            cause.suspects = any_of(cause.suspects, of_routes_to(symptom))
         return cause
     elsewhere = [
         each for each in symptom.evidence.services(service.mesh, service.name) if each.role == "service"
@@ -132,7 +132,7 @@ def _no_endpoints(symptom: Symptom) -> ProbableCause | None:
     return _empty_subset(symptom) or _taken_out(symptom)
 
 
-def _of_routes_to(symptom: Symptom) -> Suspects:
+def of_routes_to(symptom: Symptom) -> Suspects:
     """Return a filter for changes to the caller's routes that mention the destination."""
     of_caller = symptom.evidence.of_policies(ROUTE_KINDS, symptom.callers)
     return lambda noted: (
@@ -234,10 +234,8 @@ def _egress_down(symptom: Symptom) -> ProbableCause | None:
     mesh = evidence.view.get("Mesh", "", symptom.source.mesh)
     is_needed = bool(mesh and mesh.spec.routing and mesh.spec.routing.zone_egress)
     if symptom.is_external:
-        is_needed = bool(
-            resource
-            and not any("direct" in label and value == "true" for label, value in resource.labels.items())
-        )
+        labels = DIRECT, DIRECT_FROM + symptom.source.name
+        is_needed = bool(resource and all(resource.labels.get(label) != "true" for label in labels))
     is_gone = (
         failure.reason == Reason.NO_ENDPOINTS
         and is_needed
@@ -299,7 +297,7 @@ def _no_route(symptom: Symptom) -> ProbableCause:
         return cause
     suspects = evidence.of_policies(ROUTE_KINDS, symptom.callers)
     if symptom.target.kind != UNROUTED:
-        suspects = _of_routes_to(symptom)
+        suspects = of_routes_to(symptom)
     if symptom.failure.reason == Reason.UNKNOWN_DESTINATION:
         message = "has a route to a backend that does not exist"
         return ProbableCause(symptom.problem("route-without-backend", message), suspects, is_configured=True)
@@ -397,7 +395,7 @@ def _of_instance(code: str, message: str) -> Callable[[Symptom], ProbableCause |
             return _unreachable_outside(symptom)
         # Only the destination's proxy knows whether a response was the application's. Its report is yet to come.
         is_unconfirmed = symptom.failure.seen_by == CALLER and code != "wrong-protocol"
-        if is_unconfirmed and any(_reports_reasons(symptom.evidence, each) for each in symptom.servers):
+        if is_unconfirmed and any(symptom.evidence.reports_reasons(each.key) for each in symptom.servers):
             cause = _unexplained(symptom)
             cause.is_unconfirmed = True
             return cause
@@ -406,41 +404,13 @@ def _of_instance(code: str, message: str) -> Callable[[Symptom], ProbableCause |
     return rule
 
 
-def _reports_reasons(evidence: Evidence, dataplane: Resource) -> bool:
-    return (
-        not evidence.traffic.is_silent(dataplane.key) and evidence.traffic.reporting[dataplane.key].detailed
-    )
-
-
 def _cancelled(symptom: Symptom) -> ProbableCause:
-    return symptom.waited("slow-application", "does not respond before its callers give up")
+    return overdue(symptom, "slow-application", "does not respond before its callers give up")
 
 
-def no_response(symptom: Symptom) -> ProbableCause:
-    """Return the cause of connections without a byte from the destination, or responses that do not end."""
-    if symptom.target.protocol == "tcp":
-        return symptom.waited("no-response", "no longer responds on the connections that it accepts")
-    return symptom.waited("no-response", "does not finish its responses before its callers give up")
-
-
-def client_errors(symptom: Symptom, share: float) -> ProbableCause:
-    """Return the cause of a surge of 4xx responses, which now make up `share` (0 to 1) of the calls."""
-    if closed := _closed(symptom):
-        return closed
-    failure, evidence = symptom.failure, symptom.evidence
-    status = f"gRPC status {grpc_name(failure.grpc_status)}" if failure.grpc_status else failure.status
-    problem = symptom.problem("client-errors", f"now responds to {share:.0%} of the calls with {status}", "")
-    if symptom.is_remote and evidence.zone and failure.status in _OF_POLICIES:
-        detail = f"a {_OF_POLICIES[failure.status]} in zone {symptom.zone} may reject them"
-        return ProbableCause(
-            replace(problem, severity="error", detail=detail, remedy=ASK_ITS_ZONE), is_counted=False
-        )
-    for route, rule in destinations.route_rules(evidence, symptom.source, symptom.target):
-        filters = (rule.get("default") or {}).get("filters") or ()
-        if any(each["type"] in ("URLRewrite", "RequestHeaderModifier") for each in filters):
-            problem = replace(problem, detail=f"{named(route)} alters their URLs or headers")
-            return ProbableCause(problem, of_resources(route.key), is_configured=True, is_counted=False)
-    return ProbableCause(problem, is_counted=False)
+def _connection_closed(symptom: Symptom) -> ProbableCause | None:
+    # The caller's keepalive closes a connection whose packets are dropped.
+    return _unreachable_outside(symptom) or undelivered(symptom)
 
 
 def _request_rejected(symptom: Symptom) -> ProbableCause:
@@ -507,6 +477,7 @@ _RULES: Mapping[str, Callable[[Symptom], ProbableCause | None]] = {
     Reason.CIRCUIT_OPEN: reached_limits.circuit_open,
     **dict.fromkeys(TIMEOUTS, reached_limits.timed_out),
     Reason.CANCELLED: _cancelled,
+    Reason.CONNECTION_CLOSED: _connection_closed,
     Reason.CONNECTION_REFUSED: _connection_failed,
     Reason.CONNECTION_FAILED: _connection_failed,
     Reason.PROTOCOL_ERROR: _of_instance(

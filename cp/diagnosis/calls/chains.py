@@ -19,7 +19,8 @@ from cp.observability.traffic.failures import Reason
 EXPLAINED_SHARE = 0.5
 # What an application does when a call of its own fails or takes long. Its own proxy counts the first three as failures.
 _OF_INBOUNDS = ("application-errors", "grpc-errors", "application-resets")
-PASSED_ON = (*_OF_INBOUNDS, "slow-application", "no-response", "calls-failing")
+PASSED_ON = (*_OF_INBOUNDS, "slow-application", "no-response", "calls-failing", "client-errors")
+_DELAYS = ("slow-application", "slow-network", "fault-injected")
 
 _Caller = tuple[str, str]
 """The mesh, and the name under which a service makes calls."""
@@ -92,7 +93,7 @@ def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> b
     """
     if not rates.total:
         return not cause.is_counted  # its calls have no listener
-    if code == "slow-application" and cause.problem.code in ("slow-application", "fault-injected"):
+    if code == "slow-application" and cause.problem.code in _DELAYS and cause.problem.severity != "info":
         return True
     return bool(rates.failed) and rates.failed >= failed * EXPLAINED_SHARE
 

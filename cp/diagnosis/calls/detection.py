@@ -9,12 +9,14 @@ from cp.diagnosis.calls.evidence import (
     ProbableCause,
 )
 from cp.diagnosis.calls.failed_calls import failed_calls
-from cp.diagnosis.calls.regressions import refused_calls, slow_calls, unanswered_calls
+from cp.diagnosis.calls.latency import slow_calls
+from cp.diagnosis.calls.regressions import redirected_calls, refused_calls, unanswered_calls
 
 RULES = (
     failed_calls,
     slow_calls,
     refused_calls,
+    redirected_calls,
     unanswered_calls,
 )
 

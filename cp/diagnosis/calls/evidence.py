@@ -9,12 +9,15 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple, TypeVar
 
+from msgspec.structs import replace
+
 from cp.diagnosis.calls.changes import Noted, causes_among
 from cp.observability.drains.counts import Drained
 from cp.observability.traffic.edges import (
     INBOUND,
     TAGGED,
     Edge,
+    ProxyKey,
     Source,
     Target,
     Values,
@@ -31,6 +34,7 @@ from mesh.policy.merging.subset import TooManySubsets
 from mesh.proxies.identity import caller_name
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.api.problems import Severity
 from raftmesh.api.topology import ServiceSummary
 
 # The work of one diagnosis is limited. Beyond these limits, problems are listed without their policy or their change.
@@ -43,6 +47,19 @@ _T = TypeVar("_T")
 def nothing(noted: Noted) -> bool:
     """Reject every change. This is the filter for a cause that no recorded change can explain."""
     return False
+
+
+_BY_GRAVITY = (None, "info", "unknown", "warning", "error")
+
+
+def gravest(*severities: Severity | None) -> Severity | None:
+    """Return the highest of some severities. None, for a cause that is not listed, is the lowest."""
+    return max(severities, key=_BY_GRAVITY.index)
+
+
+def mildest(*severities: Severity) -> Severity:
+    """Return the lowest of some severities."""
+    return min(severities, key=_BY_GRAVITY.index)
 
 
 class Call(NamedTuple):
@@ -86,6 +103,7 @@ class ProbableCause:
         delay_s: How long a change can take to have this effect, in addition to the delay of traffic reports.
         covers: The resources whose warnings about references this cause explains, and therefore replaces.
         crosses_zones: Whether only callers in other zones get no response, so that an ingress may be at fault.
+        is_outlier: Whether an instance fails while its siblings work, which is listed however few calls it gets.
     """
 
     problem: Diagnostic
@@ -100,6 +118,7 @@ class ProbableCause:
     calls: dict[Call, Rates] = field(default_factory=dict)
     covers: set[ResourceKey] = field(default_factory=set)
     crosses_zones: bool = False
+    is_outlier: bool = False
 
     @property
     def failed(self) -> float:
@@ -108,6 +127,12 @@ class ProbableCause:
 
     def add_calls(self, effect: ProbableCause) -> None:
         """Attribute the failed and retried calls of `effect`, a consequence of this cause, to this cause."""
+        self.is_outlier |= effect.is_outlier
+        if self.is_counted and effect.is_counted:
+            # A harmless cause must not hide a harmful effect.
+            severity = gravest(self.problem.severity, effect.problem.severity)
+            if severity != self.problem.severity:
+                self.problem = replace(self.problem, severity=severity)
         for call, rates in effect.calls.items():
             known = self.calls.get(call) or self.calls.setdefault(call, Rates())
             known.total = max(known.total, rates.total)
@@ -201,6 +226,10 @@ class Evidence:
             for dataplane in dataplanes:
                 by_address[dataplane.mesh, dataplane.spec.networking.address].append(dataplane)
         return by_address
+
+    def reports_reasons(self, proxy: ProxyKey) -> bool:
+        """Return whether a proxy's reports are up to date, and have statuses and the reasons of failures."""
+        return not self.traffic.is_silent(proxy) and self.traffic.reporting[proxy].detailed
 
     def dataplanes_at(self, mesh: str, address: str) -> Sequence[Resource]:
         """Return the Dataplanes with an IP address whose proxies are not offline."""

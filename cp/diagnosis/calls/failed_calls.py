@@ -3,27 +3,37 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
-from http import HTTPStatus
+from collections.abc import Container, Iterator
 
 from msgspec.structs import replace
 
 from cp.diagnosis.calls.causes import OF_DESTINATION, cause_of
-from cp.diagnosis.calls.chains import PASSED_ON, fails_for_it
+from cp.diagnosis.calls.chains import PASSED_ON
 from cp.diagnosis.calls.evidence import (
     Call,
     Evidence,
     ProbableCause,
     Rates,
     call_of,
+    mildest,
 )
+from cp.diagnosis.calls.expected_failures import EXPECTED, severity_limit
+from cp.diagnosis.calls.flows import duration_s, failing_for, flow_of, inbounds_of
+from cp.diagnosis.calls.siblings import fails_alone, instances_of, outliers_by
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Target, Values
 from cp.observability.traffic.failures import Failure, Reason
 
-# Clients cancel some requests in any mesh. At the destination, a caller's timeout looks the same.
-CANCELLED_SHARE = 0.25
+# Beside an outlier, an instance is not named for failing less than this share of its calls.
+_BACKGROUND_SHARE = 0.1
 FAILURES_PER_EDGE_MAX = 20
+# A caller may report the same calls with another reason. All others are faults of their own.
+_OF_BOTH_ENDS = frozenset(Reason) - {
+    Reason.CALLER_WITHOUT_MTLS,
+    Reason.APPLICATION_REFUSED,
+    Reason.APPLICATION_UNREACHABLE,
+    Reason.APPLICATION_ERROR,
+}
 
 
 def failed_calls(evidence: Evidence) -> Iterator[ProbableCause]:
@@ -31,54 +41,76 @@ def failed_calls(evidence: Evidence) -> Iterator[ProbableCause]:
     totals: dict[Call, float] = defaultdict(float)
     for edge, values in evidence.traffic.outbounds():
         totals[call_of(edge)] += values.rate
-    inbounds: dict[Target, list[Values]] = defaultdict(list)
-    for _, values in evidence.traffic.inbounds():
-        for target in values.serves:
-            inbounds[target].append(values)
-    failing = set()
+    reported: dict[Target, set[str]] = defaultdict(set)
     for edge, values in evidence.traffic.outbounds():
-        if values.failures or values.retried:
-            failing.add(target := edge[1].addressed())
-            for cause in _of_edge(evidence, edge, values, totals[call_of(edge)]):
-                if not _is_out_of_step(evidence, cause, values, inbounds[target]):
-                    yield cause
+        if not (values.failures or values.retried):
+            continue
+        reported[edge[1].addressed()].update(
+            failure.reason for failure, _ in (*values.failures, *values.retried)
+        )
+        total = totals[call_of(edge)]
+        if edge[1].kind == UNROUTED:
+            total = sum(evidence.traffic.edges[other].rate for other in flow_of(evidence, edge).edges)
+        inbounds = list(inbounds_of(evidence, edge).values())
+        for cause in _of_edge(evidence, edge, values, total):
+            if not _is_out_of_step(evidence, cause, values, inbounds):
+                yield cause
     for edge, values in evidence.traffic.inbounds():
         if values.failures:
-            only = "" if failing.isdisjoint(values.serves) else Reason.CALLER_WITHOUT_MTLS
-            yield from _of_edge(evidence, edge, values, max(values.rate, values.error_rate), only)
+            # Clients without a certificate have no proxy that would report them.
+            known = {reason for target in values.serves for reason in reported[target]}
+            known.discard(Reason.CALLER_WITHOUT_MTLS)
+            if known - EXPECTED:
+                known |= _OF_BOTH_ENDS
+            yield from _of_edge(evidence, edge, values, max(values.rate, values.error_rate), known)
 
 
 def _of_edge(
-    evidence: Evidence, edge: Edge, values: Values, total: float, only: str = ""
+    evidence: Evidence, edge: Edge, values: Values, total: float, known: Container[str] = ()
 ) -> Iterator[ProbableCause]:
     """Yield a cause for each kind of ongoing failure between one caller and one destination port.
 
     Args:
         total: The calls per second between the two services, on all ports.
-        only: If set, consider only failures with this reason.
+        known: The reasons to leave out, because callers have reported them.
     """
-    if _has_ended(evidence, values):
-        return
     shares = [(each, Rates(total, rate, 0.0)) for each, rate in values.failures[:FAILURES_PER_EDGE_MAX]]
     shares += [(each, Rates(total, 0.0, rate)) for each, rate in values.retried[:FAILURES_PER_EDGE_MAX]]
-    call = call_of(edge)
+    attempts: dict[str, float] = defaultdict(float)
     for failure, rates in shares:
-        if edge[1].kind == INBOUND and not failure.instance:
-            names = (
-                name
-                for name, own in values.instances.items()
-                if any(each.reason == failure.reason for each, _ in own.failures)
-            )
-            failure = failure._replace(instance=min(names, default=""))
-        if only in ("", failure.reason) and not _is_usual(evidence, edge, failure, rates):
-            cause = _cause(evidence, edge, values, failure)
-            cause.calls[call] = rates
-            cause.since, cause.by = values.errors_since, values.errors_by or values.last_error
-            # Calls that never succeeded say nothing about when their cause began.
-            cause.is_configured |= values.first_seen >= values.errors_since > 0
-            if failure.reason == Reason.CALLER_WITHOUT_MTLS and values.last_error <= values.errors_by:
-                cause.problem = replace(cause.problem, severity="warning")  # so far, it may be a port scan
-            yield cause
+        if failure.instance and not failure.via:
+            attempts[failure.instance] += (rates.failed + rates.retried) * duration_s(evidence, values)
+    outliers = {name for name, count in attempts.items() if fails_alone(evidence, edge, name, count)}
+    for failure, rates in shares:
+        # An ejected instance has no new failures, but has not recovered.
+        is_outlier = failure.instance in outliers
+        if failure.reason in known or (_has_ended(evidence, values) and not is_outlier):
+            continue
+        limit = severity_limit(evidence, edge, failure)
+        if limit is None:
+            continue
+        if failure.reason == Reason.CALLER_WITHOUT_MTLS and values.last_error <= values.errors_by:
+            limit = "warning"  # so far, it may be a port scan
+        cause = _cause(
+            evidence, edge, values, _placed(failure, values) if edge[1].kind == INBOUND else failure
+        )
+        if limit != "error":
+            cause.problem = replace(cause.problem, severity=mildest(cause.problem.severity, limit))
+        _name_instances(evidence, edge, failure, cause)
+        cause.is_outlier = is_outlier
+        cause.calls[call_of(edge)] = rates
+        cause.since, cause.by = values.errors_since, values.errors_by or values.last_error
+        # Calls that never succeeded say nothing about when their cause began.
+        cause.is_configured |= values.first_seen >= values.errors_since > 0
+        yield cause
+
+
+def _placed(failure: Failure, inbound: Values) -> Failure:
+    """Return an inbound's failure with an instance at which it occurs."""
+    if failure.instance:
+        return failure
+    names = (name for name, own in inbound.instances.items() if failing_for(failure.reason)(own))
+    return failure._replace(instance=min(names, default=""))
 
 
 def _has_ended(evidence: Evidence, values: Values) -> bool:
@@ -104,18 +136,16 @@ def _is_out_of_step(evidence: Evidence, cause: ProbableCause, values: Values, in
     return cause.is_unconfirmed and (has_changed or has_left_window)
 
 
-def _is_usual(evidence: Evidence, edge: Edge, failure: Failure, rates: Rates) -> bool:
-    """Return whether a failure also occurs in a healthy mesh, like a few cancellations, or junk sent to a gateway."""
-    if failure.reason == Reason.DRAINED:
-        return True  # drains.py reports it
-    if failure.reason == Reason.REQUEST_REJECTED:
-        return edge[0].kind != "Service" and failure.status != HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE
-    return failure.reason == Reason.CANCELLED and (
-        edge[1].kind == INBOUND
-        or (
-            rates.failed < rates.total * CANCELLED_SHARE and not fails_for_it(evidence, edge[0], rates.failed)
-        )
-    )
+def _name_instances(evidence: Evidence, edge: Edge, failure: Failure, cause: ProbableCause) -> None:
+    """Let a cause name only the instances that stand out, if some do."""
+    outliers = outliers_by(evidence, edge, failing_for(failure.reason))
+    if not outliers.instances:
+        return
+    own = instances_of(evidence, edge).get(failure.instance)
+    if failure.reason in EXPECTED:
+        outliers.name_in(cause)
+    elif own is not None and own.sample.failed.share < _BACKGROUND_SHARE:
+        cause.problem = replace(cause.problem, instances=(), detail="")
 
 
 def _cause(evidence: Evidence, edge: Edge, values: Values, failure: Failure) -> ProbableCause:

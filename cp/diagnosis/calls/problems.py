@@ -13,7 +13,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from cp.diagnosis.calls import state
-from cp.diagnosis.calls.avoided_instances import avoided_instances
 from cp.diagnosis.calls.blame import began_with
 from cp.diagnosis.calls.chains import fold_chains
 from cp.diagnosis.calls.destinations import dead_ends
@@ -23,8 +22,10 @@ from cp.diagnosis.calls.evidence import (
     Evidence,
     ProbableCause,
     any_of,
+    mildest,
 )
 from cp.diagnosis.calls.severity import severity_of
+from cp.diagnosis.calls.siblings import with_detail, with_version
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.edges import timestamp
 from mesh.analysis.diagnostic import Diagnostic, by_urgency
@@ -50,7 +51,6 @@ def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnos
     return by_urgency(
         [
             *_by_change(problems),
-            *avoided_instances(evidence, problems),
             *drained_connections(evidence),
             *state.silence(evidence),
         ]
@@ -131,11 +131,15 @@ def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
     if cause.is_counted:
         if measured is None:
             return None
-        severity = measured if severity == "error" else severity
+        severity = mildest(severity, measured)
         if cause.is_inferred and _is_settling(evidence, cause):
             severity = "unknown"
     elif measured == "error":
         severity = "error"
+    if cause.calls:
+        problem = with_version(evidence, problem)
+    if cause.is_counted and severity == "unknown":
+        problem = with_detail(problem, "inconclusive, because too few calls have been reported so far")
     noted = began_with(evidence, cause)
     calls = [
         FailingCall(*call, *(round(each, 4) for each in (rates.total, rates.failed, rates.retried)))

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cp.diagnosis.calls.evidence import ProbableCause, Setting, named, of_resources
+from cp.diagnosis.calls.latency import overdue
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.failures import CALLER, DESTINATION, Reason, is_cut
 from mesh.admission.defaults import NO_LIMIT, is_initial_timeout
@@ -101,8 +102,9 @@ def timed_out(symptom: Symptom) -> ProbableCause:
         problem = symptom.problem("timeout-too-short", f"needs longer than {timeout}", "")
         suspects = of_resources(limit.setting.policy.key)
         return ProbableCause(replace(problem, remedy=remedy), suspects, is_configured=True)
-    cause = symptom.waited("slow-application", f"does not respond within {timeout}")
-    cause.problem = replace(cause.problem, remedy=f"{cause.problem.remedy}; to wait longer, {remedy}")
+    cause = overdue(symptom, "slow-application", f"does not respond within {timeout}")
+    if cause.problem.code == "slow-application":
+        cause.problem = replace(cause.problem, remedy=f"{cause.problem.remedy}; to wait longer, {remedy}")
     return cause
 
 

@@ -1,117 +1,140 @@
-"""Find calls that have become worse although no proxy counts them as failed. Pure."""
+"""Find successes that have given way to outcomes that no proxy counts as failures. Pure (ADR 205)."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
+from http import HTTPStatus
 
 from msgspec.structs import replace
 
-from cp.diagnosis.calls.causes import client_errors, no_response
-from cp.diagnosis.calls.evidence import (
-    Evidence,
-    ProbableCause,
-    Rates,
-    call_of,
-)
-from cp.diagnosis.calls.symptom import Symptom
-from cp.observability.traffic.edges import Values
-from cp.observability.traffic.failures import Failure, Reason
-from cp.observability.traffic.limits import SLOW_MS
+from cp.diagnosis.calls.causes import PERMISSION, of_routes_to, proxyless_closed
+from cp.diagnosis.calls.destinations import route_rules
+from cp.diagnosis.calls.displacement import harm_since, splits_of
+from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, any_of, call_of, named, of_resources
+from cp.diagnosis.calls.flows import Measure, flow_of
+from cp.diagnosis.calls.latency import overdue
+from cp.diagnosis.calls.severity import harm_of
+from cp.diagnosis.calls.siblings import outliers_by
+from cp.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
+from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Shares, Values
+from cp.observability.traffic.failures import Failure, Reason, grpc_name
+from mesh.registry import ROUTE_KINDS
+from mesh.resource import Resource
+from raftmesh.api.problems import Severity
 
-# A quantile of the latency is a problem above SLOW_MS and SLOW_FACTOR times that of the last hour. By quantile:
-# how many requests it takes to tell.
-SLOW_FACTOR, SLOW_QUANTILES = 5.0, {0.1: 5, 0.75: 40}
-# An application's own 4xx are a problem if there are CLIENT_ERRORS_MIN, and the share of other responses is less than
-# that of the last hour by this factor. If the latter is below SUCCESS_SHARE_MIN, they are what it usually does.
-CLIENT_ERRORS_MIN, CLIENT_ERROR_FACTOR, SUCCESS_SHARE_MIN = 10, 4.0, 0.1
-# Calls that end without a complete response are a problem if the share and the rate of the others have fallen by
-# ANSWERED_FACTOR, and by more calls than UNANSWERED_MIN and than chance explains.
-ANSWERED_FACTOR, UNANSWERED_MIN, NOISE_DEVIATIONS = 0.6, 5, 4.0
-
-
-def answered_share(values: Values) -> float:
-    """Return the share of complete responses among the calls without an error."""
-    rate = values.rate - values.error_rate
-    return 1 - values.unanswered_rate() / rate if rate > 0 else 1.0
-
-
-def _usual_ms(usual: Values | None, quantile: float) -> float:
-    """Estimate a latency quantile (0 to 1) of the successful calls in a baseline, in milliseconds; 0 if unknown."""
-    if usual is None:
-        return 0.0
-    # Most failures are immediate, and would make every success look slow. So skip that share of the fastest calls.
-    failed = min(usual.error_rate / usual.rate, 1.0) if usual.rate else 0.0
-    return usual.percentile_ms(failed + quantile * (1 - failed)) or 0.0
-
-
-def slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
-    for edge, values in evidence.traffic.calls() if evidence.usual else ():
-        usual = evidence.usual.get(edge)
-        for quantile, count_min in SLOW_QUANTILES.items() if usual and edge[1].protocol == "http" else ():
-            now_ms, usual_ms = values.percentile_ms(quantile) or 0.0, _usual_ms(usual, quantile)
-            if (
-                now_ms > max(SLOW_MS, SLOW_FACTOR * usual_ms)
-                and sum(values.buckets) * evidence.window_s >= count_min
-            ):
-                symptom = Symptom(evidence, *edge, values, Failure(Reason.UNKNOWN))
-                detail = f"p{quantile * 100:.0f} of the latency is {now_ms:,.0f} ms; usually it is {usual_ms:,.0f} ms"
-                problem = symptom.problem("slow-application", "responds much more slowly than usual", detail)
-                cause = ProbableCause(
-                    replace(problem, severity="warning"), symptom.of_servers, is_counted=False
-                )
-                cause.since, cause.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
-                if delay := symptom.evidence.inbound_setting("MeshFaultInjection", "", symptom.servers):
-                    delayed = symptom.by_policy(
-                        "fault-injected", "has calls delayed by {}", delay, delay.policy.kind
-                    )
-                    cause.problem = replace(delayed.problem, severity="warning", detail=detail)
-                    cause.suspects, cause.is_configured = delayed.suspects, True
-                cause.calls[call_of(edge)] = Rates(values.rate)
-                cause.crosses_zones = symptom.crosses_zones and not delay
-                yield cause
-                break
+# Only the destination's zone can tell these statuses of its proxies from those of the application.
+_OF_POLICIES = {401: "MeshJWT", 403: PERMISSION, 429: "MeshRateLimit"}
 
 
 def refused_calls(evidence: Evidence) -> Iterator[ProbableCause]:
-    """Yield a cause for each caller and destination whose calls used to succeed, but now mostly get 4xx responses."""
-    for edge, values in evidence.traffic.calls() if evidence.usual else ():
-        share, usual = client_error_share(values), evidence.usual.get(edge)
-        if usual is None or not usual.rate or share * values.rate * evidence.window_s < CLIENT_ERRORS_MIN:
+    """Yield a cause for each edge on which 4xx, or the gRPC statuses like them, take the place of successes."""
+    for edge, values in evidence.traffic.calls():
+        if not (responses := values.client_errors()):
             continue
-        usually_served = 1 - client_error_share(usual) - usual.error_rate / usual.rate
-        if usually_served > max(CLIENT_ERROR_FACTOR * (1 - share), SUCCESS_SHARE_MIN):
-            commonest, _ = max(values.client_errors(), key=lambda each: each[1])
-            cause = client_errors(Symptom(evidence, *edge, values, commonest), share)
-            cause.calls[call_of(edge)] = Rates(values.rate)
-            yield cause
+        symptom = Symptom(evidence, *edge, values, _commonest(responses))
+        if severity := harm_of(evidence, edge, _refused_rate) or _if_mostly_refused(symptom):
+            cause = proxyless_closed(symptom) or _refused(symptom)
+            yield _completed(cause, symptom, _refused_rate, severity)
 
 
-def client_error_share(values: Values) -> float:
-    return sum(rate for _, rate in values.client_errors()) / values.rate if values.rate else 0.0
+def redirected_calls(evidence: Evidence) -> Iterator[ProbableCause]:
+    """Yield a cause for each edge on which redirects take the place of successes, and so lead to none."""
+    for edge, values in evidence.traffic.outbounds():
+        if edge[1].kind == PASSTHROUGH or not (responses := values.redirects()):
+            continue
+        # Siblings prove nothing here: followers redirect to their leader.
+        if severity := harm_since(*splits_of(flow_of(evidence, edge), Values.redirect_rate)):
+            symptom = Symptom(evidence, *edge, values, _commonest(responses))
+            yield _completed(_redirected(symptom), symptom, Values.redirect_rate, severity)
 
 
 def unanswered_calls(evidence: Evidence) -> Iterator[ProbableCause]:
-    """Yield a cause for each caller and destination whose calls used to get complete responses, and no longer do.
+    """Yield a cause for each edge whose calls no longer get complete responses.
 
-    Streams and one-way protocols never got any, so they are not reported. Nor is a caller that shuts down: it abandons
-    many calls at once, but then it makes no further calls, or those are answered as before.
+    Streams and one-way protocols never got any, so they are not reported.
     """
-    for edge, values in evidence.traffic.calls() if evidence.usual else ():
-        usual, unanswered = evidence.usual.get(edge), values.unanswered_rate()
-        if not (usual and unanswered) or values.last_seen < evidence.traffic.now - evidence.lag_s:
-            continue
-        rate, usual_rate = (each.rate - each.error_rate for each in (values, usual))
-        answered, usually = rate - unanswered, usual_rate - usual.unanswered_rate()
-        if (
-            usually <= 0 or unanswered <= 2 * values.error_rate
-        ):  # a known failure also leaves connections unanswered
-            continue
-        share = min(usually / usual_rate, 1.0)
-        missing = (share * rate - answered) * evidence.window_s
-        noise = NOISE_DEVIATIONS * math.sqrt(max(rate, 0) * evidence.window_s * share * (1 - share))
-        if answered < ANSWERED_FACTOR * min(usually, share * rate) and missing >= max(UNANSWERED_MIN, noise):
-            cause = no_response(Symptom(evidence, *edge, values, Failure(Reason.CANCELLED)))
-            cause.since, cause.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
-            cause.calls[call_of(edge)] = Rates(values.rate, unanswered)
-            yield cause
+    for edge, values in evidence.traffic.calls():
+        if values.unanswered_rate() <= 2 * values.error_rate:
+            continue  # a known failure also leaves connections unanswered
+        if values.last_seen < evidence.traffic.now - evidence.lag_s:
+            continue  # a caller that shuts down abandons many calls at once
+        if severity := harm_of(evidence, edge, Values.unanswered_rate):
+            symptom = Symptom(evidence, *edge, values, Failure(Reason.CANCELLED))
+            yield _completed(_unanswered(symptom), symptom, Values.unanswered_rate, severity)
+
+
+def _if_mostly_refused(symptom: Symptom) -> Severity | None:
+    """Judge refusals that have displaced no known successes, such as those of a service that has never worked."""
+    edge = symptom.source, symptom.target
+    now, before = splits_of(flow_of(symptom.evidence, edge), _refused_rate)
+    if not now.is_mostly_bad:
+        return "unknown" if not now.good and before.good > before.bad else None
+    failure = symptom.failure
+    if (
+        failure.status == HTTPStatus.TOO_MANY_REQUESTS
+        or grpc_name(failure.grpc_status) == "RESOURCE_EXHAUSTED"
+    ):
+        # Unlike a 404, this is never what a caller wanted to know. At a gateway, the caller may be a crawler.
+        return "info" if now.good and symptom.source.kind == "Gateway" else "error"
+    return None if now.good else "warning"
+
+
+def _refused(symptom: Symptom) -> ProbableCause:
+    failure = symptom.failure
+    share = _refused_rate(symptom.values) / symptom.values.rate
+    status = f"gRPC status {grpc_name(failure.grpc_status)}" if failure.grpc_status else failure.status
+    problem = symptom.problem("client-errors", f"responds to {share:.0%} of the calls with {status}", "")
+    if symptom.is_remote and symptom.evidence.zone and failure.status in _OF_POLICIES:
+        detail = f"a {_OF_POLICIES[failure.status]} in zone {symptom.zone} may reject them"
+        return ProbableCause(replace(problem, detail=detail, remedy=ASK_ITS_ZONE))
+    if route := _route_with_filter(symptom, "URLRewrite", "RequestHeaderModifier"):
+        problem = replace(problem, detail=f"{named(route)} alters their URLs or headers")
+        return ProbableCause(problem, of_resources(route.key), is_configured=True)
+    return ProbableCause(problem, any_of(symptom.of_servers, of_routes_to(symptom)))
+
+
+def _redirected(symptom: Symptom) -> ProbableCause:
+    message = f"has calls that end in redirects with status {symptom.failure.status}, and no longer succeed"
+    problem = symptom.problem("endless-redirects", message, "")
+    if symptom.target.kind == UNROUTED:
+        problem = replace(problem, detail="a route of the gateway redirects them")
+        return ProbableCause(problem, symptom.evidence.of_policies(ROUTE_KINDS, symptom.callers))
+    if route := _route_with_filter(symptom, "RequestRedirect"):
+        problem = replace(problem, detail=f"{named(route)} redirects them")
+        return ProbableCause(problem, of_resources(route.key), is_configured=True)
+    return ProbableCause(problem, any_of(symptom.of_servers, of_routes_to(symptom)))
+
+
+def _unanswered(symptom: Symptom) -> ProbableCause:
+    if symptom.target.protocol == "tcp":
+        return overdue(symptom, "no-response", "no longer responds on the connections that it accepts")
+    return symptom.waited("no-response", "does not finish its responses before its callers give up")
+
+
+def _route_with_filter(symptom: Symptom, *types: str) -> Resource | None:
+    """Return a route of the caller to the destination that has a filter of one of these types."""
+    for route, rule in route_rules(symptom.evidence, symptom.source, symptom.target):
+        filters = (rule.get("default") or {}).get("filters") or ()
+        if any(entry["type"] in types for entry in filters):
+            return route
+    return None
+
+
+def _completed(cause: ProbableCause, symptom: Symptom, measure: Measure, severity: Severity) -> ProbableCause:
+    """Add the severity, the instances and the calls to a cause."""
+    evidence, values = symptom.evidence, symptom.values
+    edge = symptom.source, symptom.target
+    if cause.problem.severity == "error":
+        cause.problem = replace(cause.problem, severity=severity)
+    outliers_by(evidence, edge, measure).name_in(cause)
+    cause.since, cause.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
+    cause.calls[call_of(edge)] = Rates(values.rate, measure(values))
+    return cause
+
+
+def _refused_rate(values: Values) -> float:
+    return sum(rate for _, rate in values.client_errors())
+
+
+def _commonest(responses: Shares) -> Failure:
+    return max(responses, key=lambda share: share[1])[0]

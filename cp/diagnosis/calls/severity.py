@@ -1,27 +1,54 @@
-"""Decide whether a cause is an error, a warning, or not worth listing. Pure."""
+"""Decide whether a cause is an error, a warning, inconclusive, or not worth listing. Pure (ADR 205)."""
 
 from __future__ import annotations
 
-from cp.diagnosis.calls.evidence import (
-    ProbableCause,
-)
+from cp.diagnosis.calls.displacement import Harm, harm_since, splits_of
+from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, gravest
+from cp.diagnosis.calls.flows import Measure, flow_of
+from cp.diagnosis.calls.siblings import outliers_by
+from cp.observability.traffic.comparison import Margin, Proportion, compare_with_limit
+from cp.observability.traffic.edges import Edge
 from raftmesh.api.problems import Severity
 
-# Shares of the calls between two services. A single failure says little about its share.
-ERROR_SHARE, SINGLE_ERROR_SHARE, WARNING_SHARE = 0.01, 0.2, 0.001
-# Of attempts that were retried: users notice only the delay, but the next failure has nothing to hide behind.
-RETRIED_ERROR_SHARE, RETRIED_WARNING_SHARE = 0.2, 0.05
+# The shares of the calls between two services that failures must significantly exceed.
+ERROR_SHARE, WARNING_SHARE = 0.01, 0.001
+# The same for attempts that were retried. Users only notice their delay.
+RETRIED_ERROR_SHARE, RETRIED_WARNING_SHARE = 0.1, 0.01
+# A healthy mesh has no failures at all, so repeated tests raise fewer false alarms than they do for statuses.
+_ALPHA = 0.001
 
 
 def severity_of(cause: ProbableCause, window_s: float) -> Severity | None:
-    calls = [each for each in cause.calls.values() if each.total]
-    failed = max((each.failed / each.total for each in calls), default=0.0)
-    retried = max((each.retried / (each.total + each.retried) for each in calls), default=0.0)
-    is_repeated = sum(each.failed + each.retried for each in calls) * window_s > 1.5
-    if failed >= (ERROR_SHARE if is_repeated else SINGLE_ERROR_SHARE) or (
-        is_repeated and retried >= RETRIED_ERROR_SHARE
-    ):
+    """Return the severity that the failed calls of a cause justify; "unknown" if they are too few to tell."""
+    severity: Severity | None = "warning" if cause.is_outlier else None
+    calls = [rates for rates in cause.calls.values() if rates.total]
+    # Callers with too few calls each may have enough together.
+    together = Rates(sum(rates.total for rates in calls), cause.failed, sum(rates.retried for rates in calls))
+    for rates in (together, *calls):
+        severity = gravest(severity, _of_rates(rates, window_s))
+        if severity == "error":
+            break
+    return severity
+
+
+def _of_rates(rates: Rates, window_s: float) -> Severity | None:
+    failed = Proportion(rates.failed * window_s, rates.total * window_s)
+    retried = Proportion(rates.retried * window_s, (rates.total + rates.retried) * window_s)
+    # A service that is called once a minute never has enough calls for a test.
+    if failed.share > 0.5 or _exceeds(failed, ERROR_SHARE) or _exceeds(retried, RETRIED_ERROR_SHARE):
         return "error"
-    return (
-        "warning" if failed >= WARNING_SHARE or (is_repeated and retried >= RETRIED_WARNING_SHARE) else None
-    )
+    if _exceeds(failed, WARNING_SHARE) or _exceeds(retried, RETRIED_WARNING_SHARE):
+        return "warning"
+    return "unknown" if failed.share >= ERROR_SHARE else None
+
+
+def _exceeds(observed: Proportion, share: float) -> bool:
+    return observed.share > share and compare_with_limit(observed, Margin(share, share), _ALPHA).is_worse
+
+
+def harm_of(evidence: Evidence, edge: Edge, measure: Measure) -> Harm:
+    """Return how much a symptom has displaced an edge's successes: since the baseline, or at some instances."""
+    since_baseline = harm_since(*splits_of(flow_of(evidence, edge), measure))
+    if since_baseline == "error":
+        return "error"
+    return outliers_by(evidence, edge, measure).harm or since_baseline

@@ -31,6 +31,7 @@ _ALPHA_NO_WORSE = 0.05
 _ALPHA_SUSPICIOUS = 0.05
 # Yates's correction moves each count by half an event towards the null hypothesis.
 _CORRECTION = 0.5
+_ROUNDING = 1e-6
 
 REDIRECTED, REJECTED, UNANSWERED = "3xx", "4xx", "unanswered"
 
@@ -144,8 +145,9 @@ class Sample(NamedTuple):
 
     @property
     def successes(self) -> float:
-        """The responses with 2xx or gRPC's OK, or the connections that were answered."""
-        return max(self.calls - self.failures - sum(self.statuses.values()), 0.0)
+        """The responses with 2xx, 304 or gRPC's OK, or the connections that were answered."""
+        rest = self.calls - self.failures - sum(self.statuses.values())
+        return rest if rest > _ROUNDING * self.calls else 0.0
 
     @property
     def failed(self) -> Proportion:
@@ -156,7 +158,7 @@ class Sample(NamedTuple):
     def from_values(values: Values, duration_s: float) -> Sample:
         """Return the counts of an edge, instance or version of a Summary, whose rates are means over `duration_s`."""
         rates: dict[str, float] = defaultdict(float)
-        rates[REDIRECTED] = values.statuses.get(REDIRECTED, 0.0)
+        rates[REDIRECTED] = values.redirect_rate()
         rates[UNANSWERED] = values.unanswered_rate()
         for response, rate in values.client_errors():
             rates[grpc_name(response.grpc_status) if response.grpc_status else REJECTED] += rate

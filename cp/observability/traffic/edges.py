@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from cp.observability.traffic.failures import Failure, Reason
+from cp.observability.traffic.failures import REDIRECTS, Failure, Reason
 from mesh.documents.json_form import rfc3339
 from mesh.kinds.services.service_key import ServiceKey
 from xds.types import LATENCY_BOUNDS_MS as LATENCY_BOUNDS_MS
@@ -88,7 +88,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         active: Open requests or connections; a level.
         errors_since: The errors began between this time and `errors_by`; both are 0 without errors.
         last_error: The end of the newest report with a failure or a failed attempt.
-        retried_rate: Failed attempts of requests that succeeded in the end.
+        retried_rate: Failed attempts of requests that succeeded in the end, or failed for another reason.
         statuses: By class: "2xx" to "5xx", and "none" for no response.
         grpc: By gRPC status, such as "OK".
         buckets: Requests by latency: up to each of LATENCY_BOUNDS_MS, then beyond. Trailing zeros are left out.
@@ -97,6 +97,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         attempts: Input of the join: all failed attempts, with their addresses.
         suspects: Input of the join: responses such as 403, which are failures only if a proxy sent them. With the
             reason CANCELLED: responses that the caller left before their end, and connections without any.
+            Redirects are also here.
         versions: The share of each `version` of the destination.
         instances: Of an inbound: the share of each Dataplane.
         callers: Of an inbound: the share of each SPIFFE ID, without latencies; "" for callers without an identity.
@@ -180,7 +181,16 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
 
     def client_errors(self) -> Shares:
         """Return the 4xx of the application, and the gRPC statuses like them; only in a Summary."""
-        return [each for each in self.suspects if each[0].reason != Reason.CANCELLED]
+        responses = (share for share in self.suspects if share[0].reason != Reason.CANCELLED)
+        return [share for share in responses if share[0].status not in REDIRECTS]
+
+    def redirects(self) -> Shares:
+        """Return the redirects, by status."""
+        return [share for share in self.suspects if share[0].status in REDIRECTS]
+
+    def redirect_rate(self) -> float:
+        """Return the rate of the redirects."""
+        return sum(rate for _, rate in self.redirects())
 
     def unanswered_rate(self) -> float:
         """Return the rate of the calls that ended without a complete response, and without an error."""

@@ -57,6 +57,7 @@ class Reason(StrEnum):
 
 
 CALLER, DESTINATION, ZONE_PROXY = "caller", "destination", "zone-proxy"
+REDIRECTS = frozenset({301, 302, 303, 307, 308})  # 304 is a success
 TIMEOUTS = (Reason.TIMEOUT, Reason.STREAM_IDLE, Reason.STREAM_TOO_LONG)
 
 

@@ -122,6 +122,7 @@ def _use_attempts(values: Values, *, has_retries: bool) -> None:
     for attempt, rate in attempts:
         by_reason[attempt.reason].append((attempt, rate))
     failures: Shares = []
+    final: set[Failure] = set()
     for failure, rate in values.failures:
         like = by_reason.get(failure.reason, [])
         if failure.reason in _RESPONSES:
@@ -131,9 +132,19 @@ def _use_attempts(values: Values, *, has_retries: bool) -> None:
             like = [each for each in like if not each[0].status]
         like = [each for each in like if failure.version in ("", each[0].version)]
         placed = [(_placed(failure, attempt), share) for attempt, share in _spread(rate, like)]
+        final.update(attempt for attempt, _ in like)
         failures += placed or [(failure, rate)]
     values.failures = added_up(failures)
-    if has_retries and values.retried_rate:
+    # If a retry fails in another way, no success counts the first attempt, and one fault would hide the other.
+    superseded = [
+        (attempt, rate)
+        for attempt, rate in (attempts if has_retries and final else ())
+        if attempt not in final and (attempt.status or attempt.reason not in _NO_CAUSE)
+    ]
+    if sum(rate for _, rate in superseded) > values.retried_rate:
+        values.retried = added_up(superseded)
+        values.retried_rate = sum(rate for _, rate in superseded)
+    elif has_retries and values.retried_rate:
         values.retried = _spread(values.retried_rate, attempts) or [
             (Failure(Reason.UNKNOWN), values.retried_rate)
         ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from cp.observability.traffic.failures import Failure, Reason, grpc_name
+from cp.observability.traffic.failures import REDIRECTS, Failure, Reason, grpc_name
 from xds.envoy.policies import revocation
 
 FAILURES, SUSPECTS, ATTEMPTS = "failures", "suspects", "attempts"
@@ -137,7 +137,7 @@ def of_request(logged: Logged, *, is_last_hop: bool, is_inbound: bool = False) -
     )
     if reason is not None:
         return named._replace(failure=_failure(reason, logged, is_inbound), shares=FAILURES)
-    if status >= 400 or (grpc or 0) > 1:
+    if status >= 400 or status in REDIRECTS or (grpc or 0) > 1:
         named = named._replace(failure=Failure(Reason.APPLICATION_ERROR, status, grpc or 0), shares=SUSPECTS)
     elif has_left:
         named = named._replace(failure=Failure(Reason.CANCELLED.value, status), shares=SUSPECTS)

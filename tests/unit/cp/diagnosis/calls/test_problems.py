@@ -97,6 +97,8 @@ def problems(
     if rejected_at:
         began = Change(1, NOON, "updated", "Dataplane", "default", "a-1", "", False)
         noted = sorted([*noted, Noted(began, rejected_at, (), "rejects")], key=lambda each: each.time_s)
+    for baseline in (usual or {}).values():
+        baseline.duration_s = 600
     evidence = Evidence(
         view,
         topology,
@@ -119,8 +121,10 @@ def brief(found: list[Diagnostic]) -> list[str]:
     [
         (0, 0, ""),
         (0.005, 0, ""),
-        (1 / 30, 0, "warning"),
-        (0.2, 0, "error"),
+        (1 / 30, 0, ""),
+        (0.1, 0, "unknown"),
+        (0.2, 0, "warning"),
+        (0.5, 0, "error"),
         (0, 0.1, ""),
         (0, 1, "warning"),
         (0, 5, "error"),
@@ -152,7 +156,7 @@ def test_a_few_failures_further_on_do_not_excuse_a_service() -> None:
 @pytest.mark.parametrize(
     ("failed", "expected"),
     [
-        (0.2, "error application-errors b"),
+        (0.5, "error application-errors b"),
         (1.5, "error slow-application c"),
         (9, "error application-errors b"),
     ],
@@ -392,14 +396,19 @@ def test_what_strangers_send_to_a_gateway_is_no_problem(status: int, expected: l
 
 @pytest.mark.parametrize(
     ("now", "usually", "expected"),
-    [(10, 1, ["warning client-errors b"]), (10, 8, ["warning client-errors b"]), (5, 0, []), (10, 9.5, [])],
+    [
+        (10, 1, ["error client-errors b"]),
+        (5, 0, ["error client-errors b"]),
+        (3, 0, ["warning client-errors b"]),
+        (10, 10, ["warning client-errors b"]),
+        (9.5, 9.5, []),
+    ],
 )
 def test_4xx_are_a_problem_if_they_replace_successes(now: float, usually: float, expected: list[str]) -> None:
     edges, usual = (
         call("ab", failed=0, suspects=[(Failure(Reason.APPLICATION_ERROR, 404), rate)])
         for rate in (now, usually)
     )
-    assert needs_usual_latency(Summary(0, NOW, edges=edges)) == (now == 10)
     assert brief(problems(edges, usual=usual)) == expected
 
 
@@ -683,7 +692,7 @@ def test_a_proxyless_server_is_not_blamed_for_the_denials_of_a_deleted_policy(
         action="deleted",
         deleted=(policy,),
     )
-    assert brief(listed) == ["warning client-errors b"] * is_blamed
+    assert brief(listed) == ["error client-errors b" if is_blamed else "unknown proxyless-closed a-rules"]
 
 
 @pytest.mark.parametrize(("earlier_s", "is_named"), [(30, True), (600, False)])
@@ -728,14 +737,8 @@ def with_second_instance(edges: dict[Edge, Values], own: Values) -> list[Diagnos
 def test_an_ejected_instance_is_named_until_it_serves_again() -> None:
     edges = call("ab", ERROR._replace(instance="b-2"), 0.3, last_error=NOW - 20)
     (problem,) = with_second_instance(edges, Values(0, NOW, 0.3, 0.3))
-    assert (problem.code, problem.name, problem.instances) == ("instance-avoided", "b", ("b-2",))
+    assert (problem.code, problem.name, problem.instances) == ("application-errors", "b", ("b-2",))
     assert not with_second_instance(edges, Values(0, NOW, 8, 0.3))
-
-
-def test_an_instance_with_few_calls_is_named_only_if_it_is_slow() -> None:
-    (problem,) = with_second_instance({}, Values(0, NOW, 0.3, timed=0.3, latency_us=900_000))
-    assert (problem.code, problem.name, problem.instances) == ("instance-avoided", "b", ("b-2",))
-    assert not with_second_instance({}, Values(0, NOW, 0.3, timed=0.3, latency_us=3_000))
 
 
 @pytest.mark.parametrize(("age_s", "severity"), [(5, "warning"), (300, "info")])

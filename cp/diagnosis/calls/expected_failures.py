@@ -1,0 +1,102 @@
+"""Judge the failures that a healthy mesh has, too: a policy does its job, or a client errs. Pure (ADR 206)."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+
+from cp.diagnosis.calls.chains import fails_for_it
+from cp.diagnosis.calls.displacement import Split, harm_since, splits_of
+from cp.diagnosis.calls.evidence import Evidence
+from cp.diagnosis.calls.flows import Flow, duration_s, failing_for, flow_of
+from cp.diagnosis.calls.severity import harm_of
+from cp.diagnosis.calls.siblings import fails_alone, instances_of
+from cp.observability.traffic.edges import INBOUND, UNROUTED, Edge
+from cp.observability.traffic.failures import Failure, Reason
+from mesh.registry import ROUTE_KINDS
+from raftmesh.api.problems import Severity
+
+# Anybody who can reach a gateway can cause these, in any number.
+_OF_CLIENTS = frozenset({Reason.NO_ROUTE, Reason.TOKEN_REJECTED, Reason.TOKEN_DENIED, Reason.OPA_DENIED})
+# These also hit legitimate calls, so even a few are worth a note.
+_DELIBERATE = frozenset({Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.DENIED})
+EXPECTED = _OF_CLIENTS | _DELIBERATE | {Reason.CANCELLED}
+
+
+def severity_limit(evidence: Evidence, edge: Edge, failure: Failure) -> Severity | None:
+    """Return the highest severity that one kind of failure on an edge can have; None if it is not to be listed."""
+    reason = failure.reason
+    if reason == Reason.DRAINED:
+        return None  # drains.py reports it
+    if reason == Reason.REQUEST_REJECTED and edge[0].kind != "Service":
+        if failure.status != HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
+            return None  # junk from the internet
+    elif reason not in EXPECTED:
+        return "error"
+    if reason == Reason.CANCELLED:
+        return _of_cancellations(evidence, edge, failure)
+    return evidence.once(("expected", edge, reason), lambda: _of_rejections(evidence, edge, reason))
+
+
+def _of_rejections(evidence: Evidence, edge: Edge, reason: str) -> Severity | None:
+    now, before = splits_of(flow_of(evidence, edge), failing_for(reason))
+    if harm := harm_of(evidence, edge, failing_for(reason)):
+        return harm
+    if edge[1].kind == UNROUTED and _has_lost_a_route(evidence, edge, now, before):
+        return "error"
+    if now.bad <= now.good:
+        return "info" if reason in _DELIBERATE else None
+    if reason == Reason.DENIED:
+        # Permissions do not depend on chance, so one call is enough.
+        return "warning" if _is_intruder(evidence, edge, before) else "error"
+    if not now.is_mostly_bad:
+        return None if reason == Reason.NO_ROUTE else "unknown"
+    if not now.good:
+        return "error"
+    # Most calls are rejected, but as many succeed as before, if that is known.
+    if reason in _DELIBERATE:
+        return "warning" if before.good else "error"
+    return "info" if before.good or reason == Reason.NO_ROUTE else "warning"
+
+
+def _is_intruder(evidence: Evidence, edge: Edge, before: Split) -> bool:
+    """Return whether a caller has been denied since its first call, by a service that serves others."""
+    values = evidence.traffic.edges[edge]
+    if before.good or values.first_seen < values.errors_since - evidence.lag_s:
+        return False
+    return any(instance.sample.successes for instance in instances_of(evidence, edge).values())
+
+
+def _has_lost_a_route(evidence: Evidence, unrouted: Edge, now: Split, before: Split) -> bool:
+    """Return whether unrouted requests have replaced those to one backend of a gateway, when its routes changed."""
+    of_routes = evidence.of_policies(ROUTE_KINDS, evidence.callers(unrouted[0]))
+    for edge in flow_of(evidence, unrouted).edges:
+        backend = Flow(evidence, [edge])
+        usual_bad = before.bad_rate.per_second * backend.before.duration_s
+        usual = Split(usual_bad, backend.before.successes, backend.before.duration_s)
+        if harm_since(Split(now.bad, backend.now.successes, now.duration_s), usual) != "error":
+            continue
+        last_call = evidence.traffic.edges[edge].last_seen
+        changes = evidence.newest_changes(last_call - evidence.lag_s)
+        if any(noted.time_s <= last_call + evidence.lag_s and of_routes(noted) for noted in changes):
+            return True
+    return False
+
+
+def _of_cancellations(evidence: Evidence, edge: Edge, failure: Failure) -> Severity | None:
+    if edge[1].kind == INBOUND:
+        return None  # only the caller knows whether it was a timeout
+    values = evidence.traffic.edges[edge]
+    cancelled = failing_for(Reason.CANCELLED)
+    if harm := harm_of(evidence, edge, cancelled):
+        return harm
+    if fails_for_it(evidence, edge[0], cancelled(values)):
+        return "error"
+    at_instance = dict(values.failures).get(failure, 0.0) * duration_s(evidence, values)
+    if fails_alone(evidence, edge, failure.instance, at_instance):
+        return "error"
+    now, before = splits_of(flow_of(evidence, edge), cancelled)
+    if before.bad > before.good > 0:
+        return None  # long polls, which their clients usually end
+    if now.is_mostly_bad:
+        return "info" if now.good and before.good else "error"
+    return None if now.good else "unknown"

@@ -1,0 +1,183 @@
+"""Compare the instances and versions of a service with each other. Pure (ADR 205).
+
+This needs no baseline, and the behavior of clients cancels out, because load balancing gives all the same mix.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from cp.diagnosis.calls.displacement import HALVED, Harm, Split, harm_by_share
+from cp.diagnosis.calls.evidence import Evidence, ProbableCause, of_resources
+from cp.diagnosis.calls.flows import Measure, inbounds_of, sample_of
+from cp.observability.traffic.comparison import ALPHA, Sample, pool
+from cp.observability.traffic.edges import Edge, Values
+from cp.observability.traffic.names import version_of
+from mesh.analysis.diagnostic import Diagnostic
+from mesh.kinds.proxies.pods import name_in_zone
+from mesh.resource import Resource
+
+# An instance is avoided if it serves less than this part of what the busiest one serves.
+_AVOIDED = 0.5
+
+
+class Instance(NamedTuple):
+    """The calls that one inbound of one Dataplane has received in the window."""
+
+    dataplane: Resource
+    version: str
+    values: Values
+    sample: Sample
+
+
+class Outliers(NamedTuple):
+    """The instances that are worse than their siblings, and the harm at the worst of them."""
+
+    instances: Sequence[Instance] = ()
+    harm: Harm = None
+
+    def name_in(self, cause: ProbableCause) -> None:
+        """Let a cause name these instances, if there are any, and suspect their changes."""
+        if not self.instances:
+            return
+        dataplanes = [instance.dataplane for instance in self.instances]
+        cause.problem = replace(cause.problem, instances=tuple(sorted(map(name_in_zone, dataplanes))))
+        if not cause.is_configured:
+            cause.suspects = of_resources(*(dataplane.key for dataplane in dataplanes))
+
+
+Judge = Callable[[Sequence[Instance], Sequence[Instance], float], Harm]
+"""Compares some instances with a reference group, at a significance level."""
+
+
+def instances_of(evidence: Evidence, edge: Edge) -> Mapping[str, Instance]:
+    """Return the instances of an edge's destination that have received calls, by their stored names."""
+
+    def collect() -> dict[str, Instance]:
+        instances = {}
+        for (_, inbound), received in inbounds_of(evidence, edge).items():
+            for name, own in received.instances.items():
+                if dataplane := evidence.view.get("Dataplane", inbound.mesh, name):
+                    version = version_of(dataplane, inbound.port)
+                    instances[name] = Instance(dataplane, version, own, sample_of(evidence, own))
+        return instances
+
+    return evidence.once(("instances", edge[1]), collect)
+
+
+def pooled(instances: Iterable[Instance]) -> Sample:
+    """Return the sum of the calls of some instances."""
+    return pool(instance.sample for instance in instances)
+
+
+# More instances add little evidence to a reference group, and each comparison adds them up again.
+_REFERENCE_MAX = 20
+
+
+def find_outliers(
+    instances: Iterable[Instance], share_of: Callable[[Instance], float], judge: Judge
+) -> Outliers:
+    """Compare the instances that have a symptom most often with the others: each by itself, and by version.
+
+    Args:
+        share_of: Returns the share of an instance's calls that have the symptom.
+    """
+    shares = [(share_of(instance), instance) for instance in instances]
+    # The reference leaves out all that may be affected, so that bad instances do not excuse each other.
+    midrange = (max((s for s, _ in shares), default=0) + min((s for s, _ in shares), default=0)) / 2
+    reference = [instance for share, instance in shares if share <= midrange][:_REFERENCE_MAX]
+    groups = [[instance] for share, instance in shares if share > midrange]
+    if not groups:
+        return Outliers()
+    # Instances that have too few calls each may have enough as a version.
+    versions: dict[str, list[Instance]] = defaultdict(list)
+    for _, instance in shares:
+        versions[instance.version].append(instance)
+    healthy_versions = {instance.version for share, instance in shares if share <= midrange}
+    groups += [group for version, group in versions.items() if version not in healthy_versions]
+
+    outliers: dict[str, Instance] = {}
+    worst: Harm = None
+    for group in groups:
+        if harm := judge(group, reference, ALPHA / (len(shares) - 1)):
+            outliers |= {instance.dataplane.name: instance for instance in group}
+            worst = "error" if worst == "error" else harm
+    return Outliers(list(outliers.values()), worst)
+
+
+def outliers_by(evidence: Evidence, edge: Edge, measure: Measure) -> Outliers:
+    """Return the instances of an edge's destination at which a symptom has taken the place of successes."""
+
+    def split(group: Sequence[Instance]) -> Split:
+        bad = sum(measure(instance.values) * instance.sample.duration_s for instance in group)
+        return Split(bad, sum(instance.sample.successes for instance in group), evidence.window_s)
+
+    def judge(group: Sequence[Instance], reference: Sequence[Instance], alpha: float) -> Harm:
+        own, others = split(group), split(reference)
+        # With sticky sessions a crawler stays at one instance, which still serves its users.
+        serves_as_many = own.good / len(group) > HALVED * others.good / len(reference)
+        gets_more = own.proportion.trials / len(group) * HALVED > others.proportion.trials / len(reference)
+        return None if serves_as_many and gets_more else harm_by_share(own, others, alpha)
+
+    def find() -> Outliers:
+        instances = instances_of(evidence, edge).values()
+        return find_outliers(instances, lambda instance: split([instance]).proportion.share, judge)
+
+    return evidence.once(("outliers", edge[1], measure), find)
+
+
+def fails_alone(evidence: Evidence, edge: Edge, name: str, failed: float) -> bool:
+    """Return whether an instance fails most of its attempts, while its siblings do the work.
+
+    Retries and outlier detection hide such an instance from the share of failed calls.
+
+    Args:
+        name: The stored name of its Dataplane.
+        failed: The number of attempts at it that have failed in the window.
+    """
+    instances = instances_of(evidence, edge)
+    busiest = evidence.once(
+        ("busiest", edge[1]),
+        lambda: max(
+            (each.sample for each in instances.values()), key=lambda s: s.successes, default=Sample()
+        ),
+    )
+    served = instances[name].sample.successes if name in instances else 0.0
+    if served >= _AVOIDED * busiest.successes:
+        return False
+    key = "Dataplane", edge[1].mesh, name
+    if evidence.view.get(*key) is None or not evidence.reports_reasons(key):
+        return False  # its successes are unknown
+    reference = Split(busiest.failures, busiest.successes, evidence.window_s)
+    return harm_by_share(Split(failed, served, evidence.window_s), reference, _ALPHA_OF_NAMED) == "error"
+
+
+# The failures name the instance, so there is no search among many. Outlier detection stops them after three.
+_ALPHA_OF_NAMED = 0.01
+
+
+def with_version(evidence: Evidence, problem: Diagnostic) -> Diagnostic:
+    """Add the version to a problem's detail if it names all instances of one version, and the service has others."""
+    if not problem.instances or problem.type != "Service":
+        return problem
+    named = set(problem.instances)
+    affected: set[str] = set()
+    spared: set[str] = set()
+    for service in evidence.services(problem.mesh, problem.service):
+        for dataplane in evidence.dataplanes(service):
+            versions = affected if name_in_zone(dataplane) in named else spared
+            versions.update(
+                version_of(dataplane, inbound.port) for inbound in dataplane.spec.networking.inbound
+            )
+    if len(affected) != 1 or "" in affected or not spared or affected & spared:
+        return problem
+    return with_detail(problem, f"only version {affected.pop()} is affected")
+
+
+def with_detail(problem: Diagnostic, detail: str) -> Diagnostic:
+    """Return a problem with one more clause in its detail."""
+    return replace(problem, detail="; ".join(filter(None, (problem.detail, detail))))
