@@ -15,7 +15,7 @@ UNAUTHORIZED = Cause(("client-errors", "grpc-errors"), "401|UNAUTHENTICATED")
 THROTTLED = Cause(("client-errors", "grpc-errors"), "429|RESOURCE_EXHAUSTED")
 WRONG_PROTOCOL = Cause(
     ("wrong-protocol",),
-    effects=("application-resets", "request-rejected", "no-response", "empty-connections"),
+    effects=("application-resets", "request-rejected", "no-response"),
 )
 NETWORK = Cause(("instance-unreachable",))
 PROXY_GONE = Cause((*_GONE, *NETWORK.codes))

@@ -33,6 +33,7 @@ class Scene(Deployment):
 
     Attributes:
         observer: The cluster whose problems are graded.
+        setup: Is closed as soon as all processes have started.
         repairs: Undoes the fault when it is closed.
         injected_at: The end of the healthy phase, by `time.monotonic()`.
         false_alarms: The problems that were listed at the end of the healthy phase.
@@ -42,6 +43,7 @@ class Scene(Deployment):
         super().__init__(site, name, outage.protocol, outage.workload)
         self.outage = outage
         self.observer = site.home
+        self.setup = contextlib.AsyncExitStack()
         self.repairs = contextlib.AsyncExitStack()
         self.injected_at = 0.0
         self.false_alarms: list[Diagnostic] = []
@@ -65,6 +67,7 @@ class Scene(Deployment):
             await self.add_instances()
         rate = self.outage.calls_per_minute / 60
         await self.start_caller(max(rate, _BASELINE_RATE_MIN))
+        await self.setup.aclose()
         for policy in policies:
             await self.put(policy)
         await asyncio.sleep(BASELINE_S - _DECOY_LEAD_S)

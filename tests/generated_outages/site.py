@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
@@ -22,10 +23,13 @@ from mesh.resource import PROXYLESS
 from raftmesh.api.problems import Diagnosis, Diagnostic
 from raftmesh.demo.launcher import THIS_BUILD
 from tests.generated_outages.certificates import Authority
+from tests.generated_outages.clients import SLOW_S
 
 PROXYLESS_MESH = "grpc"
 POLL_S = 3.0
-_STARTS_MAX = 6
+_STARTS_MAX = 8
+_SETUPS_MAX = 5
+_PRIORITY = 10
 
 
 class Site:
@@ -36,6 +40,8 @@ class Site:
         internet: The machine of the clients outside the mesh.
         authority: The CA that these clients trust.
         starting: Limits how many processes start at once, because that would delay the calls of others.
+        setups: Limits how many outages are set up at once, so that the first ones need not wait for the last.
+        stalled_at: When this process last paused for so long that its clients took healthy calls for slow ones.
     """
 
     def __init__(self, harness: MeshHarness, home: Cluster, internet: Machine) -> None:
@@ -44,6 +50,8 @@ class Site:
         self.internet = internet
         self.authority = Authority()
         self.starting = asyncio.Semaphore(_STARTS_MAX)
+        self.setups = asyncio.Semaphore(_SETUPS_MAX)
+        self.stalled_at = 0.0
         self._polls: dict[Cluster, tuple[float, asyncio.Task[list[Diagnostic]]]] = {}
 
     async def add_mesh(self, name: str, **settings: Any) -> None:
@@ -53,6 +61,16 @@ class Site:
             builders.mesh(name, **settings), permission("allow-all", {"*": "Allow"}, name)
         )
         await until_exists(self.home, f"/meshes/{name}")
+
+    async def watch_for_stalls(self) -> None:
+        while True:
+            due_at = time.monotonic() + 0.25
+            await asyncio.sleep(0.25)
+            if time.monotonic() > due_at + SLOW_S:
+                self.stalled_at = time.monotonic()
+                print(
+                    f"{time.strftime('%X')} overload: the clients paused for {self.stalled_at - due_at:.0f} s"
+                )
 
     async def problems(self, cluster: Cluster) -> list[Diagnostic]:
         """Return the problems that a cluster lists. All readers share one request every POLL_S."""
@@ -85,7 +103,11 @@ async def running(
 ) -> AsyncIterator[Site]:
     """Run a site in the block. The process must be root, inside `chaos.harness.isolation.isolated`."""
     directory.chmod(0o755)  # redirected proxies do not run as root
-    async with Network(0) as network:
+    # All clients and applications wait while this process does, so it takes precedence over the mesh that it starts.
+    with contextlib.suppress(PermissionError):
+        os.nice(-_PRIORITY)
+        build = ["nice", f"--adjustment={_PRIORITY}", *build]
+    async with Network(0) as network, contextlib.AsyncExitStack() as exits:
         await use_absent_resolver(directory, network)
         harness = MeshHarness(directory, network, environ, build)
         try:
@@ -96,6 +118,7 @@ async def running(
             site = Site(harness, home, await harness.machine(Machine, "internet"))
             await site.add_mesh(MESH)
             await site.add_mesh(PROXYLESS_MESH, labels={PROXYLESS: "true"})
+            exits.callback(asyncio.create_task(site.watch_for_stalls()).cancel)
             yield site
         finally:
             await harness.close()

@@ -47,7 +47,9 @@ class Trial:
         scene = self._scene
         result = self._result
         try:
-            faults = await FAULTS[scene.outage.fault].inject(scene)
+            async with scene.setup:
+                await scene.setup.enter_async_context(scene.site.setups)
+                faults = await FAULTS[scene.outage.fault].inject(scene)
             self._record["expected"] = faults
             result.false_alarms = [describe(problem) for problem in scene.false_alarms]
             scene.client.rate = 1 / self._interval_s
@@ -95,6 +97,8 @@ class Trial:
         result.harmed = len(self._harmed())
         if not result.harmed and not any(fault.is_partial for fault in faults):
             raise RigFailed("the fault has harmed no call")
+        if self._scene.site.stalled_at > self._scene.injected_at:
+            raise RigFailed("the machine was overloaded during the fault; use fewer --jobs")
         result.verdict = verdict
         result.problems = [describe(problem) for problem in problems]
 

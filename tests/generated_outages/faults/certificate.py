@@ -18,7 +18,7 @@ from tests.generated_outages.scene import BASELINE_S, Scene, fault
 from tests.support.policies.tokens import Issuer
 from tests.support.protocols.protocol import Protocol
 
-_LIFETIME_S = BASELINE_S + 60  # includes the start of the gateway
+_LIFETIME_S = BASELINE_S + 45  # includes the start of the gateway
 
 
 async def _expire_at_gateway(scene: Scene, **lifetimes_s: float) -> list[Expected]:
@@ -101,4 +101,4 @@ async def unknown_signing_key(scene: Scene) -> list[Expected]:
     scene.request.token = issuer.token()
     await scene.run_healthy(scene.inbound_policy("MeshJWT", {"providers": [issuer.provider()]}))
     scene.alter_request(token=Issuer().token())
-    return [Expected(Cause(("tokens-refused",), r"\bkey"), (scene.service,))]
+    return [Expected(Cause(("unknown-signing-key",), effects=("tokens-refused",)), (scene.service,))]
