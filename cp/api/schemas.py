@@ -162,7 +162,7 @@ COMPONENTS: dict[str, Spec] = {
             "causes": array(obj({"field": TEXT, "message": TEXT})),
         },
     ),
-    "Written": obj(None, {"warnings": array(TEXT)}),
+    "Written": obj(None, {"warnings": array(TEXT), "guard": ANYTHING}),
     "Meta": obj({"type": TEXT, "mesh": TEXT, "name": TEXT, "labels": LABELS}, {"kri": TEXT}),
 }
 NOT_MODIFIED: Spec = {"description": "not modified since the version in If-None-Match"}

@@ -23,8 +23,6 @@ from mesh.registry import Kind
 from mesh.resource import ResourceKey
 from mesh.view import View
 
-GUARD_ACTOR = "mesh-system:guard"
-
 
 def guard_of(view: View, guard_id: str) -> Guard | None:
     """Return a guard, with the indexes that its record could not know when it was written."""

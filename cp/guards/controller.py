@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from cp.auth.access import Access
 from cp.guards import limits
-from cp.guards.changes import GUARD_ACTOR, guard_of, later_change, operations_for, record, rights_of, undo_of
+from cp.guards.changes import guard_of, later_change, operations_for, record, rights_of, undo_of
 from cp.guards.measurement import Period, drained_since, exact_window_s, query_of
 from cp.guards.scope import overlaps
 from cp.guards.verdict import ANY_CALLER, Verdict
@@ -42,6 +42,7 @@ from mesh.records.guards import PREPARING, Call, Content, Guard, GuardPlan
 from mesh.records.record import RECORD_KIND
 from mesh.view import Changes, View
 from raftmesh.api.guards import State
+from raftmesh.api.history import GUARD_ACTOR
 from raftmesh.api.transport.limits import REASON_BYTES_MAX
 
 log = logging.getLogger(__name__)

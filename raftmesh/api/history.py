@@ -8,6 +8,9 @@ from raftmesh.api.endpoint import NO_BODY, Document, Endpoint, Model
 from raftmesh.api.transactions import FieldChange, Operation, Result
 
 CONTROL_PLANE_ACTOR = "mesh-system:control-plane"
+GUARD_ACTOR = "mesh-system:guard"
+# The states of a guard that has reverted its change, or of a canary that has gone back.
+REVERTED_STATES = ("undone", "aborted")
 # The authors of copies from other clusters begin with one of these. A copy cannot be undone: it would be written again.
 OTHER_CLUSTERS = ("mesh-system:global", "mesh-system:zone/", "mesh-system:zone-link")
 
@@ -73,6 +76,11 @@ class GuardSummary(Model, frozen=True):
     id: str
     state: str
     message: str
+
+    @property
+    def has_reverted(self) -> bool:
+        """Whether the guard has reverted its change, so that undoing any of its commits could only bring that back."""
+        return self.state in REVERTED_STATES
 
 
 class CommitSummary(Model, frozen=True):

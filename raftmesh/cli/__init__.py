@@ -17,7 +17,7 @@ import click
 
 from dp.errors import RunnerError
 from raftmesh.cli.command import Group, LazyCommands, report_usage_error
-from raftmesh.cli.errors import CommandError
+from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.kuma.arguments import Refused, translate
 from raftmesh.cli.output import filtered_output
 from raftmesh.version import version as installed_version
@@ -166,7 +166,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             return report_usage_error(error)
         except (CommandError, RunnerError) as error:
             print(f"Error: {error}", file=sys.stderr)
-            return error.exit_code if isinstance(error, RunnerError) else 1
+            return error.exit_code if isinstance(error, RunnerError | HarmfulWrite) else 1
         except KeyboardInterrupt:
             return 130
         except BrokenPipeError:  # `raftmesh get … | head`: the reader closed the pipe

@@ -5,4 +5,10 @@ It is the base class of the client's errors, so a command handles its own and th
 
 from raftmesh.client.errors import Error as CommandError
 
-__all__ = ["CommandError"]
+__all__ = ["CommandError", "HarmfulWrite"]
+
+
+class HarmfulWrite(CommandError):
+    """A write would make calls fail, and nobody can be asked. Scripts recognize it by its exit status."""
+
+    exit_code = 6

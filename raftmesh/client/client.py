@@ -121,15 +121,39 @@ class Client(RolloutMethods):
         """Return the log index of the newest committed write. Later reads of this client include that write."""
         return self.call("GET", "/meshes", params={"size": "1", "consistency": "linearizable"}).index
 
-    def apply(self, *documents: Mapping[str, Any], reason: str = "", guard_s: float | None = None) -> Written:
+    def apply(
+        self,
+        *documents: Mapping[str, Any],
+        reason: str = "",
+        guard_s: float | None = None,
+        undo_security: bool = False,
+    ) -> Written:
         """Create or replace resources, all or none. The other arguments are those of `transact`."""
-        return self.transact([Put(document) for document in documents], reason=reason, guard_s=guard_s)
+        return self.transact(
+            [Put(document) for document in documents],
+            reason=reason,
+            guard_s=guard_s,
+            undo_security=undo_security,
+        )
 
     def delete(
-        self, kind: str, name: str, *, mesh: str = "default", if_version: int | None = None, reason: str = ""
+        self,
+        kind: str,
+        name: str,
+        *,
+        mesh: str = "default",
+        if_version: int | None = None,
+        reason: str = "",
+        guard_s: float | None = None,
+        undo_security: bool = False,
     ) -> Written:
-        """Delete a resource. Raises NotFound, or Conflict if it does not have the version `if_version`."""
-        return self.transact([Delete(self._find_kind(kind).name, mesh, name, if_version)], reason=reason)
+        """Delete a resource as `transact` does. Raises NotFound, or Conflict unless its version is `if_version`."""
+        return self.transact(
+            [Delete(self._find_kind(kind).name, mesh, name, if_version)],
+            reason=reason,
+            guard_s=guard_s,
+            undo_security=undo_security,
+        )
 
     def transact(
         self,

@@ -17,7 +17,8 @@ from cp.api.requests.consistency import synced_view, view_for
 from cp.api.requests.failures import REQUEST_ID
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
 from cp.api.requests.scope import in_scope
-from cp.api.resources.consequences import CHECK, check_time_s, review_write
+from cp.api.resources.consequences import CHECK
+from cp.api.resources.guarding import GUARDING, write_resources
 from cp.api.resources.watch import wants_watch, watch
 from cp.api.routing import Operation, route
 from cp.api.schemas import (
@@ -112,7 +113,7 @@ def _describe_put(kind: Kind) -> Operation | bool:
             "200": describe_json(ref("Written"), "replaced", ETAG),
             "201": describe_json(ref("Written"), "created", ETAG),
         },
-        parameters=(*WRITE, CHECK),
+        parameters=(*WRITE, CHECK, *GUARDING),
         body=ref(kind.name),
         body_types=("application/json", "application/yaml"),
     )
@@ -128,34 +129,31 @@ async def put_resource(request: web.Request, context: Context) -> web.Response:
         return json_response(
             {"warnings": [f"{kind.name} has no effect: the control plane computes it itself"]}
         )
-    origin, check_s = origin_of(request, context), check_time_s(request)
+    origin = origin_of(request, context)
     await context.resources.check_with_view(lambda view: check_target(view, context.config, key, allowed))
     operation = PutOp(await read_object(request), kind.name, key.mesh or None, key.name, expectation(request))
-    written = await context.resources.write([operation], origin, allowed)
-    review = await review_write(request, context, written.plan, written.results, check_s)
+    written = await write_resources(request, context, [operation], origin)
     return json_response(
-        review.warnings_document(),
-        201 if written.results[0].created else 200,
+        written.review.warnings_document() | written.guard_fields,
+        201 if written.review.results[0].created else 200,
         {INDEX_HEADER: str(written.index), "ETag": f'"{written.index}"'},
     )
 
 
 def _describe_delete(kind: Kind) -> Operation | bool:
-    parameters = [each for each in (*WRITE, CHECK) if each["name"] != "If-None-Match"]
+    parameters = [each for each in (*WRITE, CHECK, *GUARDING) if each["name"] != "If-None-Match"]
     return not kind.read_only and Operation(f"Delete a {kind.name}", ref("Written"), parameters=parameters)
 
 
 @route(*(f"DELETE {path}" for path in _PATHS), right=Right.WRITE, scope=Scope.MESH, for_kind=_describe_delete)
 async def delete_resource(request: web.Request, context: Context) -> web.Response:
     """Delete a resource."""
-    (_, key), check_s = key_of(request), check_time_s(request)
-    written = await context.resources.write(
-        [DeleteOp(key, expectation(request))],
-        origin_of(request, context),
-        allowed_for(request, context),
+    _, key = key_of(request)
+    operation = DeleteOp(key, expectation(request))
+    written = await write_resources(request, context, [operation], origin_of(request, context))
+    return json_response(
+        written.review.warnings_document() | written.guard_fields, 200, {INDEX_HEADER: str(written.index)}
     )
-    review = await review_write(request, context, written.plan, written.results, check_s)
-    return json_response(review.warnings_document(), 200, {INDEX_HEADER: str(written.index)})
 
 
 async def _states(request: web.Request, key: ResourceKey) -> bool:

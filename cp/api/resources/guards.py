@@ -1,11 +1,10 @@
 """`/guards` and `/canaries`: changes that are undone automatically if they make calls worse (ADR 100, 101).
 
-A guarded transaction has a path of its own: a replica without guards would ignore a parameter, and write unguarded.
+Our clients guard a transaction by this path: a replica of an earlier release would ignore `?guard=`, and just write.
 """
 
 from __future__ import annotations
 
-import asyncio
 from itertools import pairwise
 
 import msgspec
@@ -15,11 +14,11 @@ from msgspec.structs import replace
 from cp.api.context import Context
 from cp.api.requests.auth import author_of, user_of
 from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import allowed_for, may_see_proxies
-from cp.api.requests.parameters import flag, seconds
+from cp.api.requests.kinds import allowed_for
 from cp.api.requests.scope import in_scope, mesh_in_scope
 from cp.api.resources.consequences import CHECK
 from cp.api.resources.crud import origin_of
+from cp.api.resources.guarding import UNDO_SECURITY, expect_guards, guard_document, new_guard
 from cp.api.resources.transactions import (
     BODY,
     IF_UNCHANGED,
@@ -29,7 +28,6 @@ from cp.api.resources.transactions import (
 from cp.api.routing import JsonReply, Reply, route
 from cp.api.schemas import (
     DURATION,
-    FLAG,
     READ,
     TEXT,
     WRITE,
@@ -41,25 +39,17 @@ from cp.auth.roles import Edit
 from cp.guards import limits
 from cp.guards.canary import CanaryPlan, plan_canary
 from cp.guards.changes import all_guards, guard_of, operations_for, record, undo_of
-from cp.guards.measurement import with_baseline
-from cp.guards.scope import longest_drain_s, scope_of
-from cp.guards.start import TITLE, add_guard, changed_keys, new_id
 from cp.guards.versions import TITLE as CANARY_TITLE
 from cp.guards.versions import Versions
 from cp.http_errors import Problem, bad_parameter, bad_request, not_valid
 from cp.limits import BODY_BYTES_MAX
 from cp.net.request_body import read_documents
 from cp.write.checks import control_plane_of
-from cp.write.enforcement.reverting import opening_access
-from cp.write.impact import Impacts
 from cp.write.plan import Plan
 from cp.write.planner import plan
-from cp.write.writer import Amend, Origin
-from mesh.documents.codec import rfc3339
 from mesh.errors import FieldError
-from mesh.formats.durations import format_s
 from mesh.records import GUARD_PLAN
-from mesh.records.guards import PREPARING, Call, Guard, GuardPlan
+from mesh.records.guards import Call, Guard, GuardPlan
 from mesh.registry import KINDS
 from mesh.view import View
 from raftmesh.api.guards import (
@@ -69,7 +59,6 @@ from raftmesh.api.guards import (
     START_CANARY,
     Canary,
     CanaryRequest,
-    GuardedResource,
     GuardList,
     StartedCanary,
 )
@@ -85,7 +74,7 @@ from raftmesh.api.transactions import COMMIT_GUARDED, Written
     tag="history",
     parameters=(
         query("duration", DURATION, "how long to watch the calls (default: 2m)"),
-        query("undoSecurity", FLAG, "also undo the change if that may open access"),
+        UNDO_SECURITY,
         IF_UNCHANGED,
         CHECK,
         *WRITE[2:],
@@ -94,35 +83,11 @@ from raftmesh.api.transactions import COMMIT_GUARDED, Written
 )
 async def commit_guarded(request: web.Request, context: Context) -> JsonReply[Written]:
     """A transaction that is undone automatically if calls get worse. Without a change, it has no `guard`."""
-    if "dryRun" in request.query:
-        raise bad_parameter("dryRun", "is not a parameter of this path; use POST /transactions")
+    for name in ("dryRun", "guard"):
+        if name in request.query:
+            raise bad_parameter(name, "is not a parameter of this path; use POST /transactions")
     operations, origin = await read_operations(request, context), origin_of(request, context)
-    allowed, zone = allowed_for(request, context), context.zone
-    _expect_guards(context, TITLE)
-    preview = await context.resources.check_with_view(
-        lambda view: plan(
-            view, operations, context.config, allowed=allowed, expectations_as_preconditions=origin.retry
-        )
-    )
-    keys, impact = changed_keys(preview), None
-    if keys and context.config.mode != "global":
-        changes = [(key, preview.view.get(*key)) for key in keys]
-        impact = await context.state(Impacts, context.live, context.config).of(
-            preview.base, changes, with_paths=True
-        )
-    scope = await asyncio.to_thread(scope_of, preview.base, preview.view, keys, impact, zone)
-    drain_s = await asyncio.to_thread(longest_drain_s, preview.base, keys, impact)
-    undoes_security = flag(request, "undoSecurity", otherwise=False)
-    watched = GuardPlan(scope=scope, drain_s=drain_s, undoes_security=undoes_security)
-    guard_id, amend = await _new_guard(request, context, origin, watched, None)
-    body = await write_transaction(request, context, operations, origin, amend)
-    if guard := guard_of(context.live.view, guard_id):
-        body["guard"] = msgspec.to_builtins(_document(request, context, guard_id, guard))
-        if not undoes_security and (opening := opening_access(preview.view, preview.base, keys)):
-            warning = (
-                f"the guard only reports harm: reverting {opening[0]} may open access; see --undo-security"
-            )
-            body["results"][0].setdefault("warnings", []).append(warning)
+    body = await write_transaction(request, context, operations, origin, duration_parameter="duration")
     return JsonReply(body, {INDEX_HEADER: str(body["index"])})
 
 
@@ -137,7 +102,7 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
     """Shift the traffic of a service to a new version in steps, and take it back if that version does worse."""
     asked, origin = await _read_canary(request), origin_of(request, context)
     require_mesh(user_of(request, context), asked.mesh)
-    _expect_guards(context, CANARY_TITLE)
+    expect_guards(context, CANARY_TITLE)
 
     def planned(view: View) -> tuple[View, GuardPlan, CanaryPlan]:
         control_plane = control_plane_of(context.config, view)
@@ -154,7 +119,7 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
 
     view, watched, routes = await context.resources.check_with_view(planned)
     canary = Canary(asked.service, asked.to, asked.steps)
-    guard_id, add = await _new_guard(request, context, origin, watched, canary)
+    guard_id, add = await new_guard(request, context, origin, watched, canary)
 
     def amend(made: Plan) -> None:
         keys = {each.key for step in (routes.services, *routes.steps) for each in step}
@@ -184,7 +149,7 @@ async def list_guards(request: web.Request, context: Context) -> GuardList:
     wanted = ((each, guard) for each, guard in guards.items() if not mesh or mesh in guard.meshes)
     return GuardList(
         [
-            _document(request, context, name, guard)
+            guard_document(request, context, name, guard)
             for name, guard in wanted
             if is_guard_in_scope(request, guard)
         ]
@@ -221,11 +186,6 @@ async def abort_guard(request: web.Request, context: Context, id: str) -> Reply[
     return Reply(_shown(request, context, context.live.view, id), 200, {INDEX_HEADER: str(written.index)})
 
 
-def _expect_guards(context: Context, title: str) -> None:
-    if refusal := context.traffic.unavailable:
-        raise Problem(409, title, refusal)
-
-
 async def _read_canary(request: web.Request) -> CanaryRequest:
     documents = await read_documents(request, BODY_BYTES_MAX)
     try:
@@ -243,34 +203,6 @@ async def _read_canary(request: web.Request) -> CanaryRequest:
     return asked
 
 
-async def _new_guard(
-    request: web.Request, context: Context, origin: Origin, watched: GuardPlan, canary: Canary | None
-) -> tuple[str, Amend]:
-    """Measure the baseline. Returns the id of the guard, and what adds it to a transaction."""
-    duration_s = seconds(
-        request, "duration", otherwise=limits.DURATION_S_DEFAULT, at_most=limits.DURATION_S_MAX
-    )
-    watched = await with_baseline(context.traffic, context.live.view, watched, canary)
-    if duration_s < (least_s := limits.REPORTS_MIN * watched.interval_s):
-        reason = f"must be at least {format_s(least_s)}, because proxies report every {format_s(watched.interval_s)}"
-        raise bad_parameter("duration", reason)
-    if watched.drain_s is not None:
-        # Only after the drain does it show whether the callers can connect again.
-        duration_s = min(max(duration_s, watched.drain_s + least_s), limits.DURATION_S_MAX)
-    guard = Guard(
-        author=author_of(request, context),
-        reason=origin.cause,
-        message="no calls were counted yet",
-        meshes=tuple(sorted({call.mesh for call in watched.scope})),
-        canary=canary,
-        step=0 if canary is None else PREPARING,
-        started_s=context.live.clock.now(),
-        duration_s=duration_s,
-    )
-    guard_id, allowed = new_id(origin.actor, origin.request_id), allowed_for(request, context)
-    return guard_id, lambda made: add_guard(made, guard_id, guard, watched, allowed)
-
-
 def is_guard_in_scope(request: web.Request, guard: Guard) -> bool:
     """Return whether the user may know of all that a guard watches, since its message may name any of it."""
     has_meshes = all(mesh_in_scope(request, mesh) for mesh in guard.meshes)
@@ -284,24 +216,4 @@ def _expect_guard(request: web.Request, view: View, guard_id: str) -> Guard:
 
 
 def _shown(request: web.Request, context: Context, view: View, guard_id: str) -> GuardResponse:
-    return _document(request, context, guard_id, _expect_guard(request, view, guard_id))
-
-
-def _document(request: web.Request, context: Context, guard_id: str, guard: Guard) -> GuardResponse:
-    evidence = [each for each in guard.evidence if may_see_proxies(request, context, each.mesh)]
-    return GuardResponse(
-        id=guard_id,
-        state=guard.state,
-        message=guard.message,
-        index=guard.index,
-        author=guard.author.name,
-        reason=guard.reason,
-        meshes=guard.meshes,
-        started=rfc3339(int(guard.started_s) * 1000),
-        duration_seconds=guard.duration_s,
-        watched_seconds=guard.watched_s,
-        resources=tuple(GuardedResource(*guarded.key) for guarded in guard.resources),
-        canary=guard.canary,
-        evidence=tuple(evidence),
-        drained=guard.drained,
-    )
+    return guard_document(request, context, guard_id, _expect_guard(request, view, guard_id))

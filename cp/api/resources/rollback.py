@@ -29,6 +29,7 @@ from cp.api.resources.restoration import (
 from cp.api.routing import Reply, route
 from cp.api.schemas import MOMENT, NUMBER, READ, SELECTION, TEXT, query
 from cp.auth.rights import Right, Scope
+from cp.guards.rescues import reverted_rescues
 from cp.http_errors import Problem, bad_parameter
 from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
@@ -78,6 +79,9 @@ async def plan_rollback(request: web.Request, context: Context) -> Reply[Rollbac
         old = then.get(*key)
         shown = old if old is None or with_keys(old) else redact_resource(old)
         operations.append(_operation(key, shown, now.get(*key)))
+    later = context.live.history.between(then.index, now.index)
+    for guard_id in await asyncio.to_thread(list, reverted_rescues(later, then.index, set(keys))):
+        warnings.append(f"this brings back a change that guard {guard_id} has reverted")
     opening = opening_access(now, then, keys)
     warnings += [f"reverting {name} may open access that is closed now" for name in opening]
     return Reply(RollbackProposal(operations, warnings, tuple(opening)), with_keys=True)

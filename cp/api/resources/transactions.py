@@ -20,18 +20,18 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.consistency import moment, view_at
-from cp.api.requests.kinds import allowed_for
 from cp.api.requests.parameters import flag
-from cp.api.resources.consequences import CHECK, check_time_s, review_write
+from cp.api.resources.consequences import CHECK
 from cp.api.resources.crud import origin_of
 from cp.api.resources.dry_run import dry_run
+from cp.api.resources.guarding import GUARDING, write_resources
 from cp.api.routing import JsonReply, route
 from cp.api.schemas import ANYTHING, FLAG, MOMENT, WRITE, array, query, schema_of
 from cp.auth.rights import Right, Scope
-from cp.http_errors import Problem, not_valid
+from cp.http_errors import Problem, bad_parameter, not_valid
 from cp.net.request_body import read_documents
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
-from cp.write.writer import Amend, Origin
+from cp.write.writer import Origin
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.registry import KINDS
@@ -57,6 +57,7 @@ IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the re
         IF_UNCHANGED,
         query("proxies", FLAG, "with dryRun: include the proxies whose configuration would change"),
         CHECK,
+        *GUARDING,
         *WRITE[2:],
     ),
     body=BODY,
@@ -65,6 +66,8 @@ async def commit_transaction(request: web.Request, context: Context) -> JsonRepl
     """Many writes, all or none."""
     dry = flag(request, "dryRun", otherwise=False)
     operations = await read_operations(request, context, is_dry=dry)
+    if dry and "guard" in request.query:
+        raise bad_parameter("guard", "cannot be combined with dryRun")
     if dry:
         return JsonReply(await dry_run(request, context, operations))
     body = await write_transaction(request, context, operations, origin_of(request, context))
@@ -89,14 +92,13 @@ async def write_transaction(
     context: Context,
     operations: list[Operation],
     origin: Origin,
-    amend: Amend | None = None,
+    duration_parameter: str = "",
 ) -> dict[str, Any]:
-    """Write the operations, and return the body of the response. Raises Problem."""
-    check_s = check_time_s(request)
-    written = await context.resources.write(operations, origin, allowed_for(request, context), amend)
-    review = await review_write(request, context, written.plan, written.results, check_s)
+    """Write the operations as `write_resources` does, and return the body of the response. Raises Problem."""
+    written = await write_resources(request, context, operations, origin, duration_parameter)
+    review = written.review
     body = {"index": written.index, "results": [_result(each) for each in review.results]}
-    return body | (review.calls_document() if review.concerns_calls else {})
+    return body | written.guard_fields | (review.calls_document() if review.concerns_calls else {})
 
 
 def operations_of(documents: list[Any]) -> list[Operation]:

@@ -45,8 +45,10 @@ from mesh.view import View
 from raftmesh.api.history import (
     GET_HISTORY_DIFF,
     GET_HISTORY_SUMMARY,
+    GUARD_ACTOR,
     LIST_COMMITS,
     OTHER_CLUSTERS,
+    REVERTED_STATES,
     CommitPage,
     HistoryDiff,
     HistorySummary,
@@ -99,12 +101,20 @@ async def list_commits(request: web.Request, context: Context) -> JsonReply[Comm
             item |= _guard(request, view, transaction)
             # The control plane would write again what it wrote.
             is_by_user = item["actor"] != ACTOR and not item["actor"].startswith(OTHER_CLUSTERS)
-            items.append(item | {"undoable": is_by_user and not why_not_undoable(commit)})
+            is_undoable = is_by_user and not _may_belong_to_rescue(item) and not why_not_undoable(commit)
+            items.append(item | {"undoable": is_undoable})
         scanned += len(commit.events) + 100 * len(listed)  # a listed commit costs as much as 100 events
         if scanned > HISTORY_SLICE:
             scanned = 0
             await asyncio.sleep(0)
     return JsonReply({"items": items, "older": None})
+
+
+def _may_belong_to_rescue(item: Json) -> bool:
+    """Return whether a listed commit is a guard's rescue, or was reverted by one. No undo is offered for these."""
+    if "guard" in item:
+        return item["guard"]["state"] in REVERTED_STATES
+    return bool(item["actor"] == GUARD_ACTOR)
 
 
 def _guard(request: web.Request, view: View, commit: Commit) -> Json:

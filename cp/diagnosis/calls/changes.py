@@ -14,7 +14,7 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.history import OTHER_CLUSTERS
+from raftmesh.api.history import GUARD_ACTOR, OTHER_CLUSTERS
 from raftmesh.api.problems import Change
 
 Action = Literal["created", "updated", "deleted", "joined", "left"]
@@ -80,7 +80,8 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
         if action is not None and (versions := tuple(each for each in (old, new) if each is not None)):
             # A copy from another cluster, or from Kubernetes, would be written again.
             is_copy = event.actor.startswith(OTHER_CLUSTERS) or SOURCE_KIND in versions[-1].labels
-            can_undo = is_by_user and is_undoable and not is_copy
+            # A guard's write may be a rescue, and undoing that would bring the harm back.
+            can_undo = is_by_user and is_undoable and not is_copy and event.actor != GUARD_ACTOR
             facts = entry.commit.index, rfc3339(entry.time_ms), action, *key, event.actor
             change = Change(*facts, can_undo, versions[-1].display_name)
             yield Noted(change, entry.time_ms / 1000, versions, mark)

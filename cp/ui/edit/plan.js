@@ -14,6 +14,7 @@ import { chips, empty, linkButton, muted, notice, resourceLink } from "../parts/
 import { resultList } from "../parts/changes.js";
 
 const PROXIES_SHOWN = 5;
+const GUARD_DURATION = "2m";
 const SIGNS = { add: "+", change: "~", remove: "−" };
 
 function send({ body, type, since }, params, headers) {
@@ -72,7 +73,7 @@ export function applyForm(plan, done, suggestedReason = "") {
     Object.assign(state, { isBusy: true, error: null, plan });
     const reason = String.fromCharCode(...new TextEncoder().encode(state.reason)); // a header is a string of bytes
     try {
-      const written = await send(plan.transaction, {}, {
+      const written = await send(plan.transaction, state.isGuarded ? { guard: GUARD_DURATION } : {}, {
         "X-Raftmesh-Reason": reason,
         "X-Raftmesh-Request-Id": plan.requestId,
       });
@@ -90,11 +91,18 @@ export function applyForm(plan, done, suggestedReason = "") {
     value: state.reason,
     oninput,
   });
+  const onchange = ({ target }) => (state.isGuarded = target.checked);
+  const guard = h(
+    "label",
+    { title: `Watch the affected calls for ${GUARD_DURATION}, and undo the change if they get worse` },
+    h("input", { type: "checkbox", checked: Boolean(state.isGuarded), onchange }),
+    " Guard",
+  );
   const disabled = !plan || !changesSomething(plan) || state.isBusy;
   return [
     state.error && state.plan === plan &&
     notice("error", state.error.message, state.error.status === 412 && ". Plan again."),
-    h("form.apply", { onsubmit }, field, h("button.button.primary", { disabled }, "Apply")),
+    h("form.apply", { onsubmit }, field, guard, h("button.button.primary", { disabled }, "Apply")),
   ];
 }
 

@@ -1,4 +1,4 @@
-"""`raftmesh guard` and `raftmesh canary`, and the wait of `apply --guard`.
+"""`raftmesh guard` and `raftmesh canary`, and the wait of `--guard`.
 
 The control plane does the work, so these commands can be interrupted at any time.
 """
@@ -6,14 +6,13 @@ The control plane does the work, so these commands can be interrupted at any tim
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 
 import click
 import msgspec
 
 from mesh.formats.durations import format_latency, format_s
-from raftmesh.api.guards import Guard, GuardedResource, Sample
-from raftmesh.api.transactions import Written
+from raftmesh.api.guards import Guard, Sample
 from raftmesh.cli.command import command, group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -42,50 +41,11 @@ _OUTCOMES = {
     "failed": "the change could not be undone, and is still in effect",
 }
 
-guard_option = click.option(
-    "--guard",
-    "guard_s",
-    type=LIFETIME,
-    help="watch the affected calls for this long, and undo the change if they get worse. Exit status: 3 if it was "
-    "undone, 4 if it could not be verified, 5 if the undo failed",
-)
 no_wait_option = click.option("--no-wait", is_flag=True, help="return once the guard has started")
 _id_argument = click.argument("name", metavar="ID", help="of a guard; or a service, for its latest canary")
 
 
-def check_guard_flags(guard_s: float | None, no_wait: bool, incompatible: Mapping[str, object]) -> None:
-    """Raise a usage error for flags that do not fit --guard, or need it."""
-    for name, value in incompatible.items():
-        exclusive({"--guard": guard_s, name: value})
-    if no_wait and not guard_s:
-        raise click.UsageError("--no-wait: requires --guard")
-
-
-def follow_write(
-    client: Client, written: Written, output: str, no_wait: bool, print_results: Callable[[], None]
-) -> int:
-    """Print the results of a guarded write, and wait for its guard. Returns the exit status.
-
-    If nothing changed, the command may be repeated after an interruption, so it waits for the guard that is running.
-    """
-    keys, is_document = {each.key for each in written.results}, output in ("json", "yaml")
-    running = (each for each in ([] if written.guard else client.guards()) if each.state == "watching")
-    guard = written.guard or next((each for each in running if keys & set(map(_key, each.resources))), None)
-    if not is_document:
-        print_results()
-    if guard is None:
-        print("nothing has changed, so there is nothing to guard", file=sys.stderr)
-    else:
-        guard = _wait_for(client, guard, output, no_wait=no_wait)
-    show(output, msgspec.to_builtins({"results": written.results, "guard": guard}))
-    return 0 if guard is None else EXIT_STATUS.get(guard.state, 4)
-
-
-def _key(resource: GuardedResource) -> tuple[str, str, str]:
-    return resource.type, resource.mesh, resource.name
-
-
-def _wait_for(client: Client, started: Guard, output: str, *, no_wait: bool = False) -> Guard:
+def wait_for_guard(client: Client, started: Guard, output: str, *, no_wait: bool = False) -> Guard:
     """Print what a guard does until it ends, or with `no_wait` that it has started. Returns its last state."""
     guard, share = started, 0
     with narration("json" if output == "name" else output):
@@ -219,7 +179,7 @@ def wait(name: str, mesh: str, output: str, connection: Connection) -> int:
     The exit status is 0 if the change is kept, 3 if it was undone, 4 if it is not verified, and 5 if the undo failed.
     """
     client = connection.client()
-    return _exit_status(_wait_for(client, _find(client, name, mesh), output), output)
+    return _exit_status(wait_for_guard(client, _find(client, name, mesh), output), output)
 
 
 @guard_group.command()
@@ -290,4 +250,4 @@ def canary(
     started = client.canary(service, to, mesh=mesh, steps=steps, interval_s=interval_s, reason=reason)
     for warning in started.warnings:
         warn(warning)
-    return _exit_status(_wait_for(client, started.guard, output, no_wait=no_wait), output)
+    return _exit_status(wait_for_guard(client, started.guard, output, no_wait=no_wait), output)

@@ -22,7 +22,6 @@ from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import reference
-from raftmesh.cli.operations.guards import check_guard_flags, follow_write, guard_option, no_wait_option
 from raftmesh.cli.output import render, show, warn
 from raftmesh.cli.parameters import output_option, reason_option
 from raftmesh.cli.resources.documents import (
@@ -37,12 +36,13 @@ from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.plan import Key, Sources, effect_lines, results_lines
 from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
 from raftmesh.cli.resources.writing.batches import batches
-from raftmesh.cli.resources.writing.confirmation import check_write, with_planned_warnings, yes_option
+from raftmesh.cli.resources.writing.confirmation import check_write
 from raftmesh.cli.resources.writing.preconditions import (
     expected_version,
     if_match_option,
     if_none_match_option,
 )
+from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.errors import Unreachable
 
@@ -64,12 +64,7 @@ in_batches_option = click.option(
 @if_match_option
 @if_none_match_option
 @in_batches_option
-@guard_option
-@click.option(
-    "--undo-security", is_flag=True, help="let the guard also undo a change of security policies or mTLS"
-)
-@no_wait_option
-@yes_option
+@safeguard_options
 @reason_option
 @output_option(OUTPUTS)
 @connection_options
@@ -83,21 +78,16 @@ def apply(
     if_match: str | None,
     if_none_match: str | None,
     in_batches: bool,
-    guard_s: float | None,
-    undo_security: bool,
-    no_wait: bool,
-    yes: bool,
+    safeguards: Safeguards,
     reason: str,
     output: str,
     connection: Connection,
 ) -> int | None:
     """Create or update resources, all or none.
 
-    It prints the warnings of `plan`. At a terminal, it asks before a write that would make calls fail.
+    It prints the warnings of `plan`. A write that would make calls fail needs a confirmation, or --yes in a script.
     """
-    check_guard_flags(guard_s, no_wait, {"--dry-run": is_dry_run, "--in-batches": in_batches})
-    if undo_security and not guard_s:
-        raise click.UsageError("--undo-security: requires --guard")
+    safeguards.refuse_guard_with({"--dry-run": is_dry_run, "--in-batches": in_batches})
     reason_headers(reason)
     labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
     client, writable = connection.client(), last_of_each(given.writable())
@@ -119,16 +109,16 @@ def apply(
         return None
     for each in pruned if output == "text" else ():
         print(f"to be pruned: {_named(each)}")
-    if guard_s:
-        written = _write_changes(client, keyed, sources, reason, yes, guard_s, undo_security)
-        return follow_write(client, written, output, no_wait, lambda: print_results(written.results, output))
+    if not in_batches:
+        written = _write_changes(client, keyed, sources, reason, safeguards)
+        return report_write(client, written, output, safeguards)
     results: list[Result] = []
     try:
-        for batch in batches(keyed) if in_batches else [keyed]:
-            results += _write_changes(client, batch, sources, reason, yes).results
+        for batch in batches(keyed):
+            results += _write_changes(client, batch, sources, reason, safeguards).results
     finally:  # the batches before a failed one are written
         if results:
-            print_results(results, output)
+            report_write(client, Written(0, tuple(results)), output, safeguards)
     return None
 
 
@@ -137,40 +127,31 @@ def _write_changes(
     keyed: Sequence[tuple[Key, Operation]],
     sources: Sources,
     reason: str,
-    yes: bool,
-    guard_s: float | None = None,
-    undo_security: bool = False,
+    safeguards: Safeguards,
 ) -> Written:
     """Write the operations that change something, in one transaction. Return a result for each operation."""
-    planned = check_write(client, [operation for _, operation in keyed], sources, yes=yes, linearizable=True)
+    planned = check_write(
+        client, [operation for _, operation in keyed], sources, yes=safeguards.yes, linearizable=True
+    )
     unchanged = {result.key: result for result in planned.results if result.outcome == "unchanged"}
     # A proxy's resource is written anyway: that makes it the operator's, if the proxy had registered it.
     needed = [operation for key, operation in keyed if key not in unchanged or key[0] in INSIGHT_OF_KIND]
-    with locate_errors(needed):
-        done = (
-            client.transact(needed, reason=reason, guard_s=guard_s, undo_security=undo_security, check_s=0)
-            if needed
-            else Written(planned.index, ())
-        )
-    if done.guard:
-        # The plan knew nothing of the guard.
-        known = {warning for result in planned.results for warning in result.warnings}
-        for warning in done.results[0].warnings:
-            if warning not in known:
-                warn(warning)
-    written = {result.key: result for result in with_planned_warnings(done.results, planned)}
+    done = safeguards.transact(client, needed, planned, reason) if needed else Written(planned.index, ())
+    written = {result.key: result for result in done.results}
     return msgspec.structs.replace(
         done, results=tuple(unchanged.get(key) or written[key] for key, _ in keyed)
     )
 
 
-def print_results(results: Sequence[Result], output: str) -> None:
-    """Print the outcome of each write in the format of -o."""
+def report_write(client: Client, written: Written, output: str, safeguards: Safeguards) -> int:
+    """Print the outcome for each resource in the format of -o, wait for the guard, and return the exit status."""
+    results = written.results
     lines = [
         reference(each.key) if output == "name" else f"resource {_named(each)} {each.outcome.capitalize()}"
         for each in results
     ]
-    show(output, {"results": msgspec.to_builtins(list(results))}, *lines)
+    keys = [result.key for result in results]
+    return safeguards.report(client, written.guard, output, {"results": list(results)}, lines, keys)
 
 
 def _named(resource: Result | Delete) -> str:

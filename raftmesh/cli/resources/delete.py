@@ -12,6 +12,7 @@ import msgspec
 from mesh.kinds.base import Kind
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
+from raftmesh.api.guards import Guard
 from raftmesh.api.transactions import Delete, Plan, Result
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
@@ -27,7 +28,6 @@ from raftmesh.cli.names import (
     reference,
     similar_name,
 )
-from raftmesh.cli.output import show
 from raftmesh.cli.parameters import FILE, exclusive, output_option, reason_option
 from raftmesh.cli.resources.apply import OUTPUTS
 from raftmesh.cli.resources.documents import (
@@ -37,11 +37,12 @@ from raftmesh.cli.resources.documents import (
     variables,
 )
 from raftmesh.cli.resources.plan import Key
-from raftmesh.cli.resources.writing.confirmation import check_write, with_planned_warnings, yes_option
+from raftmesh.cli.resources.writing.confirmation import check_write
 from raftmesh.cli.resources.writing.preconditions import (
     expected_version,
     if_match_option,
 )
+from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.client.client import Client, path_of, reason_headers
 from raftmesh.client.errors import ApiError, NotFound
 
@@ -76,7 +77,7 @@ from raftmesh.client.errors import ApiError, NotFound
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="show what would be deleted, and delete nothing")
 @mesh_option()
 @if_match_option
-@yes_option
+@safeguard_options
 @reason_option
 @output_option(OUTPUTS)
 @connection_options
@@ -90,12 +91,13 @@ def delete(
     is_dry_run: bool,
     mesh: str,
     if_match: str | None,
-    yes: bool,
+    safeguards: Safeguards,
     reason: str,
     output: str,
     connection: Connection,
-) -> None:
+) -> int:
     """Delete resources, by their names or those of files."""
+    safeguards.refuse_guard_with({"--dry-run": is_dry_run})
     exclusive({"TYPE": kind_name, "-f": files}, required=True)
     if files:
         exclusive({"-f": files, "--mesh": is_mesh_given()})
@@ -106,7 +108,7 @@ def delete(
         raise CommandError("-R and -v: require -f")
     else:
         keys = named_keys(kind_name, names, mesh)
-    deleter = _Deleter(connection.client(), reason, yes, is_dry_run, ignore_not_found)
+    deleter = _Deleter(connection.client(), reason, safeguards, is_dry_run, ignore_not_found)
     version = expected_version(if_match, None, len(keys))
     if files or len(keys) > 1:
         results = deleter.delete_all([Delete(*key, version) for key in deleter.existing(keys)])
@@ -118,18 +120,19 @@ def delete(
         else f"deleted {describe_key(each.key, mesh)}" + " (dry run)" * is_dry_run
         for each in results
     ]
-    show(output, {"results": msgspec.to_builtins(list(results))}, *lines)
+    return safeguards.report(deleter.client, deleter.guard, output, {"results": list(results)}, lines, keys)
 
 
-@dataclass(frozen=True)
+@dataclass
 class _Deleter:
     """Deletes as the flags say. In a dry run, the results are those of the plan. All methods raise CommandError."""
 
     client: Client
     reason: str
-    yes: bool
+    safeguards: Safeguards
     is_dry_run: bool
     ignore_not_found: bool
+    guard: Guard | None = None  # the one that the deletion has started
 
     def existing(self, keys: Sequence[Key]) -> list[Key]:
         """Return the keys of existing resources, each once."""
@@ -150,11 +153,14 @@ class _Deleter:
         """Delete in one transaction."""
         if not operations:
             return ()
-        planned = check_write(self.client, operations, {}, yes=self.yes or self.is_dry_run, linearizable=True)
+        planned = check_write(
+            self.client, operations, {}, yes=self.safeguards.yes or self.is_dry_run, linearizable=True
+        )
         if self.is_dry_run:
             return planned.results
-        written = self.client.transact(operations, reason=self.reason, check_s=0)
-        return tuple(with_planned_warnings(written.results, planned))
+        written = self.safeguards.transact(self.client, operations, planned, self.reason)
+        self.guard = written.guard
+        return written.results
 
     def delete_named(self, key: Key, version: int | None) -> tuple[Result, ...]:
         """Delete one resource, or the copy that has this name, with the request and the errors of kumactl."""
@@ -175,14 +181,14 @@ class _Deleter:
         return results
 
     def _try(self, kind: Kind, mesh: str, name: str, version: int | None) -> tuple[Result, ...]:
-        if self.is_dry_run:
+        if self.is_dry_run or self.safeguards.guard_s:
             with contextlib.suppress(NotFound):
                 return self.delete_all([Delete(kind.name, mesh, name, version)])
             return ()
         headers = reason_headers(self.reason) | ({"If-Match": f'"{version}"'} if version else {})
         planned = Plan(0, ())
         with contextlib.suppress(ApiError):  # the deletion reports it, as it does to kumactl
-            planned = check_write(self.client, [Delete(kind.name, mesh, name)], {}, yes=self.yes)
+            planned = check_write(self.client, [Delete(kind.name, mesh, name)], {}, yes=self.safeguards.yes)
         path, params = path_of(kind, mesh, name), {"check": "0s"} if planned.results else {}
         if self.client.call("DELETE", path, params=params, headers=headers, missing_ok=True).status == 404:
             return ()

@@ -8,18 +8,18 @@ import click
 
 from mesh.registry import Kind
 from raftmesh.api.endpoint import Document
-from raftmesh.api.transactions import Put
+from raftmesh.api.transactions import Put, Written
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.errors import CommandError
+from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.names import complete_names, complete_references, get_stored, mesh_option, named_resource
 from raftmesh.cli.parameters import reason_option
-from raftmesh.cli.resources.apply import print_results
+from raftmesh.cli.resources.apply import report_write
 from raftmesh.cli.resources.documents import decode_document, parse
 from raftmesh.cli.resources.get import resource_yaml
-from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.prune import key_of
-from raftmesh.cli.resources.writing.confirmation import check_write, yes_option
+from raftmesh.cli.resources.writing.confirmation import check_write
+from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.client.client import Client, Stored, reason_headers
 from raftmesh.client.errors import Conflict
 
@@ -41,10 +41,12 @@ class _Rejected(CommandError):
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
 @mesh_option()
-@yes_option
+@safeguard_options
 @reason_option
 @connection_options
-def edit(kind_name: str, name: str, mesh: str, yes: bool, reason: str, connection: Connection) -> None:
+def edit(
+    kind_name: str, name: str, mesh: str, safeguards: Safeguards, reason: str, connection: Connection
+) -> int:
     """Change a resource in the editor that VISUAL or EDITOR names."""
     reason_headers(reason)
     (kind, mesh, name), client = named_resource(kind_name, name, mesh), connection.client()
@@ -60,16 +62,17 @@ def edit(kind_name: str, name: str, mesh: str, yes: bool, reason: str, connectio
             raise (_keep_copy(failure, text) if error else failure) from None
         if text == original or not text.strip():
             print("edit cancelled; nothing was changed")
-            return
+            return 0
         if error and text == previous:
             raise _keep_copy(error, text)
         try:
-            _write(client, kind, stored, text, reason, yes)
-            return
+            written = _write(client, kind, stored, text, reason, safeguards)
         except _Rejected as rejected:
             error = rejected
         except CommandError as failure:
             raise _keep_copy(failure, text) from None
+        else:
+            return report_write(client, written, "text", safeguards)
 
 
 def _editable(document: Document) -> Document:
@@ -85,7 +88,9 @@ def _run_editor(text: str, error: str) -> str:
     return "".join(line for line in edited.splitlines(keepends=True) if not line.startswith(_MARK))
 
 
-def _write(client: Client, kind: Kind, stored: Stored, text: str, reason: str, yes: bool) -> None:
+def _write(
+    client: Client, kind: Kind, stored: Stored, text: str, reason: str, safeguards: Safeguards
+) -> Written:
     """Write the text unless the resource was changed since it was read. Raises _Rejected or CommandError."""
     key = key_of(stored.document)
     try:
@@ -102,18 +107,17 @@ def _write(client: Client, kind: Kind, stored: Stored, text: str, reason: str, y
     is_same = _editable(current.document) == _editable(stored.document)
     operations = [Put(documents[0], current.version if is_same else stored.version)]
     try:
-        check_write(client, operations, {key: documents[0]}, yes=yes)
-        with locate_errors(operations):
-            results = client.transact(operations, reason=reason, check_s=0).results
+        planned = check_write(client, operations, {key: documents[0]}, yes=safeguards.yes)
+        return safeguards.transact(client, operations, planned, reason)
     except Conflict as error:
         raise CommandError(f"{error}: it was changed while you were editing; nothing was written") from None
     except CommandError as error:
         raise _Rejected(str(error)) if error.status == 400 else error from None
-    print_results(results, "text")
 
 
 def _keep_copy(error: CommandError, text: str) -> CommandError:
     """Save the edited text where only this user can read it, and return the error with its path."""
     with tempfile.NamedTemporaryFile("w", prefix="raftmesh-edit-", suffix=".yaml", delete=False) as file:
         file.write(text)
-    return CommandError(f"{error}\nYour changes are saved in {file.name}")
+    error_type = HarmfulWrite if isinstance(error, HarmfulWrite) else CommandError
+    return error_type(f"{error}\nYour changes are saved in {file.name}")

@@ -12,22 +12,23 @@ import click
 import msgspec
 
 from mesh.registry import CREDENTIAL_KINDS
-from raftmesh.api.history import OTHER_CLUSTERS, PLAN_ROLLBACK, CommitSummary
+from raftmesh.api.history import GUARD_ACTOR, OTHER_CLUSTERS, PLAN_ROLLBACK, CommitSummary
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, complete_references, mesh_option, named_resource, stored_name
-from raftmesh.cli.output import confirm_write, narration, print_coloured, show
+from raftmesh.cli.output import narration, print_coloured, show
 from raftmesh.cli.parameters import (
     MOMENT,
     exclusive,
     output_option,
     reason_option,
-    yes_option,
 )
 from raftmesh.cli.resources.history import commit_heading, commits_by_users, undone_index
 from raftmesh.cli.resources.plan import print_plan
 from raftmesh.cli.resources.prune import requirements_of, selector_option
+from raftmesh.cli.resources.writing.confirmation import confirm_plan
+from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.client.client import Client, reason_headers
 
 
@@ -46,7 +47,7 @@ from raftmesh.client.client import Client, reason_headers
 @mesh_option("", "without KIND: the Mesh and all its resources")
 @selector_option
 @click.option("--all", "is_all", is_flag=True, help="all resources of all meshes")
-@yes_option
+@safeguard_options
 @reason_option
 @output_option()
 @connection_options
@@ -57,11 +58,11 @@ def rollback(
     mesh: str,
     selector: Sequence[str],
     is_all: bool,
-    yes: bool,
+    safeguards: Safeguards,
     reason: str,
     output: str,
     connection: Connection,
-) -> None:
+) -> int:
     """Restore resources to their state at a log index or time."""
     labels = requirements_of(selector)
     if not (kind_name or mesh or labels.requires_value or is_all):
@@ -72,7 +73,7 @@ def rollback(
         kind, mesh, name = named_resource(kind_name, name, mesh)
         mesh = (mesh or "default") if kind.scope == "mesh" else ""
         query |= {"type": kind.name, "mesh": mesh, "name": stored_name(client, kind, mesh, name)}
-    _restore(client, query, to, yes, reason or f"rollback to {to}", output)
+    return _restore(client, query, to, safeguards, reason or f"rollback to {to}", output)
 
 
 @command(cls=SelectingCommand)
@@ -84,22 +85,29 @@ def rollback(
 )
 @mesh_option("", "the latest change in this mesh")
 @click.option("--actor", default="", help="the latest change by this user")
-@yes_option
+@safeguard_options
 @reason_option
 @output_option()
 @connection_options
 def undo(
-    index: int | None, mesh: str, actor: str, yes: bool, reason: str, output: str, connection: Connection
-) -> None:
+    index: int | None,
+    mesh: str,
+    actor: str,
+    safeguards: Safeguards,
+    reason: str,
+    output: str,
+    connection: Connection,
+) -> int:
     """Revert the latest change by a user, or any other transaction.
 
     Repeat it to go further back. To redo a change, undo the index of its undo. Without INDEX, it skips changes of
-    secrets and roles, such as revocations, and --yes does not confirm an undo that may open access.
+    secrets and roles, such as revocations, and a guard's rescue with the change that it reverted. Nor does --yes
+    then confirm an undo that may open access.
     """
     exclusive({"INDEX": index, "--mesh or --actor": mesh or actor})
     client = connection.client()
     # With --yes and without an index, nobody has seen which change is the latest.
-    is_unseen = yes and index is None
+    is_unseen = safeguards.yes and index is None
     if index is None:
         filters = {name: value for name, value in (("mesh", mesh), ("actor", actor)) if value}
         with narration(output):
@@ -107,20 +115,35 @@ def undo(
             print(f"undoing {commit_heading(commit)}")
         index = commit.index
     cause = f"undo of {index}" + (f": {reason}" if reason else "")
-    _restore(
-        client, {"undo": str(index)}, f"the state before {index}", yes, cause, output, is_unseen=is_unseen
+    return _restore(
+        client,
+        {"undo": str(index)},
+        f"the state before {index}",
+        safeguards,
+        cause,
+        output,
+        is_unseen=is_unseen,
     )
 
 
 def _latest_change(client: Client, filters: Mapping[str, str]) -> CommitSummary:
     """Return the newest commit by a user of this cluster that changed something, and is neither undone nor an undo."""
     undone: set[int] = set()
+    redone_guards: set[str] = set()
     client.index()  # the replica must not be behind
     for commit in commits_by_users(client, filters):
         if commit.index in undone:
+            if commit.guard and commit.actor == GUARD_ACTOR:
+                # A user has reverted the rescue by its index, so the guarded change is in effect again.
+                redone_guards.add(commit.guard.id)
             continue
-        if index := undone_index(commit.reason):
+        if commit.guard and commit.guard.has_reverted and commit.guard.id not in redone_guards:
+            print(f"skipping, since its guard has gone back: {commit_heading(commit)}")
+        elif index := undone_index(commit.reason):
             undone.add(index)
+        elif commit.actor == GUARD_ACTOR and commit.guard is None:
+            # The guard's record is gone or hidden, so this may be a rescue.
+            print(f"skipping a change by a guard: {commit_heading(commit)}")
         elif commit.undoable and all(result.type in CREDENTIAL_KINDS for result in commit.results):
             print(f"skipping a change of secrets or roles: {commit_heading(commit)}")
         elif not commit.actor.startswith(OTHER_CLUSTERS) and (
@@ -135,18 +158,18 @@ def _restore(
     client: Client,
     query: Mapping[str, str],
     target: str,
-    yes: bool,
+    safeguards: Safeguards,
     reason: str,
     output: str,
     *,
     is_unseen: bool = False,
-) -> None:
+) -> int:
     reason_headers(reason)
     params = {name: value for name, value in query.items() if value} | {"consistency": "linearizable"}
     proposal = client.request(PLAN_ROLLBACK, params=params)
     if not (operations := proposal.operations):
         show(output, {"written": False, "results": []}, f"nothing to do: nothing differs from {target}")
-        return
+        return 0
     if is_unseen and (opening := proposal.opens_access):
         raise CommandError(
             f"reverting {opening[0]} may open access; if you mean to, run `raftmesh undo {query['undo']} --yes`"
@@ -156,7 +179,12 @@ def _restore(
         print_plan(planned)
         for warning in proposal.warnings:
             print_coloured(f"warning: {warning}")
-        is_written = confirm_write(yes)
-    count = len(client.transact(operations, reason=reason, check_s=0).results) if is_written else 0
+        is_written = confirm_plan(planned, safeguards.yes)
     document = {"written": is_written, "warnings": proposal.warnings} | msgspec.to_builtins(planned)
-    show(output, document, *[f"rolled back: {count}"] * is_written)
+    if not is_written:
+        show(output, document)
+        return 0
+    written = safeguards.transact(client, operations, planned, reason)
+    return safeguards.report(
+        client, written.guard, output, document, [f"rolled back: {len(written.results)}"]
+    )

@@ -19,9 +19,11 @@ from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import mesh_option
-from raftmesh.cli.output import confirm_write, narration, pluralize, render, show
-from raftmesh.cli.parameters import output_option, reason_option, yes_option
+from raftmesh.cli.output import narration, pluralize, render, show
+from raftmesh.cli.parameters import output_option, reason_option
 from raftmesh.cli.resources.plan import print_plan
+from raftmesh.cli.resources.writing.confirmation import confirm_plan
+from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.cli.sync.ownership import owner_of
 from raftmesh.client.client import Client, reason_headers
 
@@ -29,18 +31,19 @@ from raftmesh.client.client import Client, reason_headers
 @command("update-defaults")
 @mesh_option()
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="only show the plan")
-@yes_option
+@safeguard_options
 @reason_option
 @output_option()
 @connection_options
 def update_defaults(
-    mesh: str, is_dry_run: bool, yes: bool, reason: str, output: str, connection: Connection
-) -> None:
+    mesh: str, is_dry_run: bool, safeguards: Safeguards, reason: str, output: str, connection: Connection
+) -> int:
     """Update the default retries, timeouts, limits and load balancing of a mesh.
 
     The new ones neither repeat an executed request nor cut a response, and they avoid a bad instance. Your edits are
     kept, and missing default policies are created. It shows the plan first, and `raftmesh undo` reverts it.
     """
+    safeguards.refuse_guard_with({"--dry-run": is_dry_run})
     reason_headers(reason)
     client = connection.client()
     mode = client.call("GET", "/config").body["mode"]
@@ -51,19 +54,22 @@ def update_defaults(
     if not updates:
         message = f'nothing to do: the default policies of mesh "{mesh}" are up to date'
         show(output, {"written": False, "results": []}, message)
-        return
+        return 0
     with narration(output):
         _refuse_other_owners(updates, mode)
         operations = [Put(to_document(policy), policy.version) for policy in updates]
         planned = client.plan(operations)
         print_plan(planned)
-        is_written = not is_dry_run and confirm_write(yes)
-        if is_written:
-            index = client.transact(
-                operations, reason=reason or "update of the default policies", check_s=0
-            ).index
-            print(f"wrote {pluralize(len(updates), 'policy', 'policies')}; to revert: raftmesh undo {index}")
-    show(output, {"written": is_written} | msgspec.to_builtins(planned))
+        is_written = not is_dry_run and confirm_plan(planned, safeguards.yes)
+    document = {"written": is_written} | msgspec.to_builtins(planned)
+    if not is_written:
+        show(output, document)
+        return 0
+    written = safeguards.transact(client, operations, planned, reason or "update of the default policies")
+    summary = (
+        f"wrote {pluralize(len(updates), 'policy', 'policies')}; to revert: raftmesh undo {written.index}"
+    )
+    return safeguards.report(client, written.guard, output, document, [summary])
 
 
 def _policies(client: Client, mesh: str, mode: str) -> Iterator[Resource]:

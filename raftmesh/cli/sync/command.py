@@ -16,20 +16,21 @@ import click
 import msgspec
 
 from mesh.resource import ResourceKey
-from raftmesh.api.transactions import Operation, Result
+from raftmesh.api.transactions import Operation, Plan, Result, Written
 from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
-from raftmesh.cli.output import Progress, narration, print_coloured, printable, show, warn
+from raftmesh.cli.output import Progress, narration, print_coloured, printable, warn
 from raftmesh.cli.parameters import PATH, output_option, pass_flags, reason_option
 from raftmesh.cli.resources.apply import in_batches_option
 from raftmesh.cli.resources.documents import Input, duplicates, read_input, var_option, variables
 from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.plan import CHANGES, print_plan
 from raftmesh.cli.resources.writing.batches import batches
-from raftmesh.cli.resources.writing.confirmation import confirm_ended_calls, yes_option
+from raftmesh.cli.resources.writing.confirmation import confirm_ended_calls
+from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.cli.sync import ownership
 from raftmesh.cli.sync.comparison import Consent, Declared, Difference, compare
 from raftmesh.cli.sync.ownership import DIGEST, KEY, OWNER
@@ -53,7 +54,7 @@ _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")  # the va
 @click.option("--check", is_flag=True, help=f"the same, and exit with status {CHANGES} if anything differs")
 @pass_flags(Consent)
 @in_batches_option
-@yes_option
+@safeguard_options
 @reason_option
 @output_option()
 @connection_options
@@ -65,7 +66,7 @@ def sync(
     check: bool,
     flags: Consent,
     in_batches: bool,
-    yes: bool,
+    safeguards: Safeguards,
     reason: str,
     output: str,
     connection: Connection,
@@ -74,6 +75,7 @@ def sync(
 
     The folder owns the resources that it wrote. Only these are updated, or deleted when their documents are gone.
     """
+    safeguards.refuse_guard_with({"--dry-run": is_dry_run, "--check": check, "--in-batches": in_batches})
     if not folder.is_dir():
         raise CommandError(f"{folder}: is not a directory")
     known_name, is_writing = _name_of(folder, name), not (is_dry_run or check)
@@ -98,22 +100,26 @@ def sync(
             "resources, 4 MiB); nothing was written. Sync them in steps, or use --in-batches, which is not atomic"
         )
     results: list[Result] = []
+    guard = None
     with narration(output):
         _print_drift(difference)
         for transaction in transactions:
-            results += _plan(client, dict(transaction), declared, yes or not is_writing)
+            planned = _plan(client, dict(transaction), declared)
+            results += planned.results
             if is_writing:
+                confirm_ended_calls(planned, safeguards.yes)
                 if not known_name:
                     known_name = _save_name(folder, name)
-                _write(client, [operation for _, operation in transaction], reason, difference.index)
+                operations = [operation for _, operation in transaction]
+                guard = _write(client, operations, planned, reason, difference.index, safeguards).guard
     drift = [
         {"type": key.kind, "mesh": key.mesh, "name": key.name, "detail": what}
         for key, what in difference.drift.items()
     ]
     document = {"name": name, "written": is_writing and bool(results), "results": results, "drift": drift}
     summary = f"{known_name or folder}: {_counts(results, len(declared))}{'' if is_writing else ' (dry run)'}"
-    show(output, msgspec.to_builtins(document), summary)
-    return CHANGES if check and (results or difference.retained) else 0
+    status = safeguards.report(client, guard, output, document, [summary], declared.keys())
+    return CHANGES if check and (results or difference.retained) else status
 
 
 def _print_drift(difference: Difference) -> None:
@@ -189,10 +195,8 @@ def _declared(given: Input, name: str) -> Declared:
 # --- writing ---------------------------------------------------------------------------------
 
 
-def _plan(
-    client: Client, transaction: Mapping[ResourceKey, Operation], declared: Declared, yes: bool
-) -> list[Result]:
-    """Print and return what a transaction changes, without the digests. Raises CommandError if the user declines."""
+def _plan(client: Client, transaction: Mapping[ResourceKey, Operation], declared: Declared) -> Plan:
+    """Print and return what a transaction changes, without the digests."""
     with locate_errors(operations := list(transaction.values())):
         planned = client.plan(operations)
     results = [
@@ -202,19 +206,24 @@ def _plan(
         for result in planned.results
         if result.outcome != "unchanged"
     ]
-    print_plan(
-        msgspec.structs.replace(planned, results=tuple(results)),
-        declared,
-    )
-    confirm_ended_calls(planned, yes)
-    return results
+    planned = msgspec.structs.replace(planned, results=tuple(results))
+    print_plan(planned, declared)
+    return planned
 
 
-def _write(client: Client, operations: Sequence[Operation], reason: str, index: int) -> None:
+def _write(
+    client: Client,
+    operations: Sequence[Operation],
+    planned: Plan,
+    reason: str,
+    index: int,
+    safeguards: Safeguards,
+) -> Written:
     try:
-        with locate_errors(operations):
-            client.transact(operations, reason=reason, if_unchanged_since=index, check_s=0)
+        return safeguards.transact(client, operations, planned, reason, if_unchanged_since=index)
     except Conflict as error:
+        if safeguards.guard_s and error.status == 409:
+            raise  # another guard watches the resource, and the error says so
         raise CommandError(
             f"{error}\nThe resource was changed during the sync, so this plan was not written; run it again"
         ) from None

@@ -99,7 +99,7 @@ class World:
         return out.decode()
 
     async def guarded(self, document: Json, *flags: str, status: int = 0, duration: str = "5s") -> Json:
-        arguments = ("apply", "-f", "-", "--guard", duration, "-o", "json", *flags)
+        arguments = ("apply", "-f", "-", "--guard", duration, "--yes", "-o", "json", *flags)
         return dict(json.loads(await self.cli(*arguments, given=[document], status=status))["guard"])
 
     async def canary(self, *, status: int) -> str:
@@ -178,6 +178,31 @@ async def test_a_bad_change_is_undone_without_its_client_and_its_leader_and_a_ba
         world.failing.add("v2")
         assert "undone: calls" in await world.canary(status=3)
         await world.responders_become("v1")
+        await world.cli("undo", "--actor", "mesh-system:guard", "--yes", status=1)  # only rescues are left
+
+
+@pytest.mark.long
+async def test_a_script_that_loses_all_permissions_is_refused_or_rescued(tmp_path: Path) -> None:
+    folder = tmp_path / "mesh"
+    folder.mkdir()
+    allowed = policy("MeshTrafficPermission", "synced", rules=[{"default": {"allow": [ANYBODY]}}])
+    (folder / "permissions.yaml").write_text(yaml.safe_dump(allowed))
+    (folder / "timeout.yaml").write_text(yaml.safe_dump(timeout("t", "9s")))
+    async with running(tmp_path, 1, by_tags=False) as world:
+        await world.cli("sync", str(folder))
+        synced = (await world.cli("get", "meshtrafficpermission", "synced", "-o", "etag")).strip()
+        await world.cli("delete", "meshtrafficpermission", "all")
+        (folder / "permissions.yaml").unlink()
+        for command in (
+            ("sync", str(folder)),
+            ("delete", "meshtrafficpermission", "synced"),
+            ("undo", synced),
+        ):
+            await world.cli(*command, status=6)
+            await world.responders_become("v1", "v2")
+            await world.cli(*command, "--yes", "--guard", "20s", "--undo-security", status=3)
+            await world.responders_become("v1", "v2")
+        assert 'create MeshTrafficPermission "all"' in await world.cli("undo")
 
 
 @longer

@@ -161,8 +161,10 @@ async def a_subset_without_instances(world: World) -> None:
     file = world.file(route({"kind": "MeshServiceSubset", "name": "backend", "tags": {"version": "v1"}}))
     status, declined = await world.cli("apply", "-f", file, reply="n")
     assert status == 1 and "would find no endpoint" in declined and "Write it anyway?" in declined
+    status, refused = await world.cli("apply", "-f", file)
+    assert status == 6 and "would find no endpoint" in refused and "add --yes" in refused
     assert (await world.request("GET", "/meshes/default/meshhttproutes/split"))[0] == 404
-    status, written = await world.cli("apply", "-f", file)  # a script is not asked
+    status, written = await world.cli("apply", "-f", file, "--yes")
     assert status == 0 and "would find no endpoint" in written and "the values of version are v2" in written
     await world.statuses_become(service=503, tag=503)
     assert "Unresolved (v1)" in (await world.cli("get", "policies"))[1]

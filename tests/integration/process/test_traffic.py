@@ -229,11 +229,11 @@ async def envoy_does_what_plan_and_suggest_say(world: World) -> None:
     )
     planned = await world.cli("plan", "-f", "-", given=denial)
     assert "calls from edge to backend would be denied" in planned and "calls from web" not in planned
-    await world.cli("apply", "-f", "-", given=denial)
+    await world.cli("apply", "-f", "-", "--yes", given=denial)
     await world.statuses_become(edge=403, backend=200)
     suggested = await world.cli("suggest", "permissions")
     assert "traffic was observed for only" in suggested and "a compromised proxy can add" in suggested
-    await world.cli("delete", "meshtrafficpermission", "all")
+    await world.cli("delete", "meshtrafficpermission", "all", "--yes")
     await world.statuses_become(backend=403)
     await world.cli("apply", "-f", "-", given=suggested)
     await world.statuses_become(backend=200, db=200, edge=403)

@@ -1,26 +1,22 @@
-"""The check before a write: its warnings, and a question at a terminal if it would end calls (ADR 98)."""
+"""The check before a write: its warnings, and the user's consent if it would end calls (ADR 98, 214)."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 
-import click
-import msgspec
-
 from raftmesh.api.transactions import Operation, Plan, Result
-from raftmesh.cli.errors import CommandError
+from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.names import describe_key
-from raftmesh.cli.output import is_terminal, warn
+from raftmesh.cli.output import confirm_write, is_terminal, warn
 from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.plan import Sources, ended_call_warnings
 from raftmesh.cli.sync.ownership import OWNER
 from raftmesh.client.client import Client
 
-# How long the control plane may check calls. Somebody who can still say no would rather wait.
-CHECK_S, ASKING_CHECK_S = 2.0, 10.0
-
-yes_option = click.option("-y", "--yes", is_flag=True, help="do not ask before a write that would end calls")
+# How long the control plane may check calls: longer if the result decides whether to write.
+CHECK_S = 2.0
+DECIDING_CHECK_S = 10.0
 
 
 def check_write(
@@ -31,9 +27,9 @@ def check_write(
     yes: bool,
     linearizable: bool = False,
 ) -> Plan:
-    """Plan a write, print its warnings to standard error, and ask if it ends calls. Raises CommandError for a no."""
+    """Plan a write, print its warnings to standard error, and confirm it if it ends calls. Raises CommandError."""
     with locate_errors(operations):
-        check_s = ASKING_CHECK_S if _asks(yes) else CHECK_S
+        check_s = CHECK_S if yes else DECIDING_CHECK_S
         planned = client.plan(operations, proxies=False, linearizable=linearizable, check_s=check_s)
     for warning in (
         *_located(planned.results, sources),
@@ -48,9 +44,17 @@ def check_write(
 
 
 def confirm_ended_calls(planned: Plan, yes: bool) -> None:
-    """At a terminal, ask whether to write a plan that ends calls. Raises CommandError unless the reply is yes."""
-    if not planned.ended_calls_total or not _asks(yes):
+    """Return if a plan ends no calls, or the user accepts that.
+
+    An incomplete prediction refuses nothing: it is most likely during an outage, when the repair must get through.
+
+    Raises:
+        HarmfulWrite: There is no terminal, and no --yes.
+        CommandError: The user has declined.
+    """
+    if yes or not planned.ended_calls_total:
         return
+    _require_terminal()
     print("This change would make calls fail. Write it anyway? [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
         raise CommandError(
@@ -58,15 +62,19 @@ def confirm_ended_calls(planned: Plan, yes: bool) -> None:
         )
 
 
-def with_planned_warnings(written: Iterable[Result], planned: Plan) -> list[Result]:
-    """Return the results of a write that was not checked again, each with the warnings of its plan."""
-    warnings = {each.key: each.warnings for each in planned.results}
-    return [msgspec.structs.replace(each, warnings=warnings.get(each.key, each.warnings)) for each in written]
+def confirm_plan(planned: Plan, yes: bool) -> bool:
+    """Return whether to write, for a command that always asks. Raises HarmfulWrite as `confirm_ended_calls` does."""
+    if planned.ended_calls_total and not yes:
+        _require_terminal()
+    return confirm_write(yes)
 
 
-def _asks(yes: bool) -> bool:
-    """Whether somebody sees a question and can reply. If the documents come through a pipe, nobody can."""
-    return not yes and sys.stdin is not None and is_terminal(sys.stdin) and is_terminal(sys.stderr)
+def _require_terminal() -> None:
+    """Raise HarmfulWrite unless somebody sees a question and can reply. If documents are piped in, nobody can."""
+    if sys.stdin is None or not is_terminal(sys.stdin) or not is_terminal(sys.stderr):
+        raise HarmfulWrite(
+            "this change would make the calls above fail, so it was not written. If that is intended, add --yes"
+        )
 
 
 def _located(results: Iterable[Result], sources: Sources) -> Iterator[str]:

@@ -75,6 +75,25 @@ async def test_an_undo_reverts_creations_updates_and_deletions_in_one_commit(api
     assert (await api.call("POST", f"/guards/{guard_id}/abort")).status == 409
 
 
+@pytest.mark.parametrize("method", ["PUT", "DELETE", "POST"])
+async def test_each_route_starts_a_guard_whose_rescue_is_not_offered_for_undo(api: Api, method: str) -> None:
+    await api.mesh()
+    await apply(api, timeout("a", 1))
+    path = "/transactions" if method == "POST" else PATH + "a"
+    for refused in ("guard=soon", "guard=0s", "undoSecurity=true"):
+        assert (await api.call(method, f"{path}?{refused}", timeout("a", 9))).status == 400
+    guard = (await api.call(method, f"{path}?guard=10m", timeout("a", 9))).json["guard"]
+    assert guard["durationSeconds"] == 600 and await seconds_of(api, "a") != 1
+    await aborted(api, guard["id"])
+    assert await seconds_of(api, "a") == 1
+
+    rescue, change, earlier = (await api.get("/history/commits?automatic=false")).json["items"][:3]
+    assert [commit["undoable"] for commit in (rescue, change, earlier)] == [False, False, True]
+    assert "brings back" in (await api.get(f"/history/rollback?undo={rescue['index']}")).text
+    assert "brings back" in (await api.get(f"/history/rollback?to={change['index']}")).text
+    assert "brings back" not in (await api.get(f"/history/rollback?undo={earlier['index']}")).text
+
+
 @pytest.mark.parametrize("later", ["other content", "same content", "deletion"])
 async def test_a_later_change_of_one_resource_ends_the_guard(api: Api, later: str) -> None:
     await api.mesh()

@@ -1,0 +1,108 @@
+"""No command, route or method of the client writes resources without offering a guard (ADR 214).
+
+A new one fails here until it takes the shared options, or is listed with the reason why it needs none.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+from pathlib import Path
+
+import pytest
+
+import raftmesh.cli
+from cp.api.resources.guarding import GUARDING
+from cp.api.routing import Operation, all_routes
+from mesh.registry import KINDS
+from raftmesh.api.transactions import Plan
+from raftmesh.cli.errors import HarmfulWrite
+from raftmesh.cli.manual.commands import walk
+from raftmesh.cli.resources.writing.confirmation import confirm_ended_calls, confirm_plan
+from raftmesh.client.client import Client
+
+NO_RESOURCES = "it writes no resource that proxies use"
+CREDENTIALS = "credentials and revocations are never undone automatically"
+A_GUARD = "it starts or ends a guard itself"
+A_ROLLOUT = "a rollout waits for the proxies at each step, and goes back in steps"
+TWO_CLUSTERS = "it concerns another cluster, or a zone's identity or admission, which no undo can restore"
+NO_CALLS = "it requires a mesh without proxies, or only adds trust or access"
+HELD = "it releases changes whose source would write them again after an undo"
+
+UNGUARDED_COMMANDS = {
+    NO_RESOURCES: "get|describe|plan|export|status|doctor|top|tap|inspect|explain|suggest|history|diff|watch|gui"
+    "|backup|version|cp run|install rate-limits|mesh status|(config|cluster|encryption) .*",
+    CREDENTIALS: "login|logout|(generate|revoke|readmit) .*",
+    A_GUARD: "canary|guard .*",
+    A_ROLLOUT: "mesh (rollout .*|migrate-identity|rotate-ca|skip-proxies)",
+    TWO_CLUSTERS: "zone .*|migrate kuma",
+    NO_CALLS: "mesh (init|trust-zones)",
+    HELD: "confirm",
+}
+UNGUARDED_MODULES = {
+    TWO_CLUSTERS: "migration/.*|operations/zone(_join)?.py",
+    NO_CALLS: "identity/(init|commands).py",
+    "without --guard, one deletion is the same request as kumactl's": "resources/delete.py",
+    A_GUARD: "resources/writing/safeguards.py",
+}
+UNGUARDED_ROUTES = {
+    NO_RESOURCES: "/cluster/.*",
+    CREDENTIALS: "/tokens/.*|/login/.*|/logout|/meshes/{mesh}/revoked-instances.*",
+    A_GUARD: "/guards.*|/canaries",
+    A_ROLLOUT: "/meshes/{mesh}/rollout.*",
+    TWO_CLUSTERS: "/zone-name|/zone-links/.*|/global-link.*",
+    HELD: "/confirmations",
+}
+
+
+def unexplained(names: list[str], exceptions: dict[str, str]) -> list[str]:
+    for pattern in exceptions.values():
+        assert any(re.fullmatch(pattern, name) for name in names), f"{pattern} is no exception any more"
+    return [name for name in names if not re.fullmatch("|".join(exceptions.values()), name)]
+
+
+@pytest.mark.slow
+def test_every_command_that_connects_has_the_safeguards() -> None:
+    unguarded = []
+    for context in walk():
+        flags = {name for parameter in context.command.params for name in parameter.opts}
+        connects = flags & {"--context", "--config-file"} and not hasattr(context.command, "commands")
+        if connects and not flags >= {"--guard", "--undo-security", "--no-wait", "--yes"}:
+            unguarded.append(context.command_path.removeprefix("raftmesh "))
+    assert unexplained(unguarded, UNGUARDED_COMMANDS) == []
+
+
+def test_commands_write_only_through_the_safeguards() -> None:
+    root = Path(raftmesh.cli.__file__).parent
+    write = re.compile(
+        r'client(\(\))?\.(transact|apply|delete)\(|"(PUT|DELETE|/transactions)"|COMMIT_TRANSACTION'
+    )
+    writing = [str(path.relative_to(root)) for path in root.rglob("*.py") if write.search(path.read_text())]
+    assert unexplained(writing, UNGUARDED_MODULES) == []
+
+
+@pytest.mark.slow
+def test_every_route_that_writes_takes_a_guard() -> None:
+    unguarded = []
+    for route in all_routes():
+        of_kind = route.for_kind and route.for_kind(KINDS["MeshTimeout"])
+        operation = of_kind if isinstance(of_kind, Operation) else route.operation
+        if route.method != "GET" and not all(parameter in operation.parameters for parameter in GUARDING):
+            unguarded.append(route.template)
+    assert unexplained(unguarded, UNGUARDED_ROUTES) == []
+
+
+def test_every_method_of_the_client_that_writes_takes_a_guard() -> None:
+    methods = [inspect.signature(method) for _, method in inspect.getmembers(Client, inspect.isfunction)]
+    writing = [method for method in methods if method.return_annotation == "Written"]
+    assert writing
+    assert all({"guard_s", "undo_security"} <= set(method.parameters) for method in writing)
+
+
+def test_a_script_needs_yes_only_if_calls_are_known_to_end() -> None:
+    harmful = Plan(1, (), ended_calls_total=1)
+    for confirm in (confirm_ended_calls, confirm_plan):
+        with pytest.raises(HarmfulWrite, match="--yes"):
+            confirm(harmful, False)
+        confirm(harmful, True)
+        confirm(Plan(1, (), ended_calls_reason="the check did not finish"), False)
