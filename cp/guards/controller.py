@@ -166,7 +166,7 @@ class Guards:
         elif is_over and verdict.is_harmless:
             return await self._advance(view, guard_id, guard, watched)
         elif elapsed_s >= time_limit_s(guard) or (
-            is_over and guard.canary is None and not verdict.is_doubtful
+            is_over and guard.canary is None and not verdict.needs_more_calls
         ):
             return await self._give_up(view, guard_id, guard, watched, guard.message)
         if now - run.saved_at < min(limits.SAVE_S, guard.duration_s / 4):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from cp.observability.traffic.comparison import Margin
+
 # Each running guard asks all replicas for their traffic every few seconds. One user can have half of them.
 RUNNING_MAX = 32
 RUNNING_PER_AUTHOR_MAX = 16
@@ -18,10 +20,14 @@ INTERVAL_S_UNKNOWN = 5.0
 PLAN_BYTES_MAX = 512 << 10
 RESOURCES_MAX = 200
 # Beyond this many pairs of caller and service, a scope is widened; a baseline keeps the busiest.
-CALLS_MAX = 1_500
+CALLS_MAX = 1_000
+# A plan keeps the normal state of this many calls that are in an outage.
+OUTAGES_MAX = 100
 EVIDENCE_MAX = 10
 
 BASELINE_S = 300.0
+# If an outage began or ended in that time, the baseline is this long, or has only the last reports.
+SHORT_BASELINE_S = 60.0
 CHECK_S = 5.0
 PREPARE_CHECK_S = 0.5
 # How often the progress is written to the log, at least. A new leader repeats what was not.
@@ -32,23 +38,25 @@ EXTENSION_S_MIN = 60.0
 OVERDUE_S = 3_600.0
 
 # --- the verdict --------------------------------------------------------------------------
-# Fewer calls do not show that a change is harmless, and fewer failures do not show that it is harmful.
-CALLS_MIN = 10
-FAILURES_MIN = 3
-# Standard deviations. Thousands of comparisons must not find harm by chance.
-CONFIDENCE = 3.0
-# The share of failures must have risen by more than this, beyond doubt.
-FAILURE_MARGIN = 0.005
-# A rise by this much that may still be chance needs more calls.
-FAILURE_RISE_SUSPICIOUS = 0.05
-# The same with the application's own 4xx, whose share depends on what users ask for.
-CLIENT_ERROR_MARGIN = 0.25
-# A percentile is worse if it has grown by this factor, and by this many milliseconds.
-LATENCY_FACTOR = 1.5
-P50_MARGIN_MS, P95_MARGIN_MS = 25.0, 50.0
-# Calls have vanished if so many were expected, and at most this share of them was made. A pause may be this long.
-EXPECTED_MIN = 20
+# A call that was made less often than this does not keep a change from being verified.
+RARE_CALLS = 20
+# A call of which a larger share fails is in an outage.
+OUTAGE_SHARE = 0.5
+# The share of failures that is harmful in a call without a baseline.
+NEW_CALL_FAILURES = Margin(0.05, 0.15)
+# The mix of statuses drifts with what users ask for. Two versions get the same requests; two services may not.
+STATUS_MARGIN = Margin(0.05, 0.25)
+VERSION_STATUS_MARGIN = Margin(0.01, 0.2)
+MOVED_STATUS_MARGIN = Margin(0.1, 0.3)
+# Calls have vanished if at most this part of their rate is left. A pause may be this long.
 VANISHED_SHARE = 0.1
 PAUSE_S = 45.0
-# Refusals of clients without an identity count once this share of their successful calls is missing.
-LOCKED_OUT_SHARE = 0.25
+# Provoked refusals count once this part of the successes is lost. They must also have risen, so the level is laxer.
+LOCKOUT_MARGIN = Margin(0.1, 0.5)
+ALPHA_LOCKOUT = 0.01
+# And they must be numerous enough to explain this part of the loss.
+REPLACED_SHARE = 0.5
+# Rates drift, so the rate of a baseline has the weight of this many seconds, however long it was measured.
+RATE_WEIGHT_S = 120.0
+# The level for a change within a baseline. A false alarm only makes the baseline shorter.
+ALPHA_BASELINE = 0.02

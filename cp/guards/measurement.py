@@ -5,19 +5,32 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from statistics import fmean
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from cp.guards import limits
+from cp.guards.samples import Counted, choose_baseline, choose_rate, to_stored
 from cp.guards.scope import is_within
-from cp.guards.untrusted_clients import UntrustedClients, Watched, served_rates, without_failures
-from cp.guards.verdict import ANY_CALLER, HARM, Counted, Verdict, baseline_of, compare_calls, in_order
+from cp.guards.untrusted_clients import Refusal, UntrustedClients, is_refusal, served_rates, without_failures
+from cp.guards.verdict import ANY_CALLER, HARM, Verdict, compare_calls, in_order
 from cp.guards.versions import version_of
 from cp.observability.drains.counts import count_drained
-from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Query, Target, Values
+from cp.observability.traffic import comparison
+from cp.observability.traffic.comparison import Rate
+from cp.observability.traffic.edges import (
+    INBOUND,
+    PASSTHROUGH,
+    UNROUTED,
+    Edge,
+    Query,
+    Target,
+    Values,
+    added_up,
+)
 from cp.observability.traffic.failures import Reason, describe
 from cp.observability.traffic.joining import may_be_drained
 from cp.observability.traffic.limits import RECENT_S, STEP_S
@@ -32,8 +45,20 @@ from mesh.view import View
 from raftmesh.api.guards import Canary, Evidence, Sample
 
 _NAMELESS = {PASSTHROUGH: "addresses outside the mesh", UNROUTED: "paths without a route"}
-Part = tuple[Call, Values, float]
-"""A share of a call, and the seconds over which its rates are averaged."""
+
+
+class Part(NamedTuple):
+    """A share of a call: one port, zone or instance.
+
+    Attributes:
+        values: Its rates, without the `refusals`.
+        seconds: The time over which the rates are averaged.
+    """
+
+    call: Call
+    values: Values
+    refusals: Sequence[Refusal]
+    seconds: float
 
 
 class Period:
@@ -42,6 +67,7 @@ class Period:
     Attributes:
         calls: For a canary, the calls to all versions together.
         new, stable: For a canary, those to the new version and to the others, both under the name of the new one.
+        served: The successes of each caller that was let through, as `served_rates` names it.
     """
 
     def __init__(
@@ -56,28 +82,84 @@ class Period:
         self._summary, self._view, self._plan, self._canary = summary, view, plan, canary
         self._window_s = window_s
         self._scope = frozenset(plan.scope)
-        parts: list[Part] = []
-        new: list[Part] = []
-        stable: list[Part] = []
+        self._end = end
         watched = list(self._watched())
-        self._served = served_rates(watched)
-        untrusted = UntrustedClients(summary, dict(plan.served or ()), self._served, window_s)
-        for call, edge, counted in watched:
+        self._known = {call for call, _, _ in watched} | {call for call, _ in plan.baseline}
+        self._reported_s = self._reported_durations()
+        self.served = self._count_served(watched)
+        shortest_s = min(self._reported_s.values(), default=window_s)
+        untrusted = UntrustedClients(summary, dict(plan.served or ()), self.served, shortest_s)
+
+        parts: list[Part] = []
+        # By whether the version is the new one.
+        versions: dict[bool, list[Part]] = {True: [], False: []}
+        unfiltered: dict[bool, list[Part]] = {True: [], False: []}
+        for call, edge, values in watched:
             _, target = edge
-            values = counted if plan.served is None else untrusted.remove(call, edge, counted)
-            seconds = end - values.first_seen if 0 < end - values.first_seen < window_s else window_s
+            seconds = self._averaged_s(values)
             # A caller may report a closed stream before the other end reports that it has drained it.
             is_recent = end - max(values.errors_by, values.errors_resumed) < 2 * plan.interval_s
             undrained = _without_drained(values, expects_drain=is_recent and plan.drain_s is not None)
-            parts.append((call._replace(service=canary.service) if canary else call, undrained, seconds))
-            for is_new, share in self._by_version(call.mesh, target, values):
-                (new if is_new else stable).append(
-                    (call._replace(service=self._label), _without_drained(share), seconds)
-                )
-        self._known = {call for call, _, _ in parts} | {call for call, _ in plan.baseline}
-        self.calls, self.new, self.stable = map(_counted, (parts, new, stable))
+            whole = call._replace(service=canary.service) if canary else call
+            parts.append(Part(whole, *untrusted.split(call, edge, undrained), seconds))
+            for is_new, counted in self._by_version(call.mesh, target, values):
+                share = _without_drained(counted)
+                part = Part(call._replace(service=self._label), *untrusted.split(call, edge, share), seconds)
+                versions[is_new].append(part)
+                # A client that connects to an inbound directly can choose the version that refuses it.
+                share = without_failures(share, is_refusal) if target.kind == INBOUND else share
+                unfiltered[is_new].append(part._replace(values=share, refusals=()))
+        self.calls = self._count(parts)
+        self.new = self._count(versions[True])
+        self.stable = self._count(versions[False])
+        self._unfiltered_new = self._count(unfiltered[True])
+        self._unfiltered_stable = self._count(unfiltered[False])
 
-    def _watched(self) -> Iterator[Watched]:
+    def _averaged_s(self, values: Values) -> float:
+        """Return the time over which the rates of an edge are averaged."""
+        age_s = self._end - values.first_seen
+        return age_s if 0 < age_s < self._window_s else self._window_s
+
+    def _reported_durations(self) -> dict[tuple[str, str], float]:
+        """Return how much of the window the reports of each service cover. The last seconds are always missing."""
+        reporting = self._summary.reporting
+        # A new proxy has shorter reports. In doubt, rates are too low before the change and too high after it.
+        is_baseline = self._plan.served is None
+        durations = {}
+        for service, proxies in self._proxies(self._view.index).items():
+            observed = [reporting[proxy.key].observed_s for proxy in proxies if proxy.key in reporting]
+            if any(observed):
+                durations[service] = max(observed) if is_baseline else fmean(observed)
+        return durations
+
+    def _duration_s(self, call: Call, averaged_s: float) -> float:
+        """Return the time during which a call was counted."""
+        counter = call.service if call.caller == ANY_CALLER else call.caller
+        return min(averaged_s, self._reported_s.get((call.mesh, counter), averaged_s))
+
+    def _count_served(self, watched: Iterable[tuple[Call, Edge, Values]]) -> dict[Call, Rate]:
+        served: dict[Call, Rate] = {}
+        for call, edge, values in watched:
+            seconds = self._averaged_s(values)
+            for caller, rate in served_rates(call, edge, values):
+                events, duration_s = served.get(caller, Rate(0.0, 0.0))
+                served[caller] = Rate(
+                    events + rate * seconds, max(duration_s, self._duration_s(call, seconds))
+                )
+        return served
+
+    def _count(self, parts: Iterable[Part]) -> dict[Call, Counted]:
+        """Add up the ports, zones and instances of each call that was made."""
+        by_call: dict[Call, list[Part]] = defaultdict(list)
+        for part in parts:
+            if part.values.rate or part.refusals:
+                by_call[part.call].append(part)
+        return {
+            call: _sum(shares, self._duration_s(call, max(part.seconds for part in shares)))
+            for call, shares in by_call.items()
+        }
+
+    def _watched(self) -> Iterator[tuple[Call, Edge, Values]]:
         for (source, target), values in chain(self._summary.outbounds(), self._summary.inbounds()):
             caller = ANY_CALLER if target.kind == INBOUND else source.name
             call = Call(source.mesh, caller, _NAMELESS.get(target.kind, self._name(target)))
@@ -107,19 +189,26 @@ class Period:
         elif key == "version":
             yield from ((version == value, share) for version, share in values.versions.items() if version)
 
-    def baseline(self, recent: Period) -> tuple[tuple[Call, Sample], ...]:
-        """Return the busiest calls before a change. recent: the last seconds of this period."""
-        pairs = [
-            (call, baseline_of(counted, newer.get(call, Counted())))
-            for older, newer in ((self.calls, recent.calls), (self.stable, recent.stable))
-            for call, counted in older.items()
-        ]
-        return tuple(sorted(pairs, key=lambda pair: -pair[1].calls)[: limits.CALLS_MAX])
-
-    def served(self, recent: Period) -> tuple[tuple[Call, float], ...]:
-        """Return the callers that were served before a change, each with the lower rate of both periods."""
-        busiest = sorted(self._served.items(), key=lambda pair: -pair[1])[: 2 * limits.CALLS_MAX]
-        return tuple((call, round(min(rate, recent._served.get(call, 0.0)), 3)) for call, rate in busiest)
+    def as_baseline(self, *shorter: Period) -> GuardPlan:
+        """Return the plan with the busiest calls as its baseline. `shorter` are ever shorter ends of this period."""
+        periods = (self, *shorter)
+        windows = [period.calls | period.stable for period in periods]
+        busiest = sorted(windows[0], key=lambda call: -windows[0][call].sample.calls)[: limits.CALLS_MAX]
+        baselines = {
+            call: choose_baseline([window.get(call, Counted()).sample for window in windows])
+            for call in busiest
+        }
+        normal = [(call, baseline.normal) for call, baseline in baselines.items() if baseline.normal]
+        served = []
+        for call in sorted(self.served, key=self.served.__getitem__, reverse=True)[: 2 * limits.CALLS_MAX]:
+            rates = [period.served.get(call, Rate(0.0, period._window_s)) for period in periods]
+            served.append((call, round(choose_rate(rates), 3)))
+        return replace(
+            self._plan,
+            baseline=tuple((call, baseline.latest) for call, baseline in baselines.items()),
+            normal=tuple(normal[: limits.OUTAGES_MAX]),
+            served=tuple(served),
+        )
 
     def interval_s(self) -> float:
         """Return the longest interval at which a proxy at either end of the calls reports. Others may claim any."""
@@ -142,17 +231,32 @@ class Period:
             end: own for end, own in proxies.items() if not any(each.name in problems for each in own)
         }
         before = {call: sample for call, sample in self._plan.baseline if call.service != self._label}
-        whole = compare_calls(before, self.calls, self._observed_s(before, counting), pause_s)
+        whole = compare_calls(
+            before, self.calls, self._observed_s(before, counting), pause_s, normal=dict(self._plan.normal)
+        )
         if self._canary is None:
             return whole, gap
-        # The stable version is the better measure while it has calls: both meet the same clients and dependencies.
-        stable = {call: sample for call, sample in self._plan.baseline if call.service == self._label}
-        stable |= {
-            call: each.sample for call, each in self.stable.items() if each.sample.calls >= limits.CALLS_MIN
-        }
-        versions = compare_calls({call: stable[call] for call in self.new if call in stable}, self.new, {})
         harm = (each for each in whole.evidence if each.verdict in HARM)
-        return in_order((*map(_unless_broken, versions.evidence), *harm)), gap
+        return in_order((*self._compare_versions(self._canary), *harm)), gap
+
+    def _compare_versions(self, canary: Canary) -> Iterator[Evidence]:
+        """Compare the new version with the stable one: at the same time while that has calls, else before."""
+        # Both versions meet the same clients and dependencies, so even the 404s of a crawler must be alike.
+        stable = {
+            call: counted.sample
+            for call, counted in self._unfiltered_stable.items()
+            if call in self._unfiltered_new and counted.sample.calls >= limits.RARE_CALLS
+        }
+        concurrent = {call: self._unfiltered_new[call] for call in stable}
+        yield from compare_calls(stable, concurrent, {}, is_concurrent=True).evidence
+
+        baseline = dict(self._plan.baseline)
+        alone = {call: counted for call, counted in self.new.items() if call not in stable}
+        before = {
+            call: baseline.get(call) or baseline.get(call._replace(service=canary.service), Sample())
+            for call in alone
+        }
+        yield from compare_calls(before, alone, {}, normal=dict(self._plan.normal)).evidence
 
     def _proxies(self, since_index: int) -> dict[tuple[str, str], list[Resource]]:
         """The running Dataplanes at both ends of the calls, by mesh and service."""
@@ -228,12 +332,6 @@ async def drained_since(traffic: Traffic, plan: GuardPlan, start: float) -> int:
     )
 
 
-def _unless_broken(evidence: Evidence) -> Evidence:
-    """A new version that mostly fails is not verified, even if the stable one fails as well."""
-    is_broken = evidence.verdict == "ok" and 2 * evidence.after.failures > evidence.after.calls
-    return replace(evidence, verdict="doubtful") if is_broken else evidence
-
-
 def _named(problems: Mapping[str, str]) -> str:
     others = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
     return f"the proxy {min(problems)}{others} {problems[min(problems)]}" if problems else ""
@@ -262,41 +360,23 @@ async def with_baseline(traffic: Traffic, view: View, plan: GuardPlan, canary: C
 
     long = await period(limits.BASELINE_S)
     interval_s = await asyncio.to_thread(long.interval_s)
-    recent = await period(limits.REPORTS_MIN * interval_s)
-    return replace(plan, baseline=long.baseline(recent), served=long.served(recent), interval_s=interval_s)
+    windows_s = sorted({limits.SHORT_BASELINE_S, limits.REPORTS_MIN * interval_s}, reverse=True)
+    shorter = [await period(window_s) for window_s in windows_s]
+    return replace(await asyncio.to_thread(long.as_baseline, *shorter), interval_s=interval_s)
 
 
-def _counted(parts: Iterable[Part]) -> dict[Call, Counted]:
-    """Add up the ports, zones and instances of each call that was made."""
-    by_call: dict[Call, list[tuple[Values, float]]] = defaultdict(list)
-    for call, values, seconds in parts:
-        if values.rate:
-            by_call[call].append((values, seconds))
-    return {call: _sum(shares) for call, shares in by_call.items()}
-
-
-def _sum(shares: list[tuple[Values, float]]) -> Counted:
-    total = Values(0.0, 0.0)
-    for values, seconds in shares:
-        buckets = [rate * seconds for rate in values.buckets]
-        failures = [(failure, rate * seconds) for failure, rate in values.failures]
-        total.add(
-            Values(
-                0.0,
-                0.0,
-                values.rate * seconds,
-                values.error_rate * seconds,
-                buckets=buckets,
-                failures=failures,
-            )
-        )
-    calls, rate = max(1, round(total.rate)), total.rate / max(seconds for _, seconds in shares)
-    p50_ms, p95_ms = (
-        None if each is None else round(each, 1) for each in map(total.percentile_ms, (0.5, 0.95))
-    )
-    sample = Sample(
-        calls, min(calls, round(total.error_rate)), round(rate, 3), round(sum(total.buckets)), p50_ms, p95_ms
-    )
-    client_errors = sum(rate * seconds for values, seconds in shares for _, rate in values.client_errors())
-    sample = replace(sample, client_errors=min(calls - sample.failures, round(client_errors)))
-    return Counted(sample, total.buckets, describe(total.failures[0][0])[:200] if total.failures else "")
+def _sum(parts: Sequence[Part], duration_s: float) -> Counted:
+    counts = comparison.pool(comparison.Sample.from_values(part.values, part.seconds) for part in parts)
+    failures = [(failure, rate * part.seconds) for part in parts for failure, rate in part.values.failures]
+    refused = locked_out = 0.0
+    losses = []
+    for part in parts:
+        for failure, rate, loss in part.refusals:
+            refused += rate * part.seconds
+            if loss.is_worse or loss.is_suspicious:
+                locked_out += rate * part.seconds
+                losses.append(loss)
+                failures.append((failure, rate * part.seconds))
+    reason = describe(added_up(failures)[0][0])[:200] if failures else ""
+    sample = to_stored(counts._replace(duration_s=duration_s), refused)
+    return Counted(sample, reason, Rate(locked_out, duration_s), comparison.worst(losses))

@@ -1,18 +1,21 @@
-"""Removes the calls that anybody could make from a guard's evidence (ADR 160). Pure.
+"""Separates the refusals that clients can provoke from a guard's other evidence (ADR 160, ADR 202). Pure.
 
-An untrusted client can add calls that are refused, but cannot take away calls that succeed. So the refusals of clients
-without an identity only count once the successful calls of such clients are missing.
+A client can add calls that are refused, but cannot take away calls that succeed. So the refusals of clients without
+an identity, and those of a rate limit, only count once the successful calls of the same clients are missing.
 """
 
 from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from cp.guards import limits
+from cp.guards.samples import gained_rate, reference_rate
+from cp.observability.traffic.comparison import Difference, Rate, Sample, compare_rates, worst
 from cp.observability.traffic.edges import INBOUND, Edge, Values
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.summary import Summary
@@ -26,113 +29,125 @@ _REFUSALS = frozenset({
 })  # fmt: skip
 _ANONYMOUS = ""
 
-Watched = tuple[Call, Edge, Values]
+
+class Refusal(NamedTuple):
+    """Failures or statuses that clients may have provoked.
+
+    Attributes:
+        rate: Their number per second.
+        loss: The evidence that successful calls of the same clients are missing.
+    """
+
+    failure: Failure
+    rate: float
+    loss: Difference
 
 
-def served_rates(watched: Sequence[Watched]) -> dict[Call, float]:
-    """Return the successful calls per second. At an inbound, the caller is a SPIFFE ID, or "" without one."""
-    rates: dict[Call, float] = defaultdict(float)
-    for call, (_, target), values in watched:
-        shares = (values.callers or {_ANONYMOUS: values}) if target.kind == INBOUND else {call.caller: values}
-        for caller, share in shares.items():
-            unserved = share.error_rate + sum(rate for _, rate in share.client_errors())
-            if rate := remainder(share.rate, unserved):
-                rates[call._replace(caller=caller)] += rate
-    return rates
+def is_refusal(failure: Failure) -> bool:
+    """Return whether a client can provoke a failure at will."""
+    return failure.reason in _REFUSALS
 
 
-def remainder(rate: float, part: float) -> float:
-    """Return the difference of two rates, which is 0 if they differ only by rounding."""
-    return 0.0 if math.isclose(rate, part, rel_tol=1e-6) else max(rate - part, 0.0)
+def served_rates(call: Call, edge: Edge, values: Values) -> Iterator[tuple[Call, float]]:
+    """Yield each caller of an edge that was let through, with its successes per second.
+
+    At an inbound, the caller is a SPIFFE ID, or "" without one.
+    """
+    _, target = edge
+    shares = (values.callers or {_ANONYMOUS: values}) if target.kind == INBOUND else {call.caller: values}
+    for caller, share in shares.items():
+        refused = sum(rate for failure, rate in share.failures if is_refusal(failure))
+        rejected = sum(rate for _, rate in share.client_errors())
+        if _remainder(share.rate, refused + rejected):
+            yield call._replace(caller=caller), Sample.from_values(share, 1.0).successes
 
 
 class UntrustedClients:
-    """Tells the calls of untrusted clients from the others, by the `served_rates` before and after a change."""
+    """Tells provoked refusals from other outcomes.
+
+    Args:
+        before: The `served_rates` before a change.
+        after: The successes of the same callers since.
+        observed_s: The duration of the period for a caller that was not served in it.
+    """
 
     def __init__(
-        self, summary: Summary, before: Mapping[Call, float], after: Mapping[Call, float], window_s: float
+        self, summary: Summary, before: Mapping[Call, float], after: Mapping[Call, Rate], observed_s: float
     ) -> None:
         self._served = before.keys() | after.keys()
         self._served_callers = {(call.mesh, call.caller) for call in self._served}
-        self._locked_out = set(_missing_calls(before, after, window_s))
-        self._locked_out_callers = {(call.mesh, call.caller) for call in self._locked_out}
+        self._losses = dict(_losses(before, after, observed_s))
+        self._caller_losses: dict[tuple[str, str], list[Difference]] = defaultdict(list)
+        self._handshake_losses: dict[tuple[str, str], list[Difference]] = defaultdict(list)
         # Callers that report here count their failed handshakes themselves.
         reporting = {identity for values in summary.edges.values() for identity in values.identities}
-        self._locked_inbounds = {
-            (call.mesh, call.service)
-            for call in self._locked_out
-            if call.caller == _ANONYMOUS
-            or (call.caller.startswith("spiffe://") and call.caller not in reporting)
-        }
+        for call, loss in self._losses.items():
+            self._caller_losses[call.mesh, call.caller].append(loss)
+            if call.caller == _ANONYMOUS or (_is_identity(call.caller) and call.caller not in reporting):
+                self._handshake_losses[call.mesh, call.service].append(loss)
         # A gateway passes on the requests of anybody under its own identity.
         self._public = {_ANONYMOUS}
         for (source, _), values in summary.edges.items():
             if source.kind == "Gateway":
                 self._public.update(values.identities)
 
-    def remove(self, call: Call, edge: Edge, values: Values) -> Values:
-        """Return the calls of an edge without those of untrusted clients."""
+    def split(self, call: Call, edge: Edge, values: Values) -> tuple[Values, list[Refusal]]:
+        """Return the calls of an edge, or of a share of it, without the provoked refusals; and these refusals."""
+        refusals = []
+        candidates = [(failure, rate) for failure, rate in values.failures if is_refusal(failure)]
+        for failure, rate in (*candidates, *values.suspects):
+            if failure.reason == Reason.RATE_LIMITED or self._is_untrusted(call, edge, failure.peer):
+                refusals.append(Refusal(failure, rate, self._loss(call, edge, failure.peer)))
+        removed = {refusal.failure for refusal in refusals}
+        kept = without_failures(values, removed.__contains__)
+        kept = replace(
+            kept,
+            rate=_remainder(kept.rate, sum(rate for suspect, rate in values.suspects if suspect in removed)),
+            suspects=[(suspect, rate) for suspect, rate in values.suspects if suspect not in removed],
+        )
+        return kept, refusals
+
+    def _is_untrusted(self, call: Call, edge: Edge, peer: str) -> bool:
         source, target = edge
-        caller = call.mesh, call.caller
-        if target.kind == INBOUND:
-            return _without_untrusted(values, lambda failure: self._is_untrusted(call, failure.peer))
-        if caller not in self._served_callers:
-            return Values(values.first_seen, values.last_seen)
-        if source.kind == "Gateway" and caller not in self._locked_out_callers:
-            return _without_untrusted(values, lambda failure: True)
-        return values
+        if target.kind != INBOUND:
+            return source.kind == "Gateway" or (call.mesh, call.caller) not in self._served_callers
+        return (
+            not _is_identity(peer) or peer in self._public or call._replace(caller=peer) not in self._served
+        )
 
-    def _is_untrusted(self, call: Call, peer: str) -> bool:
-        # After a failed handshake, the peer is an IP address.
-        own = call._replace(caller=peer if peer.startswith("spiffe://") else _ANONYMOUS)
-        if own.caller not in self._public:
-            return own not in self._served
-        if peer != own.caller:
-            # It may also be a client of another zone whose certificate is no longer accepted.
-            return (call.mesh, call.service) not in self._locked_inbounds
-        return own not in self._locked_out
+    def _loss(self, call: Call, edge: Edge, peer: str) -> Difference:
+        _, target = edge
+        if target.kind != INBOUND:
+            if call in self._losses:
+                return self._losses[call]
+            # Requests without a route, and failed handshakes, may have been meant for any destination.
+            return worst(self._caller_losses.get((call.mesh, call.caller), ()))
+        if peer == _ANONYMOUS or _is_identity(peer):
+            return self._losses.get(call._replace(caller=peer), Difference())
+        # After a failed handshake, the peer is an IP address. It may be a client of another zone.
+        return worst(self._handshake_losses.get((call.mesh, call.service), ()))
 
 
-def _missing_calls(
-    before: Mapping[Call, float], after: Mapping[Call, float], window_s: float
-) -> Iterator[Call]:
-    """Yield the calls that succeed far less often than before, by more than chance explains."""
+def _is_identity(peer: str) -> bool:
+    return peer.startswith("spiffe://")
+
+
+def _losses(
+    before: Mapping[Call, float], after: Mapping[Call, Rate], observed_s: float
+) -> Iterator[tuple[Call, Difference]]:
+    """Compare the rate of each caller's successes with that before."""
     # A route or a canary may have moved a caller's requests to another service.
     moved: dict[tuple[str, str], float] = defaultdict(float)
-    for call, rate in after.items():
+    for call, successes in after.items():
         if call.caller != _ANONYMOUS:
-            moved[call.mesh, call.caller] += max(rate - before.get(call, 0.0), 0.0)
-    for call, rate in before.items():
-        expected = rate * window_s
-        missing = expected - (after.get(call, 0.0) + moved[call.mesh, call.caller]) * window_s
-        if missing > max(expected * limits.LOCKED_OUT_SHARE, limits.CONFIDENCE * math.sqrt(expected)):
-            yield call
-
-
-def _without_untrusted(values: Values, is_untrusted: Callable[[Failure], bool]) -> Values:
-    """Remove the refusals and the 4xx responses that untrusted clients got."""
-    kept = _without_refusals(values, is_untrusted)
-    client_errors = [share for share in values.client_errors() if is_untrusted(share[0])]
-    # The shares of instances do not name their peers, so they keep the reasons that the total has kept.
-    reasons = {failure.reason for failure, _ in kept.failures}
-
-    def of_parts(parts: Mapping[str, Values]) -> dict[str, Values]:
-        return {
-            name: _without_refusals(part, lambda failure: failure.reason not in reasons)
-            for name, part in parts.items()
-        }
-
-    return replace(
-        kept,
-        rate=remainder(kept.rate, sum(rate for _, rate in client_errors)),
-        suspects=[share for share in values.suspects if share not in client_errors],
-        instances=of_parts(values.instances),
-        versions=of_parts(values.versions),
-    )
-
-
-def _without_refusals(values: Values, is_untrusted: Callable[[Failure], bool]) -> Values:
-    return without_failures(values, lambda failure: failure.reason in _REFUSALS and is_untrusted(failure))
+            moved[call.mesh, call.caller] += gained_rate(successes, before.get(call, 0.0))
+    for call, usual_rate in before.items():
+        events, duration_s = after.get(call, Rate(0.0, observed_s))
+        now = Rate(events + moved[call.mesh, call.caller] * duration_s, duration_s)
+        yield (
+            call,
+            compare_rates(now, reference_rate(usual_rate), limits.LOCKOUT_MARGIN, limits.ALPHA_LOCKOUT),
+        )
 
 
 def without_failures(values: Values, is_removed: Callable[[Failure], bool]) -> Values:
@@ -142,7 +157,12 @@ def without_failures(values: Values, is_removed: Callable[[Failure], bool]) -> V
         return values
     return replace(
         values,
-        rate=remainder(values.rate, removed),
-        error_rate=remainder(values.error_rate, removed),
+        rate=_remainder(values.rate, removed),
+        error_rate=_remainder(values.error_rate, removed),
         failures=[(failure, rate) for failure, rate in values.failures if not is_removed(failure)],
     )
+
+
+def _remainder(rate: float, part: float) -> float:
+    """Return the difference of two rates, which is 0 if they differ only by rounding."""
+    return 0.0 if math.isclose(rate, part, rel_tol=1e-6) else max(rate - part, 0.0)

@@ -1,12 +1,11 @@
-"""Compares calls before and after a change. Pure.
+"""Decides whether a change is harmful, from the comparisons of its calls (ADR 202). Pure.
 
-A call is worse only if chance cannot explain the difference, and it is fine only if there are enough calls to tell.
 Each call is compared with itself, so earlier errors do not count, and a busy call cannot hide a rare one.
+The statistics are those of cp/observability/traffic/comparison.py.
 """
 
 from __future__ import annotations
 
-import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, get_args
@@ -14,8 +13,12 @@ from typing import NamedTuple, get_args
 from msgspec.structs import replace
 
 from cp.guards import limits
+from cp.guards.samples import Counted, gained_rate, reference_rate, to_counts, to_stored
 from cp.observability.drains.counts import format_drained
+from cp.observability.traffic import comparison
+from cp.observability.traffic.comparison import ALPHA, Difference, Margin, Proportion, Rate
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
+from mesh.formats.durations import format_latency
 from mesh.records.guards import Call
 from raftmesh.api.guards import Evidence, Finding, Sample
 
@@ -23,20 +26,22 @@ ANY_CALLER = "*"
 """The caller of what the proxies of a service received, also from other zones and from outside the mesh."""
 HARM = ("errors", "latency", "vanished")
 _ORDER = get_args(Finding)
-# A call that is new may fail this often, if its caller made no others.
-_UNKNOWN_SHARE = 0.05
+_STATUS_WORDING = {
+    comparison.REDIRECTED: "were redirected",
+    comparison.REJECTED: "got a 4xx status from the application",
+    comparison.UNANSWERED: "ended without a complete response",
+}
 
 
-class Counted(NamedTuple):
-    """buckets: the number of requests up to each of LATENCY_BOUNDS_MS, then beyond. reason: of most failures."""
+class Assessment(NamedTuple):
+    """The finding for one call, and its explanation as a clause."""
 
-    sample: Sample = Sample()
-    buckets: Sequence[float] = ()
-    reason: str = ""
+    finding: Finding
+    detail: str = ""
 
 
 class Verdict(NamedTuple):
-    """The result of a comparison.
+    """The result of comparing all calls of a guard.
 
     Attributes:
         evidence: Worst first.
@@ -53,13 +58,21 @@ class Verdict(NamedTuple):
 
     @property
     def is_harmless(self) -> bool:
-        """Whether a call is as good as before, and none seems worse."""
-        return bool(self.evidence) and self.evidence[0].verdict == "ok"
+        """Whether most of the traffic is as good as before, and no call seems worse."""
+        if not self.evidence or self.evidence[0].verdict != "ok":
+            return False
+        unverified = sum(found.after.calls for found in self._unverified())
+        return unverified <= sum(
+            found.after.calls for found in _count_once(self.evidence) if found.verdict == "ok"
+        )
 
     @property
-    def is_doubtful(self) -> bool:
-        """Whether a call seems worse, but more calls are needed to tell."""
-        return bool(self.evidence) and self.evidence[0].verdict == "doubtful"
+    def needs_more_calls(self) -> bool:
+        """Whether watching for longer may still lead to a decision."""
+        if self.is_harmful or self.is_harmless:
+            return False
+        has_both_samples = any(found.before.calls and found.after.calls for found in self.evidence)
+        return has_both_samples or any(found.verdict == "doubtful" for found in self.evidence)
 
     @property
     def message(self) -> str:
@@ -69,24 +82,29 @@ class Verdict(NamedTuple):
         others = self._comparison() if self.evidence else "no other affected call has ended"
         return f"a drain closed {format_drained(self.drained)}; {others}"
 
+    def _unverified(self) -> list[Evidence]:
+        """Return the calls that are inconclusive for another reason than that they are rare."""
+        inconclusive = (found for found in _count_once(self.evidence) if found.verdict == "too-few")
+        return [found for found in inconclusive if found.after.calls >= limits.RARE_CALLS]
+
     def _comparison(self) -> str:
         if not self.evidence:
             return "no affected call was made"
         if not self.is_harmless:
-            return describe(self.evidence[0])
-        good = [each for each in self.evidence if each.verdict == "ok"]
-        counted = [each for each in good if each.caller != ANY_CALLER] or good
-        calls, failures = (
-            sum(each.after.calls for each in counted),
-            sum(each.after.failures for each in counted),
-        )
-        rare = [each for each in self.evidence if each.verdict == "too-few" and each.caller != ANY_CALLER]
-        note = (
-            f"; too few to tell: {_named(rare[0])}" + f" and {len(rare) - 1} more" * (len(rare) > 1)
-            if rare
-            else ""
-        )
-        return f"errors and latency did not get worse in {calls} calls, of which {failures} failed{note}"
+            decisive = self._unverified()[0] if self.evidence[0].verdict == "ok" else self.evidence[0]
+            return f"{_named(decisive)}: {decisive.detail}"
+        good = _count_once([found for found in self.evidence if found.verdict == "ok"])
+        calls = sum(found.after.calls for found in good)
+        failures = sum(found.after.failures for found in good)
+        message = f"errors and latency did not get worse in {calls} calls, of which {failures} failed"
+        others = [
+            found for found in self.evidence if found.verdict == "too-few" and found.caller != ANY_CALLER
+        ]
+        if others:
+            message += f"; not verified: {_named(others[0])}"
+        if len(others) > 1:
+            message += f" and {len(others) - 1} more"
+        return message
 
 
 def in_order(evidence: Iterable[Evidence]) -> Verdict:
@@ -98,81 +116,9 @@ def in_order(evidence: Iterable[Evidence]) -> Verdict:
     return Verdict(tuple(sorted(evidence, key=rank)))
 
 
-def compare_calls(
-    before: Mapping[Call, Sample],
-    after: Mapping[Call, Counted],
-    observed_s: Mapping[Call, float],
-    pause_s: float = limits.PAUSE_S,
-) -> Verdict:
-    """Compare each call.
-
-    Args:
-        observed_s: For how long the proxies that count a call have reported since the change. A call that is not in it
-            cannot be found to have vanished.
-        pause_s: For how long calls may pause before they have vanished.
-    """
-    by_caller: dict[tuple[str, str], list[Sample]] = defaultdict(list)
-    for call, sample in before.items():
-        by_caller[call.mesh, call.caller].append(sample)
-    gained: dict[tuple[str, str], float] = defaultdict(float)
-    for call, counted in after.items():
-        usual = before[call].rate * observed_s.get(call, 0.0) if call in before else 0.0
-        gained[call.mesh, call.caller] += max(0.0, counted.sample.calls - usual - 3 * math.sqrt(usual))
-    evidence = []
-    for call in sorted(before.keys() | after.keys()):
-        counted, caller = after.get(call, Counted()), (call.mesh, call.caller)
-        # A route may have moved calls here from another destination.
-        usual_sample = before.get(call) or _pooled(by_caller[caller] if call.caller != ANY_CALLER else ())
-        finding = compare(usual_sample, counted)
-        expected = _success_rate(before[call]) * observed_s.get(call, 0.0) if call in before else 0.0
-        is_gone = counted.sample.calls <= expected * limits.VANISHED_SHARE and gained[caller] < expected / 2
-        if finding not in HARM and is_gone and expected >= limits.CALLS_MIN / 2:
-            is_certain = expected >= limits.EXPECTED_MIN and observed_s[call] >= pause_s
-            finding = "vanished" if is_certain else "doubtful"
-        evidence.append(Evidence(*call, finding, usual_sample, counted.sample, counted.reason))
-    return in_order(evidence)
-
-
-def compare(before: Sample, after: Counted) -> Finding:
-    """Return what the errors and the latency of one call show."""
-    now = after.sample
-    if _fails_more(before, now) or _succeeds_less(before, now, limits.CONFIDENCE):
-        return "errors"
-    if _is_slower(before, after, limits.CONFIDENCE):
-        return "latency"
-    usual = _usual_share(before) if before.failures else 0.0
-    seems_worse = _succeeds_less(before, now, 0.0) or _is_slower(before, after, 1.0)
-    if _share(now) > usual + limits.FAILURE_RISE_SUSPICIOUS or seems_worse:
-        return "doubtful"
-    return "ok" if now.calls >= limits.CALLS_MIN else "too-few"
-
-
-def baseline_of(long: Counted, recent: Counted) -> Sample:
-    """Return how a call did just before a change: in the last seconds if they differ, else in the last minutes."""
-    differs = compare(long.sample, recent) in HARM or (
-        recent.sample.calls >= limits.CALLS_MIN and compare(recent.sample, long) in HARM
-    )
-    chosen = recent.sample if differs else long.sample
-    return replace(chosen, rate=min(long.sample.rate, recent.sample.rate))
-
-
-def describe(evidence: Evidence) -> str:
-    """Return what a comparison shows, as a clause."""
-    before, after, named = evidence.before, evidence.after, _named(evidence)
-    if evidence.verdict == "too-few":
-        return f"{named}: only {after.calls} were made, and {limits.CALLS_MIN} are needed"
-    if after.client_errors > after.failures and _succeeds_less(before, after, 0.0):
-        shares = (f"{each.client_errors / each.calls:.1%} of {each.calls}" for each in (after, before))
-        return "{}: {} got a 4xx status from the application, against {}".format(named, *shares)
-    if evidence.verdict == "errors" or (
-        evidence.verdict == "doubtful" and _share(after) > limits.FAILURE_RISE_SUSPICIOUS
-    ):
-        usual = f"{_share(before):.1%} of {before.calls}" if before.calls else "no calls"
-        reason = evidence.reason and f" ({evidence.reason})"
-        return f"{named}: {_share(after):.1%} of {after.calls} failed, against {usual}{reason}"
-    if evidence.verdict == "vanished" or (evidence.verdict == "doubtful" and after.rate < before.rate / 2):
-        return f"{named} have stopped: {after.rate:.1f} per second, against {before.rate:.1f}"
-    return f"{named}: p50 and p95 are {_latencies(after)}, against {_latencies(before)}"
+def _count_once(evidence: Sequence[Evidence]) -> Sequence[Evidence]:
+    """Return the callers' evidence, or without any the destinations': both ends count the same calls."""
+    return [found for found in evidence if found.caller != ANY_CALLER] or evidence
 
 
 def _named(evidence: Evidence) -> str:
@@ -180,73 +126,231 @@ def _named(evidence: Evidence) -> str:
     return f"calls{caller} to {evidence.service}"
 
 
-def _latencies(sample: Sample) -> str:
-    return f"{sample.p50_ms or 0:.0f} and {sample.p95_ms or 0:.0f} ms"
+# --- all calls of a guard -----------------------------------------------------------------
 
 
-def _share(sample: Sample) -> float:
-    return sample.failures / sample.calls if sample.calls else 0.0
+def compare_calls(
+    before: Mapping[Call, Sample],
+    after: Mapping[Call, Counted],
+    observed_s: Mapping[Call, float],
+    pause_s: float = limits.PAUSE_S,
+    *,
+    normal: Mapping[Call, Sample] | None = None,
+    is_concurrent: bool = False,
+) -> Verdict:
+    """Compare each call.
+
+    Args:
+        observed_s: For how long the proxies that count a call have reported since the change. A call that is not in it
+            cannot be found to have vanished.
+        pause_s: For how long calls may pause before they have vanished.
+        normal: The `Baseline.normal` of the calls that were in an outage at the time of the change.
+        is_concurrent: Whether `before` has the calls to another version at the same time.
+    """
+    calls = sorted(before.keys() | after.keys())
+    substitutes = _substitute_baselines(before)
+    gained = _gained_rates(before, after)
+    evidence = []
+    for call in calls:
+        counted = after.get(call, Counted())
+        caller = call.mesh, call.caller
+        baseline = before.get(call) or substitutes.get(caller, Sample())
+        if is_concurrent:
+            margin = limits.VERSION_STATUS_MARGIN
+        elif call in before:
+            margin = limits.STATUS_MARGIN
+            counted = counted._replace(sample=_without_added_statuses(baseline, counted.sample))
+        else:
+            margin = limits.MOVED_STATUS_MARGIN
+        found = [assess(baseline, counted, len(calls), margin)]
+        if call in observed_s:
+            made = Rate(counted.sample.calls + gained[caller] * observed_s[call], observed_s[call])
+            found += _assess_rate(baseline, made, pause_s, len(calls))
+        finding, detail = min(found, key=lambda assessment: _ORDER.index(assessment.finding))
+        if finding == "ok" and normal and call in normal:
+            finding, detail = _assess_recovery(normal[call], counted)
+        evidence.append(Evidence(*call, finding, baseline, counted.sample, counted.reason, detail))
+    return in_order(evidence)
+
+
+def _without_added_statuses(before: Sample, after: Sample) -> Sample:
+    """Remove statuses that came on top of the usual successes, as when a service passes on a crawler's requests."""
+    now = to_counts(after)
+    added_rate = gained_rate(Rate(now.calls, now.duration_s), before.rate)
+    is_steady = abs(_success_rate(after) - _success_rate(before)) < added_rate * limits.REPLACED_SHARE
+    # However many requests are added, an endless redirect leaves no successes.
+    has_successes = _success_rate(after) > _success_rate(before) * (1 - limits.LOCKOUT_MARGIN.harmful) > 0
+    if not (is_steady and has_successes):
+        return after
+    added = sum(now.statuses.values())
+    return to_stored(now._replace(calls=now.calls - added, statuses={}), after.refused + added)
 
 
 def _success_rate(sample: Sample) -> float:
-    """Only successful calls can be missed, or a port scan that ends would look like an outage."""
-    return sample.rate * (1 - (sample.failures + sample.client_errors) / max(sample.calls, 1))
+    return sample.rate * Proportion(to_counts(sample).successes, sample.calls).share
 
 
-def _pooled(samples: Sequence[Sample]) -> Sample:
-    """The errors of several calls together, the latency of the slowest, and the highest share of 4xx."""
-    slowest = max(samples, key=lambda each: each.p95_ms or 0.0, default=Sample())
-    calls, failures = sum(each.calls for each in samples), sum(each.failures for each in samples)
-    share = max((each.client_errors / each.calls for each in samples if each.calls), default=0.0)
-    return replace(slowest, calls=calls, failures=failures, rate=0.0, client_errors=round(share * calls))
+def _substitute_baselines(before: Mapping[Call, Sample]) -> dict[tuple[str, str], Sample]:
+    """Return a baseline for each caller's new calls, which a route may have moved from any of its destinations."""
+    by_caller: dict[tuple[str, str], list[Sample]] = defaultdict(list)
+    for call, sample in before.items():
+        if call.caller != ANY_CALLER:
+            by_caller[call.mesh, call.caller].append(sample)
+    substitutes = {}
+    for caller, samples in by_caller.items():
+        slowest = max(samples, key=lambda sample: sample.p95_ms or 0.0)
+        pooled = comparison.pool(map(to_counts, samples))._replace(buckets=to_counts(slowest).buckets)
+        substitutes[caller] = replace(to_stored(pooled, sum(sample.refused for sample in samples)), rate=0.0)
+    return substitutes
 
 
-def _usual_share(before: Sample) -> float:
-    """The highest share of failures that chance could have hidden in a sample."""
-    if not before.calls:
-        return _UNKNOWN_SHARE
-    return _bound(before.failures, before.calls, 2.0 if before.failures else 1.5)
+def _gained_rates(
+    before: Mapping[Call, Sample], after: Mapping[Call, Counted]
+) -> dict[tuple[str, str], float]:
+    """Return the calls per second that a route may have moved between the destinations of each caller."""
+    gained: dict[tuple[str, str], float] = defaultdict(float)
+    for call, counted in after.items():
+        now = Rate(counted.sample.calls, to_counts(counted.sample).duration_s)
+        gained[call.mesh, call.caller] += gained_rate(now, before.get(call, Sample()).rate)
+    return gained
 
 
-def _fails_more(before: Sample, after: Sample) -> bool:
-    at_least = _bound(after.failures, after.calls, -limits.CONFIDENCE)
-    return after.failures >= limits.FAILURES_MIN and at_least > _usual_share(before) + limits.FAILURE_MARGIN
+def _assess_rate(before: Sample, made: Rate, pause_s: float, comparisons: int) -> list[Assessment]:
+    """Return an assessment if calls seem to have stopped."""
+    # Only successful calls can be missed, or a port scan that ends would look like an outage.
+    usual = reference_rate(_success_rate(before))
+    drop = comparison.compare_rates(made, usual, alpha=ALPHA / comparisons)
+    if not (_has_stopped(drop) and _is_doubtful(drop, comparisons)):
+        return []
+    detail = f"they have stopped, with {drop.observed:.1f} per second against {drop.reference:.1f}"
+    return [Assessment("vanished" if drop.is_worse and made.duration_s >= pause_s else "doubtful", detail)]
 
 
-def _succeeds_less(before: Sample, after: Sample, confidence: float) -> bool:
-    """Whether far more calls get a 4xx, as after a wrong rewrite. They are not worse than the failures they replace."""
-    if not before.calls or after.client_errors < limits.FAILURES_MIN:
-        return False
-    usual = _bound(before.client_errors + before.failures, before.calls, 1.0)
-    at_least = _bound(after.client_errors + after.failures, after.calls, -confidence)
-    return at_least > usual + limits.CLIENT_ERROR_MARGIN
+def _has_stopped(rates: Difference) -> bool:
+    return rates.observed <= rates.reference * limits.VANISHED_SHARE
 
 
-def _is_slower(before: Sample, after: Counted, confidence: float) -> bool:
-    """Whether more requests than a percentile allows take clearly longer than that percentile did."""
-    percentiles = ((before.p50_ms, 0.5, limits.P50_MARGIN_MS), (before.p95_ms, 0.05, limits.P95_MARGIN_MS))
-    for usual_ms, beyond, margin_ms in percentiles:
-        if usual_ms is None or before.timed * beyond < 2:
-            continue
-        slow = _slower_than(after.buckets, max(usual_ms * limits.LATENCY_FACTOR, usual_ms + margin_ms))
-        allowed = _bound(beyond * before.timed, before.timed, 1.0)
-        if slow >= limits.FAILURES_MIN and _bound(slow, sum(after.buckets), -confidence) > allowed:
-            return True
-    return False
+def _assess_recovery(normal: Sample, after: Counted) -> Assessment:
+    finding, detail = assess(normal, after)
+    if finding not in (*HARM, "doubtful"):
+        return Assessment("ok")
+    return Assessment("too-few", f"they got worse before the change, and have not recovered: {detail}")
 
 
-def _slower_than(buckets: Sequence[float], limit_ms: float) -> float:
-    lower_bounds, upper_bounds = (0.0, *LATENCY_BOUNDS_MS), (*LATENCY_BOUNDS_MS, 2 * LATENCY_BOUNDS_MS[-1])
-    return sum(
-        count * min(1.0, max(0.0, (upper - limit_ms) / (upper - lower)))
-        for count, lower, upper in zip(buckets, lower_bounds, upper_bounds, strict=False)
+# --- one call -----------------------------------------------------------------------------
+
+
+def assess(
+    before: Sample, after: Counted, comparisons: int = 1, status_margin: Margin = limits.STATUS_MARGIN
+) -> Assessment:
+    """Compare one call with its baseline.
+
+    Args:
+        comparisons: The number of calls that are compared, for the Bonferroni correction.
+    """
+    alpha = ALPHA / comparisons
+    now = to_counts(after.sample)
+    tests = _test_outcomes(before, after, status_margin, alpha)
+    latency = _test_latency(before, after.sample, alpha)
+    lockout = _test_lockout(before, after, alpha)
+    for difference, harm in (*tests, lockout, latency):
+        if difference.is_worse:
+            return harm
+    for difference, harm in (*tests, lockout, latency):
+        if _is_doubtful(difference, comparisons):
+            return Assessment("doubtful", harm.detail)
+    if not before.calls and not before.refused:
+        return Assessment("too-few", "none was counted before the change, so there is no baseline")
+    if now.failed.share > limits.OUTAGE_SHARE:
+        # Calls that fail anyway would not show the harm of a change. A rare call that has begun to fail may.
+        has_begun = before.calls and not before.failures and now.failures > 1
+        detail = (
+            f"{_format(now.failed)} failed{_format_reason(after)}, so the effect of the change is unknown"
+        )
+        return Assessment("doubtful" if has_begun else "too-few", detail)
+    if all(difference.is_no_worse for difference, _ in (*tests, latency)):
+        return Assessment("ok")
+    return Assessment("too-few", f"{after.sample.calls} calls, against {before.calls}, are too few to tell")
+
+
+_Test = tuple[Difference, Assessment]
+"""The result of a test, and the assessment that applies if it is "worse"."""
+
+
+def _is_doubtful(difference: Difference, comparisons: int) -> bool:
+    return difference.p_value < comparison.ALPHA_SUSPICIOUS / comparisons
+
+
+def _test_outcomes(before: Sample, after: Counted, status_margin: Margin, alpha: float) -> list[_Test]:
+    now = to_counts(after.sample)
+    usual = to_counts(before)
+    if before.calls:
+        failures = comparison.compare_proportions(now.failed, usual.failed, alpha=alpha)
+    else:
+        failures = comparison.compare_with_limit(now.failed, limits.NEW_CALL_FAILURES, alpha)
+        # If all calls were refused, no status is worse than that.
+        usual = comparison.Sample(calls=before.refused, failures=before.refused)
+    failed = (
+        f"{_format(now.failed)} failed, against {_format(to_counts(before).failed)}{_format_reason(after)}"
     )
+    statuses = comparison.compare_statuses(now, usual, status_margin, alpha)
+    wording = _STATUS_WORDING.get(statuses.subject, f"got the gRPC status {statuses.subject}")
+    changed = (
+        f"{statuses.observed:.1%} of {now.calls} {wording}, against {statuses.reference:.1%} of {usual.calls}"
+    )
+    return [(failures, Assessment("errors", failed)), (statuses, Assessment("errors", changed))]
 
 
-def _bound(hits: float, trials: float, deviations: float) -> float:
-    """An end of Wilson's score interval of a share: the upper one, or for negative deviations the lower one."""
-    if trials <= 0:
-        return 0.0
-    share, weight = min(hits / trials, 1.0), deviations**2 / trials
-    spread = deviations * math.sqrt(share * (1 - share) / trials + weight / (4 * trials))
-    return (share + weight / 2 + spread) / (1 + weight)
+def _test_lockout(before: Sample, after: Counted, alpha: float) -> _Test:
+    """Test whether refusals have taken the place of successes: the former have risen, and the latter are missing."""
+    missing_rate = after.loss.reference - after.loss.observed
+    if after.locked_out.per_second < missing_rate * limits.REPLACED_SHARE and not _has_stopped(after.loss):
+        # Fewer users have come, so the usual refusals are a larger share.
+        return comparison.NOT_APPLICABLE, Assessment("ok")
+    now = Proportion(after.locked_out.events, after.sample.calls + after.locked_out.events)
+    usual = Proportion(before.refused, before.calls + before.refused)
+    rise = comparison.compare_proportions(now, usual, limits.STATUS_MARGIN, alpha)
+    detail = (
+        f"{_format(now)} were turned away, against {_format(usual)}{_format_reason(after)}, and "
+        f"{after.loss.observed:.1f} per second succeeded, against {after.loss.reference:.1f}"
+    )
+    return comparison.mildest((rise, after.loss)), Assessment("errors", detail)
+
+
+def _test_latency(before: Sample, after: Sample, alpha: float) -> _Test:
+    now = to_counts(after).buckets
+    usual = to_counts(before).buckets
+    repaired = _success_share(after) - _success_share(before)
+    if repaired > limits.OUTAGE_SHARE or (after.calls and not any(now)):
+        # Neither an outage nor TCP connections have a latency to compare.
+        return comparison.NOT_APPLICABLE, Assessment("ok")
+    found = comparison.compare_latencies(now, _without_fastest(usual, max(repaired, 0.0)), alpha=alpha)
+    limit_ms = float(found.subject or 0)
+    detail = (
+        f"{_format(comparison.slower_than(now, limit_ms))} took longer than {format_latency(limit_ms)}, "
+        f"against {_format(comparison.slower_than(usual, limit_ms))}"
+    )
+    return found, Assessment("latency", detail)
+
+
+def _success_share(sample: Sample) -> float:
+    return Proportion(to_counts(sample).successes, sample.calls + sample.refused).share
+
+
+def _without_fastest(buckets: Sequence[float], share: float) -> list[float]:
+    """Move a share of the requests to the last bucket: errors are fast, and any success is better than an error."""
+    moved = remaining = share * sum(buckets)
+    result = [0.0] * len(LATENCY_BOUNDS_MS) + [moved]
+    for position, count in enumerate(buckets):
+        taken = min(count, remaining)
+        remaining -= taken
+        result[position] += count - taken
+    return result
+
+
+def _format(proportion: Proportion) -> str:
+    return f"{proportion.share:.1%} of {proportion.trials:.0f}" if proportion.trials else "no calls"
+
+
+def _format_reason(counted: Counted) -> str:
+    return counted.reason and f" ({counted.reason})"

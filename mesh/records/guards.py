@@ -89,6 +89,7 @@ class GuardPlan(_Value, frozen=True, kw_only=True):
     """What a running guard watches, and what it may write. It is encrypted at rest, and deleted when the guard ends.
 
     Attributes:
+        normal: The earlier state of those calls whose `baseline` is that of an outage.
         interval_s: How often the proxies report.
         undo: Reverts the first change.
         steps: Of a canary, the routes of each step; retreat: those that take all traffic from the new version.
@@ -100,6 +101,7 @@ class GuardPlan(_Value, frozen=True, kw_only=True):
 
     scope: tuple[Call, ...]
     baseline: tuple[tuple[Call, Sample], ...] = ()
+    normal: tuple[tuple[Call, Sample], ...] = ()
     interval_s: float = 0.0
     undo: tuple[Content, ...] = ()
     steps: tuple[tuple[Content, ...], ...] = ()

@@ -25,6 +25,9 @@ class Sample(Model, frozen=True):
         rate: Calls per second.
         timed: The number of calls whose latency is known.
         client_errors: The 4xx responses of the application, and their gRPC equivalents. They are not `failures`.
+        statuses: The calls that neither failed nor succeeded: "3xx", "4xx", "unanswered", or a gRPC status.
+        buckets: The latency histogram, with the bucket bounds of the traffic metrics.
+        refused: The refusals that clients can provoke, such as a crawler's 404s. They are not in `calls`.
     """
 
     calls: int = 0
@@ -34,6 +37,9 @@ class Sample(Model, frozen=True):
     p50_ms: float | None = None
     p95_ms: float | None = None
     client_errors: int = 0
+    statuses: dict[str, int] = {}
+    buckets: tuple[int, ...] = ()
+    refused: int = 0
 
 
 class Evidence(Model, frozen=True):
@@ -44,6 +50,7 @@ class Evidence(Model, frozen=True):
         verdict: "errors", "latency" or "vanished" if the traffic got worse; otherwise "doubtful", "ok" or "too-few".
         before: The baseline. For the new version in a canary release, it is the traffic of the stable version.
         reason: The most common reason for the failures.
+        detail: The explanation of the verdict, as a clause; empty for "ok".
     """
 
     mesh: str
@@ -53,6 +60,7 @@ class Evidence(Model, frozen=True):
     before: Sample
     after: Sample
     reason: str = ""
+    detail: str = ""
 
 
 class Canary(Model, frozen=True):

@@ -28,7 +28,7 @@ ALPHA = 1e-4
 
 A caller that looks for the worst of n candidates passes `ALPHA / n` (the Bonferroni correction)."""
 _ALPHA_NO_WORSE = 0.05
-_ALPHA_SUSPICIOUS = 0.05
+ALPHA_SUSPICIOUS = 0.05
 # Yates's correction moves each count by half an event towards the null hypothesis.
 _CORRECTION = 0.5
 _ROUNDING = 1e-6
@@ -125,7 +125,7 @@ class Difference(NamedTuple):
     @property
     def is_suspicious(self) -> bool:
         """Whether it seems worse, but more calls are needed to tell."""
-        return self.result is Result.INCONCLUSIVE and self.p_value < _ALPHA_SUSPICIOUS
+        return self.result is Result.INCONCLUSIVE and self.p_value < ALPHA_SUSPICIOUS
 
 
 class Sample(NamedTuple):
@@ -208,13 +208,18 @@ class Comparison(NamedTuple):
         return worst(self).result
 
 
-_NOT_APPLICABLE = Difference(Result.NO_WORSE)
+NOT_APPLICABLE = Difference(Result.NO_WORSE)
 _RANKS = {result: rank for rank, result in enumerate(Result)}
 
 
 def worst(differences: Iterable[Difference]) -> Difference:
     """Return the difference with the worst result and the strongest evidence; inconclusive if there is none."""
     return min(differences, key=lambda found: (_RANKS[found.result], found.p_value), default=Difference())
+
+
+def mildest(differences: Iterable[Difference]) -> Difference:
+    """Return the opposite of `worst`, for harm that needs several conditions (an intersection-union test)."""
+    return max(differences, key=lambda found: (_RANKS[found.result], found.p_value))
 
 
 # --- the three comparisons ----------------------------------------------------------------
@@ -225,7 +230,7 @@ def compare_with_baseline(now: Sample, before: Sample, alpha: float = ALPHA) -> 
     successes = Rate(now.successes, now.duration_s)
     usual = Rate(before.successes, before.duration_s)
     had_no_success = before.calls >= 1 > before.successes
-    throughput = _NOT_APPLICABLE if had_no_success else compare_rates(successes, usual, alpha=alpha)
+    throughput = NOT_APPLICABLE if had_no_success else compare_rates(successes, usual, alpha=alpha)
     return compare_with_peers(now, [before], alpha)._replace(throughput=throughput)
 
 
@@ -238,7 +243,7 @@ def compare_with_peers(one: Sample, peers: Sequence[Sample], alpha: float = ALPH
         failures=compare_proportions(one.failed, others.failed, alpha=alpha),
         statuses=compare_statuses(one, others, alpha=alpha),
         latency=compare_latencies(one.buckets, others.buckets, alpha=alpha),
-        throughput=_NOT_APPLICABLE,
+        throughput=NOT_APPLICABLE,
     )
 
 
@@ -260,10 +265,12 @@ def compare_statuses(
     observed: Sample, reference: Sample, margin: Margin = STATUS_MARGIN, alpha: float = ALPHA
 ) -> Difference:
     """Test whether one of `Sample.statuses` has taken the place of successes. The `subject` names it."""
-    # A status that replaces failures or other statuses is no harm: a repaired service has its usual 404s again.
-    unsuccessful = compare_proportions(_unsuccessful(observed), _unsuccessful(reference), margin, alpha)
-    answered_otherwise = compare_proportions(_with_status(observed), _with_status(reference), margin, alpha)
-    milder = max(unsuccessful, answered_otherwise, key=lambda found: (_RANKS[found.result], found.p_value))
+    differences = []
+    # Where redirects are usual, another status can also take their place.
+    for ignored in ("", REDIRECTED):
+        # A status that replaces failures is no harm: a repaired service has its usual 404s again.
+        pairs = zip(_count_statuses(observed, ignored), _count_statuses(reference, ignored), strict=True)
+        differences.append(mildest(compare_proportions(now, usual, margin, alpha) for now, usual in pairs))
 
     def share(sample: Sample, status: str) -> float:
         return Proportion(sample.statuses.get(status, 0.0), sample.calls).share
@@ -271,15 +278,15 @@ def compare_statuses(
     risen = max(
         observed.statuses, key=lambda name: share(observed, name) - share(reference, name), default=""
     )
-    return milder._replace(observed=share(observed, risen), reference=share(reference, risen), subject=risen)
+    return worst(differences)._replace(
+        observed=share(observed, risen), reference=share(reference, risen), subject=risen
+    )
 
 
-def _unsuccessful(sample: Sample) -> Proportion:
-    return Proportion(sample.calls - sample.successes, sample.calls)
-
-
-def _with_status(sample: Sample) -> Proportion:
-    return Proportion(sum(sample.statuses.values()), sample.calls)
+def _count_statuses(sample: Sample, ignored: str) -> tuple[Proportion, Proportion]:
+    """Return the calls with one of `Sample.statuses`, without and with the failures."""
+    count = sum(sample.statuses.values()) - sample.statuses.get(ignored, 0.0)
+    return Proportion(count, sample.calls), Proportion(count + sample.failures, sample.calls)
 
 
 def compare_latencies(
@@ -294,7 +301,7 @@ def compare_latencies(
     a percentile, this also works for a mix of fast requests and long polls.
     """
     if not any(observed) and not any(reference):
-        return _NOT_APPLICABLE
+        return NOT_APPLICABLE
     tails = list(_tails(reference))
     tests = len(tails) * len(slowdowns)
     differences = []
@@ -375,7 +382,7 @@ def _decide(p_worse: float, p_no_worse: float, alpha: float) -> Result:
     if p_worse < alpha:
         return Result.WORSE
     # An effect between the margin and the tolerance may yet prove harmful.
-    if p_no_worse < _ALPHA_NO_WORSE and p_worse >= _ALPHA_SUSPICIOUS:
+    if p_no_worse < _ALPHA_NO_WORSE and p_worse >= ALPHA_SUSPICIOUS:
         return Result.NO_WORSE
     return Result.INCONCLUSIVE
 

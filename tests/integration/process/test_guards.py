@@ -281,7 +281,8 @@ async def test_only_the_change_that_is_to_blame_is_undone(tmp_path: Path) -> Non
         await world.cli("apply", "-f", "-", given=[timeout("z", "1ms")])
         assert "superseded" in await world.cli("guard", "wait", guard["id"], status=4)
         await world.responders_become(FAILED)
-        await world.guarded(timeout("z", "2ms"))  # the calls failed before it, too
+        await world.guarded(timeout("z", "2ms"), status=4)  # the calls failed before it, too
+        await world.guarded(timeout("z", "7s"))
 
 
 @longer

@@ -45,7 +45,9 @@ def judged(
         ("Dataplane", "default", name): each for name in PROXIES if (each := reports.get(name, heard()))
     }
     scope = (CALL._replace(caller="") if canary else CALL,)
-    plan = GuardPlan(scope=scope, baseline=((CALL, Sample(600, 0, 10.0)),), new_service="backend")
+    plan = GuardPlan(
+        scope=scope, baseline=((CALL, Sample(600, 0, 10.0)),), new_service="backend", served=((CALL, 10.0),)
+    )
     summary = Summary(0, NOW, edges=edges, reporting=reporting)
     return Period(summary, NOW, WINDOW_S, VIEW, plan, canary).verdict(1, 30, is_global=False)
 
@@ -89,7 +91,15 @@ def test_a_canary_needs_calls_to_its_new_version_which_is_compared_with_the_stab
     assert harmful.message == "calls to backend track=v2: 20.0% of 60 failed, against 0.0% of 540"
     assert verdict(
         v1=Values(1, NOW, rate=9, error_rate=9), v2=Values(1, NOW, rate=1, error_rate=1)
-    ).is_doubtful
+    ).needs_more_calls
+
+
+@pytest.mark.parametrize("response", [(404, 0), (200, 5)])
+def test_a_version_with_other_statuses_is_not_promoted(response: tuple[int, int]) -> None:
+    rejected = [(Failure(Reason.APPLICATION_ERROR, *response), 0.4)]
+    instances = {"v1": Values(1, NOW, rate=2), "v2": Values(1, NOW, rate=2, suspects=rejected)}
+    edges = {OUTBOUND: Values(1, NOW, rate=4), RECEIVED: Values(1, NOW, rate=4, instances=instances)}
+    assert judged(edges, Canary("backend", "track=v2", (50,)))[0].is_harmful
 
 
 def test_a_long_window_begins_at_a_whole_minute_after_the_change() -> None:
@@ -109,7 +119,7 @@ def test_a_change_after_which_most_calls_get_a_4xx_is_harmful() -> None:
         suspects = [(Failure(Reason.APPLICATION_ERROR, 404), not_found)]
         return judged({OUTBOUND: Values(1, NOW, rate=10, suspects=suspects)})[0]
 
-    assert verdict(2).is_harmless and verdict(10).is_harmful
+    assert verdict(0.2).is_harmless and verdict(2).is_harmful
     assert "100.0% of 600 got a 4xx status from the application, against 0.0% of 600" in verdict(10).message
 
 
@@ -149,6 +159,8 @@ def through_gateway(served: float, *failures: Failure) -> dict[Any, Values]:
 
 NO_TOKEN = Failure(Reason.TOKEN_REJECTED, 401, peer=EDGE)
 DENIED = Failure(Reason.DENIED, 403, peer=GUEST)
+LIMITED = Failure(Reason.RATE_LIMITED, 429, peer=WEB)
+BROKEN = Failure(Reason.APPLICATION_ERROR, 500)
 FROM_WEB = received({WEB: calls(10)})
 WITH_PLAIN = received({WEB: calls(10), "": calls(5)})
 WITH_SCAN = received({WEB: calls(10), "": calls(0, SCAN)})
@@ -176,6 +188,15 @@ STRANGERS = {
         False,
     ),
     "users locked out": (through_gateway(10), through_gateway(5, NO_TOKEN), True),
+    "fewer users beside the usual refusals": (
+        through_gateway(40, NO_TOKEN),
+        through_gateway(10, NO_TOKEN),
+        False,
+    ),
+    "errors hidden by the usual refusals": (through_gateway(50, NO_TOKEN), through_gateway(50, BROKEN), True),
+    "users let in again": (through_gateway(0, NO_TOKEN), through_gateway(5), False),
+    "rate limit that rejects a surge": ({OUTBOUND: calls(10)}, {OUTBOUND: calls(10, LIMITED)}, False),
+    "rate limit below the usual rate": ({OUTBOUND: calls(10)}, {OUTBOUND: calls(5, LIMITED)}, True),
 }
 
 
@@ -188,6 +209,6 @@ def test_refusals_count_only_if_they_hit_callers_that_were_served(case: str) -> 
     edges_before, edges_after, is_harmful = STRANGERS[case]
     scope = (Call("default", "", ""),)
     before = period(edges_before, GuardPlan(scope=scope))
-    plan = GuardPlan(scope=scope, baseline=before.baseline(before), served=before.served(before))
+    plan = before.as_baseline()
     verdict, _ = period(edges_after, plan).verdict(1, 30, is_global=False)
     assert (verdict.is_harmful, verdict.is_harmless) == (is_harmful, not is_harmful)

@@ -6,9 +6,12 @@ import bisect
 import random
 
 import pytest
+from msgspec.structs import replace
 
-from cp.guards.verdict import ANY_CALLER, Counted, baseline_of, compare, compare_calls
-from cp.observability.traffic.edges import LATENCY_BOUNDS_MS, Values
+from cp.guards.samples import Counted, choose_baseline, to_stored
+from cp.guards.verdict import ANY_CALLER, assess, compare_calls
+from cp.observability.traffic import comparison
+from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from mesh.records.guards import Call
 from raftmesh.api.guards import Sample
 
@@ -22,8 +25,11 @@ def counted(
     buckets = [0.0] * (len(LATENCY_BOUNDS_MS) + 1)
     for latency_ms, count in ({4: calls} if ms is None else ms).items():
         buckets[bisect.bisect_left(LATENCY_BOUNDS_MS, latency_ms)] += count
-    p50_ms, p95_ms = map(Values(0, 0, buckets=buckets).percentile_ms, (0.5, 0.95))
-    return Counted(Sample(calls, failures, calls / seconds, int(sum(buckets)), p50_ms, p95_ms), buckets)
+    return Counted(to_stored(comparison.Sample(calls, failures, {}, buckets, seconds)))
+
+
+def compare(before: Sample, after: Counted) -> str:
+    return assess(before, after).finding
 
 
 @pytest.mark.parametrize(
@@ -38,9 +44,12 @@ def counted(
         (counted(900), counted(9), "too-few"),
         (counted(900, 270), counted(300, 96), "ok"),
         (counted(900, 270), counted(300, 200), "errors"),
-        (counted(900, 900), counted(300, 300), "ok"),
+        (counted(900, 900), counted(300, 300), "too-few"),
+        (counted(900, 900), counted(300, ms={400: 300}), "ok"),
+        (counted(900, 270, {1: 270, 400: 630}), counted(300, ms={400: 300}), "ok"),
+        (counted(900, 90), counted(300, ms={400: 300}), "latency"),
         (counted(900, 900), counted(300), "ok"),
-        (counted(0), counted(50), "ok"),
+        (counted(0), counted(50), "too-few"),
         (counted(0), counted(50, 50), "errors"),
         (counted(900), counted(300, ms={20: 300}), "ok"),
         (counted(900), counted(30, ms={200: 30}), "latency"),
@@ -81,8 +90,8 @@ def test_no_calls_are_no_success() -> None:
 def test_a_rare_call_is_named_but_does_not_prevent_success_unless_it_fails() -> None:
     before = {BACKEND: counted(900).sample, DB: counted(3).sample}
     verdict = compare_calls(before, {BACKEND: counted(900), DB: counted(2)}, {})
-    assert verdict.is_harmless and verdict.message.endswith("too few to tell: calls from web to db")
-    assert compare_calls(before, {BACKEND: counted(900), DB: counted(2, 2)}, {}).is_doubtful
+    assert verdict.is_harmless and verdict.message.endswith("not verified: calls from web to db")
+    assert compare_calls(before, {BACKEND: counted(900), DB: counted(2, 2)}, {}).needs_more_calls
 
 
 def test_calls_vanish_only_after_a_pause_in_which_their_caller_reported() -> None:
@@ -113,17 +122,57 @@ def test_callers_outside_the_mesh_count_at_the_destination() -> None:
     assert verdict.message.startswith("calls to backend: 50.0% of 60 failed")
 
 
-def test_the_baseline_is_the_state_just_before_the_change() -> None:
-    began, ended = (
-        baseline_of(counted(3_000, 100), counted(150, 100)),
-        baseline_of(counted(3_000, 1_500), counted(150)),
+def test_without_a_baseline_for_most_calls_nothing_is_verified() -> None:
+    inbound = BACKEND._replace(caller=ANY_CALLER)
+    after = {BACKEND: counted(300, ms={1_000: 300}), inbound: counted(300)}
+    for before in ({}, {inbound: counted(50).sample}):
+        verdict = compare_calls(before, after, {})
+        assert not verdict.is_harmless and "there is no baseline" in verdict.message
+
+
+def test_a_baseline_does_not_absorb_an_outage_that_has_ended() -> None:
+    windows = [counted(3_000, 1_500).sample, counted(600).sample, counted(150).sample]
+    baseline = choose_baseline(windows)
+    assert (baseline.latest.calls, baseline.normal) == (600, None)
+    assert compare(baseline.latest, counted(300, 30)) == "errors"
+
+
+def test_calls_that_stopped_before_the_change_are_not_missed() -> None:
+    assert choose_baseline([counted(3_000).sample, Sample()]).latest.rate == 0
+
+
+@pytest.mark.parametrize(("failures", "finding"), [(0, "ok"), (100, "too-few"), (250, "errors")])
+def test_a_change_during_an_outage_is_only_verified_if_it_ends_it(failures: int, finding: str) -> None:
+    latest, normal = choose_baseline([counted(3_000, 50).sample, counted(150, 50).sample])
+    assert normal is not None
+    verdict = compare_calls(
+        {BACKEND: latest}, {BACKEND: counted(300, failures)}, {}, normal={BACKEND: normal}
     )
-    assert compare(began, counted(300, 200)) == "ok"
-    assert compare(ended, counted(300, 100)) == "errors"
-    assert baseline_of(counted(3_000), counted(150)).calls == 3_000
-    assert baseline_of(counted(3_000), Counted()).rate == 0
+    assert verdict.evidence[0].verdict == finding
 
 
-@pytest.mark.parametrize("before", [Sample(), Sample(900, 900), Sample(900, client_errors=400)])
-def test_the_usual_4xx_of_a_new_or_repaired_call_are_no_harm(before: Sample) -> None:
+@pytest.mark.parametrize("status", ["3xx", "4xx", "NOT_FOUND", "unanswered"])
+def test_any_status_that_replaces_successes_is_harm(status: str) -> None:
+    assert compare(Sample(900), Counted(Sample(300, statuses={status: 60}))) == "errors"
+
+
+@pytest.mark.parametrize(
+    ("calls", "rejected", "is_harmful"),
+    [(900, 300, False), (600, 300, True), (9_000, 9_000, True), (1_800, 400, True)],
+)
+def test_statuses_on_top_of_the_usual_successes_are_no_harm(
+    calls: int, rejected: int, is_harmful: bool
+) -> None:
+    after = Counted(Sample(calls, rate=calls / 60, statuses={"4xx": rejected}))
+    assert compare_calls({BACKEND: Sample(600, rate=10)}, {BACKEND: after}, {}).is_harmful == is_harmful
+
+
+def test_the_baseline_of_an_earlier_release_has_only_percentiles() -> None:
+    before = replace(counted(900).sample, buckets=())
+    assert compare(before, counted(300)) == "ok"
+    assert compare(before, counted(300, ms={200: 300})) == "latency"
+
+
+@pytest.mark.parametrize("before", [Sample(refused=900), Sample(900, 900), Sample(900, client_errors=420)])
+def test_the_usual_4xx_of_a_repaired_call_are_no_harm(before: Sample) -> None:
     assert compare(before, Counted(Sample(300, client_errors=150))) == "ok"
