@@ -24,39 +24,26 @@ from tests.support.protocols.protocol import Protocol
 
 NAME = "noise"
 _CRAWLED_PATHS = ("/favicon.ico", "/robots.txt", "/sitemap.xml", "/", "/about", "/api/v0/old")
+_Event = Callable[[random.Random], Awaitable[None]]
 
 
-class Noise:
-    """The deployments of the site, and the events that happen to them.
+class Visitors:
+    """The crawlers and the unusual users of some deployments. Only the first two must speak HTTP or gRPC.
 
     Attributes:
-        events: The deployments and changes so far, each with its time of day.
+        events: The bursts, deployments and changes so far, each with its time of day.
     """
 
-    def __init__(self, site: Site, seed: int) -> None:
-        self.front = Deployment(site, f"{NAME}-shop", Protocol.HTTP, Workload.GATEWAY)
-        self.catalog = Deployment(site, f"{NAME}-catalog", Protocol.GRPC, Workload.REDIRECTED)
-        self.database = Deployment(site, f"{NAME}-db", Protocol.TCP, Workload.SIDECAR)
-        self.deployments = (self.front, self.catalog, self.database)
+    def __init__(self, front: Deployment, catalog: Deployment, *others: Deployment, seed: int) -> None:
+        self.front = front
+        self.catalog = catalog
+        self.deployments = (front, catalog, *others)
         self.events: list[str] = []
-        self._site = site
         self._seed = seed
         self._issuer = Issuer()
-        self._versions = itertools.count(2)
-        self._deploying = asyncio.Lock()
 
-    async def start(self) -> None:
-        self.front.request.token = self._issuer.token()
-        await asyncio.gather(self.front.start(2, 5), self.catalog.start(2, 2), self.database.start(1, 1))
-        await self.front.put(self.front.inbound_policy("MeshJWT", {"providers": [self._issuer.provider()]}))
-
-    def outcomes(self) -> list[Outcome]:
-        """Return the calls of the legitimate users, which show whether the site was really healthy."""
-        return [outcome for deployment in self.deployments for outcome in deployment.client.since(0)]
-
-    async def run(self) -> None:
-        """Make noise until cancelled."""
-        mean_intervals_s = {
+    def _mean_intervals_s(self) -> dict[_Event, float]:
+        return {
             self._crawl: 15,
             self._crawl_in_a_burst: 240,
             self._follow_dead_link: 10,
@@ -66,16 +53,15 @@ class Noise:
             self._leave_early: 8,
             self._connect_without_request: 10,
             self._fail_handshake: 30,
-            self._change_rate: 60,
-            self._change_policy: 45,
-            self._deploy: 120,
-            self._run_preview: 60,
         }
+
+    async def run(self) -> None:
+        """Make noise until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            for event, interval_s in mean_intervals_s.items():
+            for event, interval_s in self._mean_intervals_s().items():
                 tasks.create_task(self._repeat(event, interval_s))
 
-    async def _repeat(self, event: Callable[[random.Random], Awaitable[None]], interval_s: float) -> None:
+    async def _repeat(self, event: _Event, interval_s: float) -> None:
         """Start an event at the times of a Poisson process."""
         schedule = random.Random(f"{self._seed} {event.__name__}")
 
@@ -89,8 +75,6 @@ class Noise:
 
     def _note(self, event: str) -> None:
         self.events.append(f"{time.strftime('%X')} {event}")
-
-    # --- visitors ---------------------------------------------------------------------------------
 
     async def _crawl(self, chance: random.Random) -> None:
         await replace(self.front.request, path=chance.choice(_CRAWLED_PATHS), token="").send()
@@ -128,6 +112,36 @@ class Noise:
         """Act like a client that speaks plain HTTP, or that lacks the root certificate."""
         tls = chance.choice((None, ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)))
         await replace(self.front.request, tls=tls).send()
+
+
+class Noise(Visitors):
+    """The deployments of the site, and the events that happen to them."""
+
+    def __init__(self, site: Site, seed: int) -> None:
+        front = Deployment(site, f"{NAME}-shop", Protocol.HTTP, Workload.GATEWAY)
+        catalog = Deployment(site, f"{NAME}-catalog", Protocol.GRPC, Workload.REDIRECTED)
+        self.database = Deployment(site, f"{NAME}-db", Protocol.TCP, Workload.SIDECAR)
+        super().__init__(front, catalog, self.database, seed=seed)
+        self._site = site
+        self._versions = itertools.count(2)
+        self._deploying = asyncio.Lock()
+
+    async def start(self) -> None:
+        self.front.request.token = self._issuer.token()
+        await asyncio.gather(self.front.start(2, 5), self.catalog.start(2, 2), self.database.start(1, 1))
+        await self.front.put(self.front.inbound_policy("MeshJWT", {"providers": [self._issuer.provider()]}))
+
+    def outcomes(self) -> list[Outcome]:
+        """Return the calls of the legitimate users, which show whether the site was really healthy."""
+        return [outcome for deployment in self.deployments for outcome in deployment.client.since(0)]
+
+    def _mean_intervals_s(self) -> dict[_Event, float]:
+        return super()._mean_intervals_s() | {
+            self._change_rate: 60,
+            self._change_policy: 45,
+            self._deploy: 120,
+            self._run_preview: 60,
+        }
 
     async def _change_rate(self, chance: random.Random) -> None:
         self.front.client.rate = chance.uniform(3, 8)
