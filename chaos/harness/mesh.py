@@ -47,7 +47,7 @@ class MeshHarness:
         directory: Holds the files and logs of all machines.
         network: The network to which machines are added.
         environ: Variables for `raftmesh` on all machines, for example to run a deliberately broken build.
-        build: The command that runs `raftmesh` on all machines.
+        build: The command that runs `raftmesh` on the machines that are added from now on.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class MeshHarness:
         self.directory = directory
         self.network = network
         self._environ = environ or {}
-        self._build = build
+        self.build = build
         self._traffic: list[Traffic] = []
         self._exits = contextlib.AsyncExitStack()
         create_ca(directory / "ca")
@@ -71,7 +71,7 @@ class MeshHarness:
     async def machine(self, kind: type[M], name: str) -> M:
         """A new machine, on which nothing runs yet."""
         machine = kind(name, self.network, await self.network.add(), self.directory, self._environ)
-        machine.program = self._build
+        machine.program = self.build
         self._exits.push_async_callback(machine.kill)
         return machine
 

@@ -103,10 +103,12 @@ async def running(
 ) -> AsyncIterator[Site]:
     """Run a site in the block. The process must be root, inside `chaos.harness.isolation.isolated`."""
     directory.chmod(0o755)  # redirected proxies do not run as root
-    # All clients and applications wait while this process does, so it takes precedence over the mesh that it starts.
+    # This process runs all clients and applications. It and the shared control planes take precedence over the proxies,
+    # because a busy machine would otherwise give each of them no more CPU than one proxy of a hundred.
+    lowered = build
     with contextlib.suppress(PermissionError):
         os.nice(-_PRIORITY)
-        build = ["nice", f"--adjustment={_PRIORITY}", *build]
+        lowered = ["nice", f"--adjustment={_PRIORITY}", *build]
     async with Network(0) as network, contextlib.AsyncExitStack() as exits:
         await use_absent_resolver(directory, network)
         harness = MeshHarness(directory, network, environ, build)
@@ -115,6 +117,7 @@ async def running(
                 home = await harness.zone("home", await harness.cluster("global", 1, {"mode": "global"}))
             else:
                 home = await harness.cluster("home", 1)
+            harness.build = lowered
             site = Site(harness, home, await harness.machine(Machine, "internet"))
             await site.add_mesh(MESH)
             await site.add_mesh(PROXYLESS_MESH, labels={PROXYLESS: "true"})
