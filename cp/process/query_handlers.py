@@ -7,6 +7,7 @@ from functools import partial
 from cp.api.administration.checks import MEMBER_CHECKS, CheckRuns
 from cp.api.context import Context
 from cp.observability.tap.taps import TAP
+from cp.observability.traffic.history.keeper import COPY_HISTORIES
 from cp.observability.traffic.service import WORKER_TRAFFIC
 from cp.runtime.queries import WorkerQueryServer
 from cp.runtime.reconciliation.stalls import STALLED_CONTROLLERS, Stalls
@@ -28,6 +29,7 @@ def worker_query_server(context: Context, unreadable: UnreadableRecords) -> Work
     server.serve(MEMBER_CHECKS, CheckRuns(context).respond)
     server.serve(TAP, context.taps.respond)
     server.serve(WORKER_TRAFFIC, context.traffic.respond)
+    server.serve(COPY_HISTORIES, context.traffic.histories.respond)
     return server
 
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from cp.observability.traffic.failures import REDIRECTS, Failure, Reason
+from cp.observability.traffic.history.episodes import Episode
 from mesh.documents.json_form import rfc3339
 from mesh.kinds.services.service_key import ServiceKey
 from xds.types import LATENCY_BOUNDS_MS as LATENCY_BOUNDS_MS
@@ -106,7 +107,11 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         requested: The share of each other destination that the caller addressed, and from which a route led here.
         errors_resumed: The end of the first report with errors after their last pause; 0 if they never paused.
         last_drained: The end of the newest report with a connection that the source's proxies have drained.
-        duration_s: Of a baseline: the time that it covers, which turns its rates into counts.
+        duration_s: Of a baseline: the time that it covers, which turns its rates into counts. Otherwise 0, unless
+            the edge's last calls stand in for a window that has too few; then the time that they really cover.
+        histories: Input of `merge_histories`: what each worker remembers of the edge.
+        baseline: The usual calls, without shares by version, instance or caller; None if they are unknown.
+        episodes: The open and the recent episodes. Like `baseline`, only in a Summary `with_history`.
     """
 
     first_seen: float
@@ -136,9 +141,12 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     errors_resumed: float = 0.0
     last_drained: float = 0.0
     duration_s: float = 0.0
+    histories: list[History] = []
+    baseline: Values | None = None
+    episodes: list[Episode] = []
 
     def add(self, other: Values) -> None:
-        """Add what another worker knows, or another edge. `other` is neither changed nor shared."""
+        """Add what another worker knows, or another edge. The baseline stays that of `self`."""
         self.first_seen = min(self.first_seen, other.first_seen)
         self.last_seen = max(self.last_seen, other.last_seen)
         self.rate += other.rate
@@ -178,6 +186,8 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
             self.identities = self.identities + more_identities
         if other.requested:
             self.requested = added_up(self.requested + other.requested)
+        self.histories += other.histories
+        self.episodes += other.episodes
 
     def client_errors(self) -> Shares:
         """Return the 4xx of the application, and the gRPC statuses like them; only in a Summary."""
@@ -250,6 +260,25 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
 
     def _parts(self) -> tuple[dict[str, Values], ...]:
         return self.versions, self.instances, self.callers
+
+
+class History(msgspec.Struct, array_like=True, gc=False):
+    """One worker's history of an edge; `EdgeHistory` explains the fields. New fields go to the end.
+
+    Attributes:
+        last_calls: If the last calls were bad, and are more than those in the window: their counts, divided by the
+            length of the window.
+    """
+
+    origin: float
+    last_call: float
+    last_normal: float
+    gap_s: float
+    is_copy: bool
+    episodes: list[Episode] = []
+    last_failures: list[tuple[Failure, float]] = []
+    baseline: Values | None = None
+    last_calls: Values | None = None
 
 
 def added_up(shares: Iterable[tuple[_Shared, float]]) -> list[tuple[_Shared, float]]:

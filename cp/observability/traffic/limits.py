@@ -22,6 +22,14 @@ SPAN_GAP_S = 2.0
 ERROR_GAP_S = 120.0
 ERROR_PAUSE_S = 2.0  # the same for a failure that the edge did not have before
 
+# Bad calls that no others follow stay a problem for this long, or until MISSED_CALLS of a periodic caller are overdue.
+UNRESOLVED_S, UNRESOLVED_S_MAX = 900.0, 26 * 3_600.0
+MISSED_CALLS = 3
+# A symptom that returns within this time, or within MISSED_CALLS, keeps its beginning.
+RELAPSE_S = 300.0
+# The edges with an open episode that a worker copies to all others, every SAVE_NEW_S.
+HISTORIES_SHARED_MAX = 100
+
 # Series that differ by their facts, such as addresses. Beyond this their counts are kept, but not the facts.
 SERIES_PER_SOURCE_MAX = 10_000
 SERIES_KEPT_MAX = 300_000

@@ -28,6 +28,7 @@ from msgspec.structs import replace
 from cp.observability.traffic import limits
 from cp.observability.traffic.counting.collector import Collector
 from cp.observability.traffic.edges import Query, decode_part, encode_part
+from cp.observability.traffic.history.keeper import HistoryKeeper
 from cp.observability.traffic.summary import Summary, degraded_in, summarise
 from cp.runtime import queries
 from cp.runtime.background_tasks import BackgroundTasks
@@ -86,6 +87,7 @@ class Traffic:
         self._saves = saves
         self._has_restarted = False
         self._file = Path(config.raft.data_dir) / "traffic" / f"worker-{number}.calls"
+        self.histories = HistoryKeeper(self.collector.table, self._file.with_suffix(".history"), workers)
         self._writing = threading.Lock()
         self._asking = asyncio.Semaphore(_QUERIES_AT_ONCE)
         self._shared: dict[tuple[Query, float | None], _Shared] = {}
@@ -94,6 +96,8 @@ class Traffic:
 
     def start(self, background: BackgroundTasks) -> None:
         """Read the saved calls, and begin to save."""
+        if self._saves:
+            self.histories.read()
         for path in (
             sorted(self._file.parent.glob("*.calls"))
             if self._saves and os.access(self._file.parent, os.R_OK)
@@ -252,12 +256,14 @@ class Traffic:
                 sys.setswitchinterval(_SWITCH_INTERVAL_S)
             self.collector.expire()
             self._expire()
+            # A large table takes too long to be saved this often during an outage.
+            has_episodes = await self.histories.share() and not self.collector.is_large()
             if loop.time() >= due:
                 due = loop.time() + limits.SAVE_S
                 if self._number == 0 and self._workers is not None:
                     await self.copy_calls()
                 table.expire_calls(self.clock())
-            elif table.added == saved:
+            elif table.added == saved and not has_episodes:
                 continue
             saved = table.added
             await self.save()
@@ -269,3 +275,4 @@ class Traffic:
             self._file.parent.mkdir(mode=0o700, exist_ok=True)
             remove_unfinished(self._file)
             write_private(self._file, encode_part(part))
+            self.histories.write(snapshot.table, snapshot.clock())

@@ -28,6 +28,7 @@ from cp.observability.traffic.edges import (
     timestamp,
     union,
 )
+from cp.observability.traffic.history.merging import merge_histories
 from cp.observability.traffic.joining import join_zone
 
 
@@ -162,6 +163,8 @@ def summarise(query: Query, answers: Mapping[str, Sequence[bytes]], now: float) 
         end = query.at or now
         for values in summary.edges.values():
             values.shorten_window(end - query.window_s, end)
+    if query.with_history:
+        merge_histories(summary.edges)
     if query.window_s is not None:
         join_zone(summary.edges)
     # In order, which makes each reader's sorting cheap.

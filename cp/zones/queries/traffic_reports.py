@@ -43,7 +43,7 @@ _ITEMS_MAX = 200_000
 _ROW_BYTES_MAX, _ROWS_BYTES_MAX, _REPORT_BYTES_MAX = 256 << 10, 12 << 20, 24 << 20
 _WARNINGS_MAX, _TEXT_CHARS_MAX = 10, 300
 _NUMBER_MAX = 1e12
-_RATES = ("rate", "error_rate", "retried_rate", "latency_us", "timed", "active")
+_RATES = ("rate", "error_rate", "retried_rate", "latency_us", "timed", "active", "duration_s")
 _TIMES = (
     "first_seen",
     "last_seen",
@@ -54,6 +54,8 @@ _TIMES = (
     "last_drained",
 )
 _SHARES = ("failures", "retried", "attempts", "suspects")
+_EPISODE_TIMES = ("since", "by", "worse_since", "worse_by", "last_affected", "ended")
+_EPISODE_NUMBERS = ("usual_share", "calls", "affected", "later_calls", "later_affected")
 _DEPTH_MAX = 2
 # The join compares each failure of a destination with each of its callers in all zones.
 _LIST_MAX, _FAILURES_MAX = 50, 20_000
@@ -114,7 +116,8 @@ def encode_report(summary: Summary) -> bytes:
 
 def _items(values: Values) -> int:
     parts = (*values.versions.values(), *values.instances.values(), *values.callers.values())
-    return 1 + sum(len(getattr(values, name)) for name in _SHARES) + sum(map(_items, parts))
+    history = len(values.episodes) + (_items(values.baseline) if values.baseline else 0)
+    return 1 + history + sum(len(getattr(values, name)) for name in _SHARES) + sum(map(_items, parts))
 
 
 class Members(NamedTuple):
@@ -247,6 +250,20 @@ class _Reader:
         values.callers = {shown(name): each for name, each in values.callers.items() if depth}
         for part in (*values.instances.values(), *values.versions.values(), *values.callers.values()):
             self._clean(part, mesh, depth - 1)
+        self._clean_history(values, mesh, depth)
+
+    def _clean_history(self, values: Values, mesh: str, depth: int) -> None:
+        values.histories = []
+        values.episodes = values.episodes[:_LIST_MAX]
+        for episode in values.episodes:
+            for name in _EPISODE_TIMES:
+                setattr(episode, name, self._time(getattr(episode, name)))
+            for name in _EPISODE_NUMBERS:
+                setattr(episode, name, _number(getattr(episode, name)))
+        if depth < _DEPTH_MAX:
+            values.baseline = None
+        elif values.baseline is not None:
+            self._clean(values.baseline, mesh, 0)
 
     def _shares(self, shares: Shares, mesh: str) -> Shares:
         cleaned = []

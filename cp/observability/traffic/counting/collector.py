@@ -433,15 +433,17 @@ class Collector:
             if target.kind == INBOUND:
                 values.serves = self._names.served_by(_dataplanes(view, proxies.get(source, ())), target.port)
                 continue
-            if source.kind not in ZONE_PROXIES and (values.rate or values.failures):
+            if source.kind not in ZONE_PROXIES and (values.rate or values.failures or values.histories):
                 if source not in identities:
                     dataplanes = _dataplanes(view, proxies.get(source, ()))
                     identities[source] = sorted(
                         {each for one in dataplanes for each in self._names.identities(one)}
                     )
                 values.identities = identities[source]
-            for variant in (values, *values.versions.values()) if values.attempts else ():
-                variant.attempts = [(placed(target, failure), rate) for failure, rate in variant.attempts]
+            last_calls = [history.last_calls for history in values.histories if history.last_calls]
+            for calls in (values, *last_calls):
+                for variant in (calls, *calls.versions.values()) if calls.attempts else ():
+                    variant.attempts = [(placed(target, failure), rate) for failure, rate in variant.attempts]
 
 
 def _dataplanes(view: View, keys: Iterable[ProxyKey]) -> list[Resource]:

@@ -15,6 +15,7 @@ from array import array
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
+from functools import cache
 from typing import NamedTuple
 
 import msgspec
@@ -30,6 +31,7 @@ _TWO_LANES = (1 << 128) - 1
 COUNT_MAX = (1 << 32) - 1
 _BUCKETS = len(LATENCY_BOUNDS_MS) + 1
 _BEYOND = sum((LANE - COUNT_MAX) << 64 * lane for lane in range(_BUCKETS))
+_HALVES = sum(LANE >> 1 << 64 * lane for lane in range(3 + _BUCKETS))
 _SUM_US_MAX = float(1 << 60)
 _SLOW = 1 << 64 * (3 + bisect_right(LATENCY_BOUNDS_MS, SLOW_MS))  # one request in the first slow bucket
 _WHOLE = 1 << 26  # the weight of a report that is wholly within a window
@@ -42,10 +44,12 @@ class Series:
         row: Of its edge in the table.
         failing: FAILURES or ATTEMPTS if it counts these, else "".
         total: As which outcome it counts in the totals of its edge; None if it does not.
+        usual: As which outcome it counts in the baseline of its edge; None if it does not.
+        signal: The symptom that it counts, if any.
         notable: The least count that shows a problem, although nothing failed: a retry, a slow or a missing response.
     """
 
-    __slots__ = ("__weakref__", "failing", "key", "notable", "row", "total")
+    __slots__ = ("__weakref__", "failing", "key", "notable", "row", "signal", "total", "usual")
 
     def __init__(self, key: Key, row: int) -> None:
         self.key = key
@@ -55,8 +59,12 @@ class Series:
         is_unanswered = outcome.failure is not None and outcome.failure.reason == Reason.CANCELLED
         self.notable = 1 if outcome.retried or is_unanswered else _SLOW
         self.total = None
+        self.usual = None
+        self.signal = None
         if key.part is None and outcome.shares != ATTEMPTS:
             self.total = outcome if outcome.failure is None else outcome.without_facts()
+            self.usual = outcome.without_places()
+            self.signal = outcome.signal()
 
 
 Sums = dict[Series, int]
@@ -76,6 +84,17 @@ def unpack_latencies(count: int) -> tuple[int, Sequence[int]]:
     return count >> 64 & _TWO_LANES, array(
         "Q", buckets.to_bytes((buckets.bit_length() + 63) // 64 * 8, "little")
     )
+
+
+@cache
+def lowest_count_in(bucket: int) -> int:
+    """Return the lowest count that has a request in a bucket of latencies, or in a later one."""
+    return 1 << 64 * (3 + bucket)
+
+
+def halve(count: int) -> int:
+    """Return a count with each of its lanes halved."""
+    return count >> 1 & _HALVES
 
 
 class Sample(NamedTuple):

@@ -6,6 +6,7 @@ import re
 from typing import NamedTuple
 
 from cp.observability.traffic.failures import REDIRECTS, Failure, Reason, grpc_name
+from cp.observability.traffic.history.episodes import RETRIED, Signal
 from xds.envoy.policies import revocation
 
 FAILURES, SUSPECTS, ATTEMPTS = "failures", "suspects", "attempts"
@@ -18,6 +19,14 @@ _POLICY = re.compile(r"matched_policy\[kri_[^_]*_[^_]*_[^_]*_([\w.-]{0,63}?)_([a
 _UNACCEPTABLE = ("upgrade_failed", "low_version", "missing_host_header", "http1.")
 # Envoy's local close reasons at the end of the drain of a filter chain, and of a whole listener.
 _DRAINED = ("filter_chain_is_being_removed", "purging_socket_that_have_not_progressed_to_connections")
+# Clients can cause these failures in a healthy mesh.
+_OF_CLIENTS = (
+    Reason.CANCELLED,
+    Reason.CALLER_WITHOUT_MTLS,
+    Reason.TLS_FAILED,
+    Reason.TOKEN_REJECTED,
+    Reason.RATE_LIMITED,
+)
 
 # In each table the first match counts.
 _BY_FLAG = (
@@ -89,6 +98,25 @@ class Outcome(NamedTuple):
         """Return it with only the reason of its failure, and at most one retry."""
         failure = self.failure and Failure(self.failure.reason, seen_by=self.failure.seen_by)
         return Outcome(self.counts, self.status, self.grpc, failure, self.shares, min(self.retried, 1))
+
+    def without_places(self) -> Outcome:
+        """Return it without the instance and the addresses of its failure, which a deployment changes."""
+        if self.failure is None:
+            return self
+        peer = self.failure.peer if self.failure.peer.startswith("spiffe:") else ""
+        return self._replace(failure=self.failure._replace(instance="", address="", version="", peer=peer))
+
+    def signal(self) -> Signal | None:
+        """Return its symptom; None for a plain success, and for a drain, which is over at once."""
+        failure = self.failure
+        if failure is None:
+            return RETRIED if self.retried else None
+        if failure.reason == Reason.DRAINED:
+            return None
+        is_of_client = failure.reason in _OF_CLIENTS or self.status == "4xx"
+        return Signal(
+            failure.reason, failure.status, failure.grpc_status, self.shares == FAILURES and not is_of_client
+        )
 
 
 class Logged(NamedTuple):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from cp.observability.traffic import limits
 from cp.observability.traffic.counting.counts import LANE, Sums, unpack_latencies
 from cp.observability.traffic.counting.outcomes import FAILURES, Outcome
@@ -35,13 +37,30 @@ def add_rates(by_row: dict[int, Values], sums: Sums, factor: float) -> None:
                 known = latencies.get(id(values))
                 latencies[id(values)] = values, count if known is None else known[1] + count
     for values, count in latencies.values():
-        sum_us, buckets = unpack_latencies(count)
-        values.buckets = [each * factor for each in buckets]
-        values.latency_us, values.timed = sum_us * factor, sum(buckets) * factor
+        _set_latencies(values, count, factor)
     for values in crowded.values():
         values.failures, values.attempts, values.suspects = map(
             _limited, (values.failures, values.attempts, values.suspects)
         )
+
+
+def rates_of(counts: Mapping[Outcome, int], duration_s: float) -> Values:
+    """Return the rates of some counts, without shares by version, instance or caller."""
+    values = Values(0.0, 0.0, duration_s=duration_s)
+    for outcome, count in counts.items():
+        rate = (count & LANE) / duration_s
+        if outcome.counts:
+            _count(values, outcome, rate)
+        if outcome.failure is not None:
+            getattr(values, outcome.shares).append((outcome.failure, rate))
+    _set_latencies(values, sum(counts.values()), 1 / duration_s)
+    return values
+
+
+def _set_latencies(values: Values, count: int, factor: float) -> None:
+    sum_us, buckets = unpack_latencies(count)
+    values.buckets = [each * factor for each in buckets]
+    values.latency_us, values.timed = sum_us * factor, sum(buckets) * factor
 
 
 def _share(edge: Values, shares: dict[str, Values], name: str) -> Values:

@@ -36,6 +36,7 @@ from cp.observability.traffic.edges import (
     union,
 )
 from cp.observability.traffic.failures import Reason
+from cp.observability.traffic.history.histories import Histories, SavedHistory
 
 Totals = dict[int, Counter[Outcome]]
 """By row, the counts of each outcome without its facts."""
@@ -46,6 +47,7 @@ class Table:
 
     def __init__(self, edges_max: int = limits.EDGES_MAX) -> None:
         self.added = self.dropped = 0
+        self.histories = Histories()
         self._edges_max = edges_max
         self._rows: dict[Source, dict[Target, int]] = {}
         self._targets: dict[Target, Target] = {}  # so that equal ones are one object
@@ -123,9 +125,11 @@ class Table:
             elif count >= series.notable:
                 self._last_notable[row] = end
         self._counts.add(sample)
+        self.histories.add(sample)
 
     def degraded(self, since: float) -> Iterator[Edge]:
         """Yield the edges with a failure, a retry or a slow response in a report since a time, or a recent drain."""
+        unresolved = self.histories.unresolved(since)
         drained_since = max(since - limits.DRAINS_LISTED_S, 0.0)
         for source, rows in self._rows.items():
             for target, row in rows.items():
@@ -133,6 +137,7 @@ class Table:
                     self._last_error[row] >= since
                     or self._last_notable[row] >= since
                     or self._last_drained[row] > drained_since
+                    or row in unresolved
                 ):
                     yield source, target
 
@@ -150,6 +155,12 @@ class Table:
         for source, target, values in part.edges():
             if (row := self._row(source, target, values.first_seen, values.last_seen)) is not None:
                 self._last[row] = max(self._last[row], values.last_seen)
+
+    def restore(self, saved: SavedHistory) -> None:
+        """Learn the history of an edge from another worker, or from an earlier process."""
+        if (row := self._row(*saved.edge, saved.origin, saved.last_call)) is not None:
+            self._last[row] = max(self._last[row], saved.last_call)
+            self.histories.restore(row, saved)
 
     def rename_zone(self, old: str, new: str) -> None:
         """Move the edges to destinations in one zone to another, with their counts."""
@@ -227,7 +238,7 @@ class Table:
         positions: dict[Target, int] = {}
         rows: dict[Source, list[tuple[int, Values]]] = {}
         by_row: dict[int, Values] = {}
-        for source, target, row in self._asked(query):
+        for source, target, row in self._asked(query, now):
             values = by_row[row] = Values(self._first[row], self._last[row])
             rows.setdefault(source, []).append((positions.setdefault(target, len(positions)), values))
         seen = self._seen(query, positions) if query.degraded is not None and not query.service else []
@@ -251,6 +262,8 @@ class Table:
                 if values.error_rate and self._errors_since[row] <= end:
                     values.errors_since, values.errors_by = self._errors_since[row], self._errors_by[row]
                     values.errors_resumed = self._errors_resumed[row]
+                if query.with_history and query.window_s:
+                    self.histories.respond(row, values, query.window_s, now)
         return Part(
             dropped_at=self._dropped_at,
             targets=list(positions),
@@ -259,7 +272,8 @@ class Table:
             observed=[each for each in self._observed.items() if query.mesh in ("", each[0].mesh)],
         )
 
-    def _asked(self, query: Query) -> Iterator[tuple[Source, Target, int]]:
+    def _asked(self, query: Query, now: float) -> Iterator[tuple[Source, Target, int]]:
+        unresolved = self.histories.unresolved(now) if query.with_history else ()
         degraded = None if query.degraded is None else query.degraded | {query.service}
         for source, rows in self._rows.items():
             is_whole = degraded is None or source.name == query.service
@@ -269,7 +283,7 @@ class Table:
                     target.kind == INBOUND or source.kind in ZONE_PROXIES
                 )
                 if (
-                    self._last[row := rows[target]] > query.seen_after
+                    (self._last[row := rows[target]] > query.seen_after or row in unresolved)
                     and query.mesh in ("", source.mesh, target.mesh)
                     and (explains or query.is_of_service(source, target))
                 ):
@@ -331,6 +345,7 @@ class Table:
             self._last_drained,
         )
         self._totals.pop(row, None)
+        self.histories.remove(row)
         for column in times:
             column[row : row + 1] = array("d", [0.0])
         self._first[row], self._last[row] = first, last

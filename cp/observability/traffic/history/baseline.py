@@ -1,0 +1,79 @@
+"""The usual calls of one edge, as counts by outcome. Pure; counts.py describes the lanes of a count."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable
+from itertools import accumulate
+
+from cp.observability.traffic.counting.counts import LANE, halve, lowest_count_in, unpack_latencies
+from cp.observability.traffic.counting.outcomes import Outcome
+from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
+from cp.observability.traffic.history.episodes import SLOW, Signal
+
+# Beyond both limits, the counts are halved. So gradual changes are learned, and rare calls are not forgotten.
+_DURATION_S_MAX, _CALLS_MIN = 3_600.0, 200
+_OUTCOMES_MAX = 32
+# A request is slow if it takes this many times as long as the usual median, and at least this much longer.
+_SLOW_FACTOR, _SLOW_ADDED_MS = 2.0, 140.0
+_NEVER = len(LATENCY_BOUNDS_MS) + 1
+
+
+class Baseline:
+    """The calls of the reports that were judged normal.
+
+    Attributes:
+        duration_s: The time that these reports cover, including the pauses between calls.
+        slow_count: The lowest count that contains a slow request.
+    """
+
+    __slots__ = ("_calibrated_s", "_slow_bucket", "counts", "duration_s", "slow_count")
+
+    def __init__(self) -> None:
+        self.counts: dict[Outcome, int] = {}
+        self.duration_s = 0.0
+        self.slow_count = lowest_count_in(_NEVER)
+        self._slow_bucket = _NEVER
+        self._calibrated_s = 0.0
+
+    def add(self, counts: Iterable[tuple[Outcome, int]], duration_s: float) -> None:
+        """Learn the calls of a period."""
+        known = self.counts
+        for outcome, count in counts:
+            if len(known) >= _OUTCOMES_MAX and outcome not in known:
+                outcome = outcome.without_facts()
+            known[outcome] = known.get(outcome, 0) + count
+        self.duration_s += duration_s
+        # The median hardly moves until the baseline has grown by half.
+        if self.duration_s > 1.5 * self._calibrated_s:
+            self._calibrate()
+
+    def calls(self) -> int:
+        """Return the number of calls."""
+        return sum(count & LANE for outcome, count in self.counts.items() if outcome.counts)
+
+    def affected(self, signal: Signal) -> int:
+        """Return the number of calls that have a signal."""
+        if signal == SLOW:
+            return self.slow_in(sum(self.counts.values()))
+        return sum(count & LANE for outcome, count in self.counts.items() if outcome.signal() == signal)
+
+    def slow_in(self, count: int) -> int:
+        """Return how many requests of a count are slow, compared with this baseline."""
+        return sum(unpack_latencies(count)[1][self._slow_bucket :])
+
+    def _calibrate(self) -> None:
+        if self.duration_s > _DURATION_S_MAX and self.calls() > _CALLS_MIN:
+            self.counts = {
+                outcome: halve(count) for outcome, count in self.counts.items() if count & LANE > 1
+            }
+            self.duration_s /= 2
+        self._calibrated_s = self.duration_s
+        cumulative = list(accumulate(unpack_latencies(sum(self.counts.values()))[1]))
+        if not cumulative:
+            return
+        median_bucket = bisect_left(cumulative, cumulative[-1] / 2)
+        median_ms = LATENCY_BOUNDS_MS[min(median_bucket, len(LATENCY_BOUNDS_MS) - 1)]
+        limit_ms = max(_SLOW_FACTOR * median_ms, median_ms + _SLOW_ADDED_MS)
+        self._slow_bucket = bisect_left(LATENCY_BOUNDS_MS, limit_ms) + 1
+        self.slow_count = lowest_count_in(self._slow_bucket)

@@ -1,0 +1,239 @@
+"""Decides for each report of an edge whether it belongs to the baseline or to an episode. Pure (Unix seconds)."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import TypeVar
+
+from cp.observability.traffic import limits
+from cp.observability.traffic.comparison import Margin, Proportion, compare_proportions
+from cp.observability.traffic.counting.counts import LANE, Series
+from cp.observability.traffic.counting.outcomes import FAILURES
+from cp.observability.traffic.failures import DESTINATION, Failure
+from cp.observability.traffic.history.baseline import Baseline
+from cp.observability.traffic.history.episodes import SLOW, Episode, Signal
+
+_K = TypeVar("_K")
+_V = TypeVar("_V")
+Counted = Sequence[tuple[Series, int]]
+"""The counts of one edge in one report."""
+
+# By `Signal.is_error`: the rise of a share that begins an episode, and the rise from which it is severe.
+_MARGINS = {True: Margin(0.005, 0.02), False: Margin(0.03, 0.25)}
+# A false alarm only pauses the learning, so this significance level is higher than that for problems.
+_ALPHA = 0.01
+# A baseline with fewer calls may lack a status that is usual. Then only the loss of nearly all calls is an episode.
+_WARM_UP_CALLS, _NEARLY_ALL, _NEARLY_ALL_CALLS = 10, 0.9, 3
+# After these times, a mild and a severe difference are the new normal. The loss of half of the calls never is.
+_MILD_S, _SEVERE_S, _OUTAGE_SHARE = 600.0, 86_400.0, 0.5
+_ENTRIES_MAX = 16
+_LAST_CALLS = 20
+
+
+class EdgeHistory:
+    """The baseline and the episodes of one edge.
+
+    Attributes:
+        origin: The end of its first report. Copies keep it, so that they are not counted twice.
+        last_call: The end of its newest report.
+        last_normal: The end of the newest report that was added to the baseline.
+        gap_s: The time between its reports with calls, with a bias towards the longer ones.
+        episodes: The open episodes.
+        ended: The last episode of each signal that has ended.
+        is_copy: Whether another worker or an earlier process has counted its newest report.
+        last_reports: While an episode is open: the newest reports, each with its number of calls and its duration.
+        last_failures: Of an inbound: when each kind of failure last occurred.
+    """
+
+    __slots__ = (
+        "_undecided",
+        "baseline",
+        "ended",
+        "episodes",
+        "gap_s",
+        "is_copy",
+        "last_call",
+        "last_failures",
+        "last_normal",
+        "last_reports",
+        "origin",
+    )
+
+    def __init__(self, origin: float) -> None:
+        self.origin = origin
+        self.last_call = 0.0
+        self.last_normal = 0.0
+        self.gap_s = 0.0
+        self.baseline = Baseline()
+        self.episodes: dict[Signal, Episode] = {}
+        self.ended: dict[Signal, Episode] = {}
+        self.is_copy = False
+        self.last_reports: Sequence[tuple[int, float, Counted]] = ()
+        self.last_failures: dict[Failure, float] = {}
+        self._undecided: Baseline | None = None
+
+    def add(self, start: float, end: float, counted: Counted, *, is_noise: bool = False) -> None:
+        """Count the report between `start` and `end`. With `is_noise`, its calls are normal whatever their outcome."""
+        elapsed_s = max(end - (self.last_call or start), 0.0)
+        self.gap_s = elapsed_s if elapsed_s > self.gap_s else (self.gap_s + elapsed_s) / 2
+        self.last_call = end
+        self.is_copy = False
+        calls = 0
+        affected: dict[Signal, int] = {}
+        outcomes = []
+        for series, count in counted:
+            if (outcome := series.usual) is None:
+                continue
+            outcomes.append((outcome, count))
+            if outcome.counts:
+                calls += count & LANE
+            if series.signal is not None and not is_noise:
+                affected[series.signal] = affected.get(series.signal, 0) + (count & LANE)
+                self._note_failure(series)
+            if count >= self.baseline.slow_count:
+                affected[SLOW] = affected.get(SLOW, 0) + self.baseline.slow_in(count)
+        if affected or self.episodes:
+            # A rejected handshake is a failure without a call.
+            calls = max(calls, max(affected.values(), default=0))
+            if calls:
+                self._follow(start, end, affected, calls)
+            if abnormal := [episode for episode in self.episodes.values() if self._is_abnormal(episode)]:
+                self._keep_report(calls, elapsed_s, counted)
+                if any(episode.is_confirmed for episode in abnormal):
+                    self._undecided = None
+                else:
+                    self._undecided = self._undecided or Baseline()
+                    self._undecided.add(outcomes, elapsed_s)
+                return
+            self.last_reports = ()
+        if self._undecided is not None:
+            # It was chance. Without these reports, the baseline would look better than the calls usually are.
+            self.baseline.add(self._undecided.counts.items(), self._undecided.duration_s)
+            self._undecided = None
+        self.baseline.add(outcomes, elapsed_s)
+        self.last_normal = end
+
+    def is_unresolved(self, now: float) -> bool:
+        """Return whether its last calls were bad, and further calls are still expected."""
+        if not self.last_reports or now > self.last_call + self._patience_s(limits.UNRESOLVED_S):
+            return False
+        return any(_is_real(episode) for episode in list(self.episodes.values()))
+
+    def recent_episodes(self, now: float) -> list[Episode]:
+        """Return copies of the episodes that are open, or have ended within about a day."""
+        ended = [
+            episode for episode in list(self.ended.values()) if episode.ended > now - limits.UNRESOLVED_S_MAX
+        ]
+        return [copy.copy(episode) for episode in (*self.episodes.values(), *ended)]
+
+    def _patience_s(self, least_s: float) -> float:
+        return min(max(least_s, limits.MISSED_CALLS * self.gap_s), limits.UNRESOLVED_S_MAX)
+
+    def _follow(self, start: float, end: float, affected: dict[Signal, int], calls: int) -> None:
+        """Update the episodes with a report, and begin those of its new signals."""
+        for signal, episode in list(self.episodes.items()):
+            was_real = _is_real(episode)
+            episode.observe(start, end, affected.get(signal, 0), calls)
+            if episode.ended and was_real:
+                self._end(episode)
+            elif episode.ended or not self._judge(episode, start):
+                del self.episodes[signal]
+        for signal, count in affected.items():
+            if signal not in self.episodes and self._has_room(signal):
+                self._begin(Episode.begin(signal, self._usual(signal).share, start, end, count, calls))
+
+    def _begin(self, episode: Episode) -> None:
+        start = episode.since
+        if not self._judge(episode, start):
+            return
+        earlier = self.ended.get(episode.signal)
+        if earlier is not None and start - earlier.ended <= self._patience_s(limits.RELAPSE_S):
+            episode.is_confirmed |= episode.signal.is_error and _is_real(episode)
+            episode.continue_from(earlier)
+        self.episodes[episode.signal] = episode
+
+    def _end(self, episode: Episode) -> None:
+        del self.episodes[episode.signal]
+        _put_last(self.ended, episode.signal, episode)
+        # These reports would keep a problem listed that is over.
+        self.last_reports = ()
+        self._undecided = None
+
+    def _has_room(self, signal: Signal) -> bool:
+        """Return whether another episode may begin. Clients cannot crowd out errors by provoking many statuses."""
+        return sum(other.is_error == signal.is_error for other in self.episodes) < _ENTRIES_MAX
+
+    def _judge(self, episode: Episode, start: float) -> bool:
+        """Confirm an episode if the evidence suffices. Return False if it was chance, or has become normal."""
+        signal = episode.signal
+        share = episode.overall_share
+        if not signal.is_error and self.baseline.calls() < _WARM_UP_CALLS:
+            episode.is_confirmed = episode.affected >= _NEARLY_ALL_CALLS
+            # Streams, long polls and redirects may be all that an edge ever carries.
+            is_comparable = bool(self.baseline.counts) or _is_failure(signal)
+            return is_comparable and share - episode.usual_share >= _NEARLY_ALL
+        if episode.is_confirmed:
+            is_outage = signal != SLOW and episode.share >= _OUTAGE_SHARE
+            return is_outage or start - episode.worse_by < _SEVERE_S
+        margin = _MARGINS[signal.is_error]
+        if share <= episode.usual_share + margin.harmful:
+            return False
+        if episode.affected < 2:
+            return True
+        usual = self._usual(signal)
+        if signal.is_error and not usual.events:
+            # Errors need no baseline to be bad.
+            episode.is_confirmed = True
+        elif compare_proportions(Proportion(episode.affected, episode.calls), usual, margin, _ALPHA).is_worse:
+            episode.is_confirmed = True
+            if usual.events:
+                # Its first reports may have been the usual noise.
+                episode.worse_by = self.last_call
+        # The baseline learns on while the difference is mild, and may catch up with it.
+        return episode.is_confirmed or share > usual.share + margin.harmful
+
+    def _usual(self, signal: Signal) -> Proportion:
+        return Proportion(self.baseline.affected(signal), self.baseline.calls())
+
+    def _is_abnormal(self, episode: Episode) -> bool:
+        """Return whether an episode keeps the present calls out of the baseline."""
+        share = episode.share if episode.is_confirmed else episode.overall_share
+        if share - episode.usual_share >= _MARGINS[episode.signal.is_error].tolerated:
+            return True
+        # A young baseline has not seen all that is normal, such as long polls, so it yields sooner.
+        age_s = self.last_call - episode.since
+        return episode.is_confirmed and age_s < min(_MILD_S, episode.since - self.origin)
+
+    def _keep_report(self, calls: int, elapsed_s: float, counted: Counted) -> None:
+        kept = [(calls, elapsed_s, counted)]
+        for report in self.last_reports[: _LAST_CALLS - 1]:
+            if calls >= _LAST_CALLS:
+                break
+            kept.append(report)
+            calls += report[0]
+        self.last_reports = kept
+
+    def _note_failure(self, series: Series) -> None:
+        outcome = series.key.outcome
+        if outcome.shares == FAILURES and outcome.failure and outcome.failure.seen_by == DESTINATION:
+            _put_last(self.last_failures, outcome.failure, self.last_call)
+
+
+def _put_last(entries: dict[_K, _V], key: _K, value: _V) -> None:
+    """Make an entry the newest, and drop the oldest if there are too many."""
+    entries.pop(key, None)
+    entries[key] = value
+    if len(entries) > _ENTRIES_MAX:
+        del entries[next(iter(entries))]
+
+
+def _is_real(episode: Episode) -> bool:
+    """Return whether an episode is significant, or all its calls have failed: rare calls give no more evidence."""
+    is_total = episode.overall_share == 1 and not episode.usual_share
+    return episode.is_confirmed or (is_total and _is_failure(episode.signal))
+
+
+def _is_failure(signal: Signal) -> bool:
+    return signal.is_error or signal.status >= HTTPStatus.BAD_REQUEST or signal.grpc_status > 1

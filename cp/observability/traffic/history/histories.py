@@ -1,0 +1,179 @@
+"""The histories of one worker's edges, and the copies in which they outlive it. Pure; times are Unix seconds."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from cp.observability.traffic import limits
+from cp.observability.traffic.counting.counts import LANE, Sample, Series, Sums
+from cp.observability.traffic.counting.outcomes import Outcome
+from cp.observability.traffic.counting.rates import add_rates, rates_of
+from cp.observability.traffic.counting.series import Key
+from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Edge, History, Values
+from cp.observability.traffic.failures import Failure
+from cp.observability.traffic.history.edge_history import Counted, EdgeHistory
+from cp.observability.traffic.history.episodes import Episode
+
+# Requests without a route always fail. They are noise unless they are this many, and this share of a report.
+_UNROUTED_MIN, _UNROUTED_SHARE = 3, 0.25
+
+
+class SavedHistory(msgspec.Struct):
+    """An EdgeHistory in a file, or in a message to other workers. It needs JSON, whose integers have any size."""
+
+    edge: Edge
+    origin: float
+    last_call: float
+    last_normal: float
+    gap_s: float
+    baseline: list[tuple[Outcome, int]]
+    duration_s: float
+    episodes: list[Episode]
+    last_reports: list[tuple[int, float, list[tuple[Key, int]]]]
+    last_failures: list[tuple[Failure, float]]
+
+
+class Histories:
+    """The history of each row of a Table.
+
+    `respond`, `unresolved` and `save` may run in another thread, so they copy each container before they iterate.
+    """
+
+    def __init__(self) -> None:
+        self._by_row: dict[int, EdgeHistory] = {}
+        self._abnormal: dict[int, Edge] = {}
+        self._unshared: dict[int, Edge] = {}
+
+    def add(self, sample: Sample) -> None:
+        """Count the report of one proxy."""
+        by_row: dict[int, list[tuple[Series, int]]] = defaultdict(list)
+        for entry in zip(sample.series, sample.counts, strict=True):
+            by_row[entry[0].row].append(entry)
+        for row, counted in by_row.items():
+            history = self._by_row.get(row) or self._by_row.setdefault(row, EdgeHistory(sample.end))
+            key = counted[0][0].key
+            is_noise = key.target.kind == UNROUTED and _is_stray(counted, sample)
+            history.add(sample.start, sample.end, counted, is_noise=is_noise)
+            if history.last_reports and history.is_unresolved(sample.end):
+                self._abnormal[row] = self._unshared[row] = key.source, key.target
+            elif row in self._abnormal:
+                self._unshared[row] = self._abnormal.pop(row)
+
+    def remove(self, row: int) -> None:
+        """Forget the history of a row that is free again."""
+        self._by_row.pop(row, None)
+        self._abnormal.pop(row, None)
+        self._unshared.pop(row, None)
+
+    def unresolved(self, now: float) -> set[int]:
+        """Return the rows whose last calls were bad, and may be followed by more."""
+        return {row for row in list(self._abnormal) if self._is_unresolved(row, now)}
+
+    def _is_unresolved(self, row: int, now: float) -> bool:
+        history, edge = self._by_row.get(row), self._abnormal.get(row)
+        # After a repair, these calls count for another edge, so this one would never show a recovery.
+        if history is None or edge is None or edge[1].kind in (UNROUTED, PASSTHROUGH):
+            return False
+        return history.is_unresolved(now)
+
+    def respond(self, row: int, values: Values, window_s: float, now: float) -> None:
+        """Add the history of a row to its `values`, which have the rates of the last `window_s` seconds."""
+        history = self._by_row.get(row)
+        if history is None:
+            return
+        response = History(
+            history.origin, history.last_call, history.last_normal, history.gap_s, history.is_copy
+        )
+        response.episodes = history.recent_episodes(now)
+        response.last_failures = [
+            entry
+            for entry in history.last_failures.copy().items()
+            if entry[1] > now - limits.UNRESOLVED_S_MAX
+        ]
+        if duration_s := history.baseline.duration_s:
+            response.baseline = rates_of(history.baseline.counts.copy(), duration_s)
+            response.baseline.first_seen = history.origin
+            response.baseline.last_seen = history.last_normal
+        reports = history.last_reports
+        if sum(report[0] for report in reports) > values.rate * window_s and self._is_unresolved(row, now):
+            sums: Sums = defaultdict(int)
+            for _, _, counted in reports:
+                for series, count in counted:
+                    sums[series] += count
+            response.last_calls = Values(values.first_seen, history.last_call)
+            response.last_calls.duration_s = sum(report[1] for report in reports)
+            add_rates({row: response.last_calls}, sums, 1 / window_s)
+        values.histories.append(response)
+
+    def take_unshared(self) -> list[SavedHistory]:
+        """Return copies of the histories whose episodes have gone on or ended since they were last returned."""
+        unshared, self._unshared = self._unshared, {}
+        # In a large outage, it is the same ones each time, so that the copies stay few.
+        rows = sorted(unshared)[: limits.HISTORIES_SHARED_MAX]
+        return list(self.save((unshared[row], row) for row in rows))
+
+    def save(self, edges: Iterable[tuple[Edge, int]]) -> Iterator[SavedHistory]:
+        """Yield a copy of the history of each edge, given its row."""
+        for edge, row in edges:
+            if (history := self._by_row.get(row)) is None:
+                continue
+            reports = [
+                (calls, elapsed_s, [(series.key, count) for series, count in counted[: limits.SHARES_MAX]])
+                for calls, elapsed_s, counted in history.last_reports
+            ]
+            yield SavedHistory(
+                edge,
+                history.origin,
+                history.last_call,
+                history.last_normal,
+                history.gap_s,
+                list(history.baseline.counts.copy().items()),
+                history.baseline.duration_s,
+                history.recent_episodes(history.last_call),
+                reports,
+                list(history.last_failures.copy().items()),
+            )
+
+    def restore(self, row: int, saved: SavedHistory) -> None:
+        """Continue the history of another worker or an earlier process, unless this worker has a better one."""
+        own = self._by_row.get(row)
+        if own is not None and not _is_better(saved, own):
+            return
+        history = self._by_row[row] = EdgeHistory(saved.origin)
+        history.last_call = saved.last_call
+        history.last_normal = saved.last_normal
+        history.gap_s = saved.gap_s
+        history.baseline.add(saved.baseline, saved.duration_s)
+        history.episodes = {episode.signal: episode for episode in saved.episodes if not episode.ended}
+        history.ended = {episode.signal: episode for episode in saved.episodes if episode.ended}
+        history.last_failures = dict(saved.last_failures)
+        history.last_reports = [
+            (calls, elapsed_s, [(Series(key, row), count) for key, count in counted])
+            for calls, elapsed_s, counted in saved.last_reports
+        ]
+        history.is_copy = True
+        if history.last_reports:
+            self._abnormal[row] = saved.edge
+
+
+def _is_better(saved: SavedHistory, own: EdgeHistory) -> bool:
+    if own.is_copy:
+        return saved.last_call > own.last_call
+    if own.origin > max(saved.origin, saved.last_normal):
+        # The proxy has moved here during the episode, so this worker has never seen its usual calls.
+        return True
+    # No proxy reports this edge here any more.
+    return saved.last_call - own.last_call > limits.MISSED_CALLS * max(own.gap_s, limits.INTERVAL_S)
+
+
+def _is_stray(unrouted: Counted, sample: Sample) -> bool:
+    """Return whether the requests without a route are only a small part of a report."""
+    total = _calls_in(zip(sample.series, sample.counts, strict=True))
+    return _calls_in(unrouted) < max(_UNROUTED_MIN, _UNROUTED_SHARE * total)
+
+
+def _calls_in(counted: Iterable[tuple[Series, int]]) -> int:
+    return sum(count & LANE for series, count in counted if series.usual and series.usual.counts)
