@@ -18,7 +18,7 @@ from cp.diagnosis.analyzers.zones import diagnose_links
 from cp.diagnosis.diagnostician import WINDOW_S
 from cp.observability.traffic.edges import Query
 from cp.runtime.reconciliation.leadership import Leadership
-from mesh.analysis.diagnostic import Diagnostic, by_urgency
+from mesh.analysis.diagnostic import Diagnostic, by_urgency, problem_id
 
 LABELS = ("severity", "code", "zone", "mesh", "type", "name", "service")
 SERIES_MAX = 200  # the most urgent ones
@@ -89,9 +89,12 @@ class ProblemMetrics(Collector):
             return
         problems = self._problems
         series = GaugeMetricFamily(
-            "mesh_problems", "Problems, as `raftmesh doctor` lists them.", labels=LABELS
+            "mesh_problems", "Problems, as `raftmesh doctor` lists them.", labels=(*LABELS, "id")
         )
-        counts = Counter(tuple(getattr(each, label) for label in LABELS) for each in problems[:SERIES_MAX])
+        counts = Counter(
+            (*(getattr(problem, label) for label in LABELS), problem_id(problem))
+            for problem in problems[:SERIES_MAX]
+        )
         for labels, count in counts.items():
             series.add_metric(labels, count)
         totals = GaugeMetricFamily("mesh_problems_listed", "The number of all problems.", labels=["severity"])

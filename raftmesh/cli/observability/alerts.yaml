@@ -6,29 +6,26 @@ groups:
   rules:
   - alert: RaftmeshError
     expr: |
-      max by (control_plane, zone, mesh, type, name, service, code) (
+      max by (control_plane, zone, mesh, type, name, service, code, id) (
         mesh_problems{job="raftmesh", severity="error", code!="zone-disconnected"}
       )
+    # Longer than a single burst of failures stays in the list.
+    for: 45s
+    # Bridges a change of the leader, which publishes the list, and a service that crashes again and again.
+    keep_firing_for: 60s
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.type }} {{ $labels.name }}: {{ $labels.code }}"
       description: Run `raftmesh doctor` for the instance, the change that began it, and the remedy.
   - alert: RaftmeshWarning
+    # Also for a problem that alternates between both severities, and so never stays an error for long enough.
     expr: |
-      max by (control_plane, zone, mesh, type, name, service, code) (
-        mesh_problems{job="raftmesh", severity="warning", code!~"(authority|token|certificate)-expiring|slow-application|client-errors|fault-injected"}
+      max by (control_plane, zone, mesh, type, name, service, code, id) (
+        mesh_problems{job="raftmesh", severity=~"warning|error", code!~"(authority|token|certificate)-expiring|zone-disconnected"}
       )
-    for: 15s
-    labels: {severity: warning}
-    annotations:
-      summary: "{{ $labels.type }} {{ $labels.name }}: {{ $labels.code }}"
-      description: Run `raftmesh doctor` for the details and the remedy.
-  - alert: RaftmeshCallsDegraded
-    # These warnings compare the last 30 s with the last hour, so they need no further delay.
-    expr: |
-      max by (control_plane, zone, mesh, type, name, service, code) (
-        mesh_problems{job="raftmesh", severity="warning", code=~"slow-application|client-errors|fault-injected"}
-      )
+      unless on (control_plane, id) ALERTS{alertname="RaftmeshError", alertstate="firing"}
+    for: 120s
+    keep_firing_for: 60s
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.type }} {{ $labels.name }}: {{ $labels.code }}"

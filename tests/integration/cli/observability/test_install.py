@@ -49,7 +49,6 @@ FAULTS = {
     "ProxiesHeld": ("a", "xds_proxies_held", "2+0"),
     "Error": ("a", 'mesh_problems{severity="error", code="no-instances"', "1+0"),
     "Warning": ("a", 'mesh_problems{severity="warning", code="proxy-offline"', "1+0"),
-    "CallsDegraded": ("a", 'mesh_problems{severity="warning", code="slow-application"', "1+0"),
     "HealthUnknown": ("a", UNKNOWN, "1+0"),
     "DiagnosisMissing": ("ab", UNKNOWN, "_"),
     "ProxyCertificateNotRenewed": ("a", "certificate_proxy_remaining_ratio", "0.2+0"),
@@ -93,6 +92,9 @@ async def test_each_fault_fires_its_alert_and_no_other(cli: Cli, tmp_path: Path)
         FAULTS
     )
     cases = [case("", "", "", ""), *(case(alert, *fault) for alert, fault in FAULTS.items())]
+    error = FAULTS["Error"][1]
+    cases.append(case("", "a", error, "_x10 1 1+0"))  # it has only just begun
+    cases.append(case("Error", "a", error, "1+0x9 stale 1+0"))  # the leader changes
     (directory / "cases.yaml").write_text(yaml.safe_dump({"rule_files": ["alerts.yaml"], "tests": cases}))
     for arguments in ("check config prometheus.yaml", "test rules cases.yaml"):
         ran = subprocess.run(["promtool", *arguments.split()], cwd=directory, capture_output=True, text=True)

@@ -113,7 +113,7 @@ def install(directory: Path, cluster: Cluster, global_port: int) -> None:
         {"targets": [f"{HOST}:{global_port}"], "labels": {"control_plane": "global"}}
     )
     path.write_text(yaml.safe_dump(config))
-    alerts.write_text(re.sub(r"for: \d+m", "for: 0s", alerts.read_text()))
+    alerts.write_text(re.sub(r"for: \d+[ms]", "for: 0s", alerts.read_text()))
 
 
 @pytest.fixture
