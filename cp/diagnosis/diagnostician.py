@@ -8,10 +8,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from cp.diagnosis.calls.baselines import baselines_to_keep, needs_usual_latency
 from cp.diagnosis.calls.changes import Noted, changes_in
 from cp.diagnosis.calls.evidence import Evidence
 from cp.diagnosis.calls.problems import diagnose
@@ -20,7 +19,7 @@ from cp.diagnosis.inputs import ClusterState
 from cp.diagnosis.runner import ClusterAnalysis
 from cp.diagnosis.worker import Worker, own_zone
 from cp.observability.drains.counts import Drained, count_drained, last_drained
-from cp.observability.traffic.edges import Edge, Query, Values
+from cp.observability.traffic.edges import Query
 from cp.observability.traffic.limits import DRAINS_LISTED_S
 from cp.observability.traffic.summary import Summary
 from cp.runtime.reconciliation.stalls import Stalls
@@ -35,10 +34,10 @@ from raftstore.types import Commit
 HOUR_S = 3600.0
 # The rates are those of two reports, or of WINDOW_S if their interval is automatic.
 WINDOW_S, WINDOW_MIN_S = 30.0, 6.0
-# How long the counts of all workers, and the latencies of the last hour, serve all who ask.
-FRESH_S, USUAL_FRESH_S = 1.0, 10.0
+# How long the counts of all workers serve all who ask.
+FRESH_S = 1.0
 FRESH_S_MAX = 15.0
-LARGE_FRESH_S, LARGE_USUAL_FRESH_S = 5.0, 300.0  # in a large zone, where they take seconds
+LARGE_FRESH_S = 5.0  # in a large zone, where they take seconds
 CHANGES_MAX = 10_000
 
 
@@ -77,8 +76,7 @@ class Diagnostician:
         self._changes: deque[Noted] = deque(maxlen=CHANGES_MAX)
         self._changes_index = 0
         self._traffic = Summary(0.0, 0.0)
-        self._usual: dict[Edge, Values] = {}
-        self._traffic_until = self._usual_until = 0.0
+        self._traffic_until = 0.0
         self._drained: list[Drained] = []
         self._drains_counted_until = 0.0
         self._stalled: list[Diagnostic] = []
@@ -106,7 +104,7 @@ class Diagnostician:
                 state = await self._state(view, time.time(), self._stalled)
                 self._changes += await asyncio.to_thread(self._changes_in, commits)
                 self._problems = await asyncio.to_thread(
-                    self._diagnose, state, self._traffic, self._usual, tuple(self._changes)
+                    self._diagnose, state, self._traffic, tuple(self._changes)
                 )
                 self._view = view
             self._newest = self._begun
@@ -149,14 +147,8 @@ class Diagnostician:
         traffic, began = self._worker.traffic, time.monotonic()
         is_large = traffic.collector.is_large()
         self._traffic = await traffic.summary(
-            Query(traffic.clock() - HOUR_S, window_s=self._window_s, finds_degraded=True)
+            Query(traffic.clock() - HOUR_S, window_s=self._window_s, finds_degraded=True, with_history=True)
         )
-        if began >= self._usual_until:
-            since = self._traffic.now - HOUR_S
-            self._usual = await asyncio.to_thread(baselines_to_keep, self._traffic, self._usual, since)
-            if await asyncio.to_thread(needs_usual_latency, self._traffic):
-                self._usual = await self._usual_traffic() | self._usual
-                self._usual_until = time.monotonic() + (LARGE_USUAL_FRESH_S if is_large else USUAL_FRESH_S)
         await self._count_drains()
         # However many ask, a worker spends at most a third of its time on this, unless it is overloaded.
         rest_s = max(LARGE_FRESH_S if is_large else FRESH_S, 2 * (time.monotonic() - began))
@@ -174,32 +166,22 @@ class Diagnostician:
             self._drains_counted_until = newest
         self._drained = [edge for edge in self._drained if edge.reported_at > start]
 
-    async def _usual_traffic(self) -> dict[Edge, Values]:
-        """Return the baseline statistics of each caller and destination, against which current traffic is compared.
-
-        The baseline is the hour before the current measurement window, so that an ongoing outage does not distort it.
-        For a pair without traffic in that hour, it includes the window.
-        """
-        traffic = self._worker.traffic
-        start = traffic.clock() - self._window_s
-        usual = (await traffic.summary(Query(start, window_s=HOUR_S, at=start))).edges
-        usual = {edge: values for edge, values in usual.items() if values.rate}
-        for values in usual.values():
-            values.duration_s = min(start - values.first_seen, HOUR_S)
-        if any(values.rate and edge not in usual for edge, values in self._traffic.calls()):
-            return (await traffic.summary(Query(start, window_s=HOUR_S))).edges | usual
-        return usual
-
     def _diagnose(
         self,
         state: ClusterState,
         traffic: Summary,
-        usual: Mapping[Edge, Values],
         changes: Sequence[Noted],
     ) -> Problems:
         of_state = self._analysis.run(state)
         evidence = Evidence(
-            state.view, state.topology, state.zone, traffic, self._window_s, usual, changes, self._drained
+            state.view,
+            state.topology,
+            state.zone,
+            traffic,
+            self._window_s,
+            traffic.baselines(),
+            changes,
+            self._drained,
         )
         failing = sum(bool(values.error_rate) for values in traffic.edges.values())
         since = traffic.now - self._window_s

@@ -1,36 +1,70 @@
-"""Find the change with which a problem began. Pure."""
+"""Find the change after which a problem's calls got worse (ADR 208). Pure; times are Unix seconds."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 
 from cp.diagnosis.calls.changes import Noted
-from cp.diagnosis.calls.evidence import (
-    Evidence,
-    ProbableCause,
-    nothing,
-)
-from mesh.registry import KINDS
+from cp.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, nothing
 
-# Failures that retries hide have no known beginning. A change is named for them only while it is this recent.
-UNTIMED_S = 900.0
+# For a new configuration to reach the proxies, and to warm up there.
+_PROPAGATION_S = 10.0
+# A proxy that has left goes on serving while it drains.
+_DRAIN_S = 120.0
+# After a longer pause in the calls, too much else may have happened.
+_QUIET_S_MAX = 3_600.0
 
 
 def began_with(evidence: Evidence, cause: ProbableCause) -> Noted | None:
-    """Return the change that probably introduced a cause: the last relevant one before the failures, or None.
-
-    The change must be recent, unless the cause lies in the configuration.
-    """
+    """Return the last change that can explain a cause, and that lies between its good calls and its bad ones."""
     if cause.suspects is nothing:
         return None
-    earliest = 0.0 if cause.is_configured or not cause.since else cause.since - evidence.lag_s - cause.delay_s
-    if cause.is_counted and not (cause.is_configured or cause.since):
-        earliest = evidence.traffic.now - UNTIMED_S
-    latest = cause.by + evidence.lag_s if cause.by and not cause.is_counted else cause.by or math.inf
-    later = None
-    for noted in filter(cause.suspects, evidence.newest_changes(earliest)):
-        if noted.time_s <= latest:
+    if not cause.since:
+        return _without_counts(evidence, cause)
+    onsets = [onset for onset in (cause.worsened, Onset(cause.since, cause.by)) if onset is not None]
+    earliest = min(_earliest(evidence, cause, onset) for onset in onsets) - _DRAIN_S
+    overwritten = set()
+    for noted in _candidates(evidence, cause, earliest):
+        # The problem has outlasted a resource's later change, so an undo of the earlier one would not help.
+        if noted.key not in overwritten and any(_precedes(evidence, cause, noted, onset) for onset in onsets):
             return noted
-        later = noted
-    # A policy that causes failures may be younger than others on the same edge.
-    return later if cause.is_configured and later and KINDS[later.change.type].is_policy else None
+        if noted.change.undoable and cause.worsened and noted.time_s < cause.worsened.since:
+            overwritten.add(noted.key)
+    return None
+
+
+def _without_counts(evidence: Evidence, cause: ProbableCause) -> Noted | None:
+    """Return the change for a cause whose calls no proxy can count, such as those to a listener that is gone."""
+    if cause.is_counted or not cause.is_configured:
+        return None
+    noted = next(_candidates(evidence, cause, 0.0), None)
+    # Only an error shows that calls must fail. That a proxy has left is no suspicion, but the problem itself.
+    if noted is not None and (cause.problem.severity == "error" or noted.change.action == "left"):
+        return noted
+    return None
+
+
+def _candidates(evidence: Evidence, cause: ProbableCause, earliest: float) -> Iterator[Noted]:
+    """Yield the changes since a time that concern a cause, newest first."""
+    for noted in filter(cause.suspects, evidence.newest_changes(earliest)):
+        # Before a service existed, calls to it were no better.
+        is_new_service = noted.change.action == "created" and noted.change.type.endswith("Service")
+        if cause.has_worked or not is_new_service:
+            yield noted
+
+
+def _earliest(evidence: Evidence, cause: ProbableCause, onset: Onset) -> float:
+    """Return the time before which a change was followed by good calls."""
+    delay_s = cause.delay_s + (_PROPAGATION_S if cause.is_configured else 0.0)
+    return onset.since - min(onset.quiet_s, _QUIET_S_MAX) - evidence.lag_s - delay_s
+
+
+def _precedes(evidence: Evidence, cause: ProbableCause, noted: Noted, onset: Onset) -> bool:
+    earliest = _earliest(evidence, cause, onset)
+    latest = onset.by or math.inf
+    if noted.change.action == "left" and cause.is_configured:
+        earliest -= _DRAIN_S
+        # Callers notice a crash before the control plane does.
+        latest += evidence.lag_s
+    return earliest <= noted.time_s <= latest

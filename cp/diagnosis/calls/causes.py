@@ -55,6 +55,10 @@ OF_DESTINATION = frozenset({
 
 def cause_of(symptom: Symptom) -> ProbableCause:
     """Return the probable cause of a failure. The caller fills in the affected calls and the start time."""
+    if symptom.target.kind == PASSTHROUGH:
+        address, since = symptom.failure.address, symptom.values.errors_since
+        if gone := destinations.former_destination(symptom.evidence, symptom.source, address, since):
+            return destinations.without_instances(symptom.evidence, gone)
     cause = proxyless_closed(symptom) or _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
     return cause or _unavailable_elsewhere(symptom) or _unexplained(symptom)
 

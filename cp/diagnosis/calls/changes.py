@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple
 
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
+from mesh.admission.zone_naming import in_named_zone
 from mesh.analysis.proxies import rejections_of
 from mesh.documents.codec import rfc3339
 from mesh.documents.ownership import SOURCE_KIND
@@ -75,6 +76,8 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
             key.kind == "MeshService" or (key.kind == "ZoneIngress" and old and new)
         ):
             continue  # it follows from a change of proxies
+        elif old and new and _is_renamed(entry.view, old, new):
+            continue
         else:
             action = _action(key.kind, old, new)
         if action is not None and (versions := tuple(each for each in (old, new) if each is not None)):
@@ -85,6 +88,12 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
             facts = entry.commit.index, rfc3339(entry.time_ms), action, *key, event.actor
             change = Change(*facts, can_undo, versions[-1].display_name)
             yield Noted(change, entry.time_ms / 1000, versions, mark)
+
+
+def _is_renamed(view: View, old: Resource, new: Resource) -> bool:
+    """Return whether an update has only put the zone's new name into a resource, which affects no call."""
+    renamed = in_named_zone(view, old)
+    return (renamed.spec, renamed.labels) == (new.spec, new.labels)
 
 
 def _action(kind: str, old: Resource | None, new: Resource | None) -> Action | None:

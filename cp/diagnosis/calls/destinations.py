@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
@@ -42,9 +43,8 @@ from xds.model.inputs.facts import destination, is_http
 from xds.model.routes import CATCH_ALL
 
 Json = Mapping[str, Any]
-# Without a declared outbound, nothing shows that a service that is gone is still wanted. It counts as wanted for
-# WANTED_S if it was called in the last CALLED_S of its life.
-CALLED_S, WANTED_S = 20.0, 900.0
+# For so long after its last call, a destination or a gateway counts as being in use.
+WANTED_S = 900.0
 DRAINED_S = 120.0  # for so long, the open connections of a listener that was removed may still carry calls
 
 
@@ -80,7 +80,7 @@ def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
                 ProbableCause(problem, suspects, is_configured=True, covers={dataplane.key}), source, target
             )
     for source, target in _edges(each for each in seen.items() if evidence.service(each[0]) is None):
-        if _is_still_wanted(evidence, source, target, seen[target][source]):
+        if _is_looked_up(evidence, source, target):
             yield _uncounted(without_instances(evidence, target), source, target)
     yield from _closed_gateways(evidence, seen)
     yield from _removed_outbounds(evidence, seen)
@@ -213,30 +213,32 @@ def without_instances(evidence: Evidence, target: Target) -> ProbableCause:
     return ProbableCause(problem, of_service(target.mesh, target.service.qualified_name), is_configured=True)
 
 
-def _is_still_wanted(evidence: Evidence, source: Source, target: Target, last_seen: float) -> bool:
-    """Return whether a transparently proxied caller was using a service until it disappeared a short time ago.
+def _is_looked_up(evidence: Evidence, source: Source, target: Target) -> bool:
+    """Return whether a caller keeps looking up a service's host name in vain."""
+    proxies = (evidence.topology.proxies[dataplane.key] for dataplane in evidence.callers(source))
+    return any(proxy.unknown_name.startswith(f"{service_name(target)}.") for proxy in proxies)
+
+
+def former_destination(
+    evidence: Evidence, source: Source, address: str, failing_since: float
+) -> Target | None:
+    """Return the service that is gone, and whose virtual IP a caller probably still dials; None if there is none.
+
+    The address is no longer stored, so this is the service whose calls ceased when the failures began.
 
     Args:
-        last_seen: The Unix time of the last call.
+        address: The "ip:port" of the connections that were passed through, and failed.
     """
-    callers = evidence.callers(source)
-    if all(
-        each.spec.networking.outbound and not each.spec.networking.transparent_proxying for each in callers
-    ):
-        return False
-    has_left = of_service(target.mesh, target.service.qualified_name, "left", "deleted")
-    left_s = next((each.time_s for each in evidence.newest_changes() if has_left(each)), last_seen)
-    if last_seen < left_s - CALLED_S or evidence.traffic.now > last_seen + WANTED_S:
-        return False
-    # The backend of a route, such as a canary, is no longer wanted once that route has changed.
-    routes = (
-        each
-        for each in evidence.newest_changes(last_seen - evidence.window_s)
-        if each.change.type in ROUTE_KINDS and each.change.action != "created"
-    )
-    return not any(
-        _has_backend(noted.versions[0], target) for noted in routes if noted.change.mesh == target.mesh
-    )
+    host, _, port = address.rpartition(":")
+    # The default ranges of virtual IPs are in 240.0.0.0/4, which is reserved.
+    if not re.fullmatch(r"24\d(\.\d+){3}", host):
+        return None
+    distances = {
+        target: abs(callers[source] - failing_since)
+        for target, callers in evidence.once("last calls", evidence.traffic.last_calls).items()
+        if source in callers and str(target.port) in ("0", port) and evidence.service(target) is None
+    }
+    return min(distances, key=distances.__getitem__, default=None)
 
 
 def _declared(evidence: Evidence) -> dict[tuple[Source, str], tuple[Resource, Outbound]]:
@@ -354,20 +356,6 @@ def _qualified_name_in(route: Resource, ref: Json) -> str:
     # A route of the system namespace names the services of machines without a namespace.
     namespace = "" if item_of(route).meta.role is Role.SYSTEM else route.namespace
     return ServiceKey.from_reference(route.mesh, ref, namespace).qualified_name
-
-
-def _has_backend(route: Resource, target: Target) -> bool:
-    """Return whether a route has a destination as a backend, and not only a namesake in another namespace."""
-    for rule in _rules(route):
-        for ref in backends_of(rule):
-            # Labels without a namespace select in all namespaces.
-            default_namespace = target.namespace if ref.get("labels") else route.namespace
-            namespace = ServiceKey.from_reference(route.mesh, ref, default_namespace).namespace
-            # Only the MeshServices of pods belong to tenants; a tag contains its namespace.
-            is_namesake = target.kind == "MeshService" and target.namespace not in ("", namespace)
-            if _name_in(ref) == service_name(target) or (_name_in(ref) == target.name and not is_namesake):
-                return True
-    return False
 
 
 def _name_in(ref: Json) -> str:

@@ -86,6 +86,14 @@ class Rates:
     retried: float = 0.0
 
 
+class Onset(NamedTuple):
+    """Calls got worse between the Unix times `since` and `by`, after `quiet_s` seconds without any call."""
+
+    since: float
+    by: float
+    quiet_s: float = 0.0
+
+
 @dataclass
 class ProbableCause:
     """A candidate root cause, with the calls that it makes fail.
@@ -94,12 +102,16 @@ class ProbableCause:
         problem: The diagnostic to report. Its `since`, `calls` and `change` are filled in later, and the share of
             failing calls may change its severity.
         suspects: A filter that selects the recorded changes that may have introduced this cause.
-        is_configured: Whether the cause lies in the configuration, so that a change of any age can explain it.
+        is_configured: Whether the cause lies in the configuration, or in the stored state of a proxy.
         is_inferred: Whether the cause was found by elimination, which is unreliable shortly after a change.
         is_counted: Whether the cause is reported only if proxies count enough failing calls.
         is_unconfirmed: Whether the destination's proxy, which knows the cause, has not reported it yet.
         since: The earliest Unix time at which the failures may have begun, or 0 if none were counted.
         by: The latest such time, or 0.
+        worsened: When its calls last got worse: at its beginning, or when it returned or escalated.
+        has_worked: Whether its calls are known to have been normal once.
+        last_call: If it rests on calls from before the window, the Unix time of the last one; else 0.
+        periods_s: For such calls, the time that they cover. Their rates are counts divided by the window.
         delay_s: How long a change can take to have this effect, in addition to the delay of traffic reports.
         covers: The resources whose warnings about references this cause explains, and therefore replaces.
         crosses_zones: Whether only callers in other zones get no response, so that an ingress may be at fault.
@@ -118,6 +130,10 @@ class ProbableCause:
     calls: dict[Call, Rates] = field(default_factory=dict)
     covers: set[ResourceKey] = field(default_factory=set)
     crosses_zones: bool = False
+    worsened: Onset | None = None
+    has_worked: bool = False
+    last_call: float = 0.0
+    periods_s: Mapping[Call, float] = field(default_factory=dict)
     is_outlier: bool = False
 
     @property
@@ -138,12 +154,18 @@ class ProbableCause:
             known.total = max(known.total, rates.total)
             known.failed += rates.failed
             known.retried += rates.retried
+        if effect.periods_s:
+            self.periods_s = {**self.periods_s, **effect.periods_s}
 
     def absorb(self, effect: ProbableCause) -> None:
         """Attribute the failing calls of a direct consequence to this cause, and keep the earlier start time."""
         self.add_calls(effect)
         if effect.since and (not self.since or effect.since < self.since):
             self.since, self.by = effect.since, effect.by
+            self.worsened = effect.worsened
+        self.delay_s = max(self.delay_s, effect.delay_s)
+        self.has_worked |= effect.has_worked
+        self.last_call = max(self.last_call, effect.last_call) if self.last_call and effect.last_call else 0.0
 
 
 class Setting(NamedTuple):
@@ -161,7 +183,7 @@ class Evidence:
         zone: The control plane's zone, or "" on Global.
         traffic: The rates during the last `window_s` seconds, for each caller and destination seen in the last hour.
             Pairs whose calls are healthy may be omitted.
-        usual: The baseline: the same rates over the last hour. It may be empty if no traffic looks abnormal.
+        usual: The baseline of each edge that has one: the rates of its normal calls during `duration_s` (ADR 207).
         changes: The recent changes to resources and proxies, oldest first.
         drained: The connections that listener drains have closed in the last minutes.
     """

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from cp.diagnosis.calls.causes import OF_DESTINATION, cause_of
 from cp.diagnosis.calls.chains import PASSED_ON
+from cp.diagnosis.calls.continuity import date_cause, episodes_of, is_ongoing
 from cp.diagnosis.calls.evidence import (
     Call,
     Evidence,
@@ -23,6 +24,7 @@ from cp.diagnosis.calls.siblings import fails_alone, instances_of, outliers_by
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Target, Values
 from cp.observability.traffic.failures import Failure, Reason
+from cp.observability.traffic.history.episodes import RETRIED
 
 # Beside an outlier, an instance is not named for failing less than this share of its calls.
 _BACKGROUND_SHARE = 0.1
@@ -84,7 +86,9 @@ def _of_edge(
     for failure, rates in shares:
         # An ejected instance has no new failures, but has not recovered.
         is_outlier = failure.instance in outliers
-        if failure.reason in known or (_has_ended(evidence, values) and not is_outlier):
+        signal = failure if rates.failed else RETRIED
+        has_ended = _has_ended(evidence, values) and not is_ongoing(episodes_of(values, signal))
+        if failure.reason in known or (has_ended and not is_outlier):
             continue
         limit = severity_limit(evidence, edge, failure)
         if limit is None:
@@ -100,8 +104,7 @@ def _of_edge(
         cause.is_outlier = is_outlier
         cause.calls[call_of(edge)] = rates
         cause.since, cause.by = values.errors_since, values.errors_by or values.last_error
-        # Calls that never succeeded say nothing about when their cause began.
-        cause.is_configured |= values.first_seen >= values.errors_since > 0
+        date_cause(evidence, cause, edge, signal)
         yield cause
 
 
@@ -127,10 +130,12 @@ def _is_out_of_step(evidence: Evidence, cause: ProbableCause, values: Values, in
         values: The statistics from the callers' proxies.
         inbounds: The statistics from the destination's proxies.
     """
+    if values.duration_s and values.last_seen < evidence.traffic.now - evidence.lag_s:
+        return False  # both ends have long reported these calls
     recently = evidence.traffic.now - evidence.lag_s
     has_changed = values.errors_resumed > recently or values.last_seen > values.last_error
     if failing := [each for each in inbounds if each.failures]:
-        has_recovered = all(_has_ended(evidence, each) for each in failing)
+        has_recovered = all(_has_ended(evidence, each) and not is_ongoing(each.episodes) for each in failing)
         return has_changed and has_recovered and cause.problem.code in PASSED_ON
     has_left_window = any(each.last_error > recently - evidence.window_s for each in inbounds)
     return cause.is_unconfirmed and (has_changed or has_left_window)

@@ -28,8 +28,11 @@ class Flow:
 
     @cached_property
     def now(self) -> Sample:
-        """The calls in the window."""
-        return pool(sample_of(self.evidence, self.evidence.traffic.edges[edge]) for edge in self.edges)
+        """The calls in the window, or the last ones if they are rare."""
+        current = [self.evidence.traffic.edges[edge] for edge in self.edges]
+        sample = pool(sample_of(self.evidence, values) for values in current)
+        busiest = max(current, key=lambda values: values.rate)
+        return sample._replace(duration_s=max(sample.duration_s, busiest.duration_s))
 
     @cached_property
     def before(self) -> Sample:

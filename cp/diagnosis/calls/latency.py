@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from cp.diagnosis.calls.continuity import date_cause
 from cp.diagnosis.calls.delivery import undelivered
 from cp.diagnosis.calls.displacement import Harm, Split, has_displaced
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, call_of
@@ -27,6 +28,7 @@ from cp.observability.traffic.comparison import (
 )
 from cp.observability.traffic.edges import Edge
 from cp.observability.traffic.failures import Failure, Reason
+from cp.observability.traffic.history.episodes import SLOW
 from cp.observability.traffic.limits import SLOW_MS
 from mesh.formats.durations import parse_s
 from mesh.resource import Resource
@@ -64,7 +66,7 @@ def slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
             continue
         cause.problem = replace(cause.problem, severity="warning", detail=detail)
         cause.is_counted = False
-        cause.since, cause.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
+        date_cause(evidence, cause, edge, SLOW)
         cause.calls[call_of(edge)] = Rates(values.rate)
         yield cause
 

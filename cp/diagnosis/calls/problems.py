@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from cp.diagnosis.calls import state
 from cp.diagnosis.calls.blame import began_with
 from cp.diagnosis.calls.chains import fold_chains
+from cp.diagnosis.calls.continuity import has_lapsed, may_be_repaired
 from cp.diagnosis.calls.destinations import dead_ends
 from cp.diagnosis.calls.detection import detect
 from cp.diagnosis.calls.drains import drained_connections
@@ -43,7 +44,7 @@ def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnos
     Args:
         of_state: The diagnostics that the analyzers found in the stored state, without looking at traffic.
     """
-    counted = _merged(detect(evidence))
+    counted = _merged(cause for cause in detect(evidence) if not has_lapsed(evidence, cause))
     causes = _merged([*state.probable_causes(evidence, of_state), *dead_ends(evidence), *counted])
     causes = fold_chains(evidence, state.fold(evidence, causes))
     causes.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
@@ -140,16 +141,23 @@ def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
         problem = with_version(evidence, problem)
     if cause.is_counted and severity == "unknown":
         problem = with_detail(problem, "inconclusive, because too few calls have been reported so far")
+    if may_be_repaired(evidence, cause):
+        severity = "unknown"
+        problem = with_detail(problem, "a change may have repaired it, but there has been no call since")
     noted = began_with(evidence, cause)
-    calls = [
-        FailingCall(*call, *(round(each, 4) for each in (rates.total, rates.failed, rates.retried)))
-        for call, rates in cause.calls.items()
-    ]
+    calls = []
+    for call, rates in cause.calls.items():
+        factor = evidence.window_s / max(cause.periods_s.get(call, 0.0), evidence.window_s)
+        calls.append(
+            FailingCall(
+                *call, *(round(rate * factor, 4) for rate in (rates.total, rates.failed, rates.retried))
+            )
+        )
     return replace(
         problem,
         severity=severity,
         instances=problem.instances[:INSTANCES_MAX],
-        since=timestamp(max(cause.since, noted.time_s if noted else 0.0)) or problem.since,
+        since=timestamp(cause.since or (noted.time_s if noted else 0.0)) or problem.since,
         calls=_worst(calls),
         change=noted.change if noted else None,
     )
@@ -158,9 +166,10 @@ def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
 def _is_settling(evidence: Evidence, cause: ProbableCause) -> bool:
     """Return whether it is too early to trust a cause: a report may be missing, or a change may have just fixed it."""
     now = evidence.traffic.now
-    if cause.problem.code == "calls-failing" and now - cause.by < evidence.lag_s:
+    worse_by = cause.worsened.by if cause.worsened else cause.by
+    if cause.problem.code == "calls-failing" and now - worse_by < evidence.lag_s:
         return True
-    after = max(cause.by, now - evidence.window_s)
+    after = max(worse_by, now - evidence.window_s)
     return any(map(cause.suspects, evidence.newest_changes(after)))
 
 

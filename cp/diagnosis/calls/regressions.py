@@ -8,6 +8,7 @@ from http import HTTPStatus
 from msgspec.structs import replace
 
 from cp.diagnosis.calls.causes import PERMISSION, of_routes_to, proxyless_closed
+from cp.diagnosis.calls.continuity import date_cause
 from cp.diagnosis.calls.destinations import route_rules
 from cp.diagnosis.calls.displacement import harm_since, splits_of
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, any_of, call_of, named, of_resources
@@ -56,7 +57,8 @@ def unanswered_calls(evidence: Evidence) -> Iterator[ProbableCause]:
     for edge, values in evidence.traffic.calls():
         if values.unanswered_rate() <= 2 * values.error_rate:
             continue  # a known failure also leaves connections unanswered
-        if values.last_seen < evidence.traffic.now - evidence.lag_s:
+        is_rare = values.duration_s > evidence.window_s
+        if values.last_seen < evidence.traffic.now - evidence.lag_s and not is_rare:
             continue  # a caller that shuts down abandons many calls at once
         if severity := harm_of(evidence, edge, Values.unanswered_rate):
             symptom = Symptom(evidence, *edge, values, Failure(Reason.CANCELLED))
@@ -127,7 +129,7 @@ def _completed(cause: ProbableCause, symptom: Symptom, measure: Measure, severit
     if cause.problem.severity == "error":
         cause.problem = replace(cause.problem, severity=severity)
     outliers_by(evidence, edge, measure).name_in(cause)
-    cause.since, cause.by = evidence.traffic.now - evidence.window_s, evidence.traffic.now
+    date_cause(evidence, cause, edge, symptom.failure)
     cause.calls[call_of(edge)] = Rates(values.rate, measure(values))
     return cause
 

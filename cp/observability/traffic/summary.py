@@ -101,6 +101,10 @@ class Summary:
         """Yield the edges between services, sorted."""
         return (each for each in self.outbounds() if each[0][1].kind not in (PASSTHROUGH, UNROUTED))
 
+    def baselines(self) -> dict[Edge, Values]:
+        """Return the baseline of each edge that has one. The query must have asked `with_history`."""
+        return {edge: values.baseline for edge, values in self.edges.items() if values.baseline is not None}
+
     def last_calls(self) -> dict[Target, dict[Source, float]]:
         """Return when each service last called each other one, also if it is not among the degraded edges."""
         seen = self.seen or _last_seen(self.edges)

@@ -55,7 +55,7 @@ _TIMES = (
 )
 _SHARES = ("failures", "retried", "attempts", "suspects")
 _EPISODE_TIMES = ("since", "by", "worse_since", "worse_by", "last_affected", "ended")
-_EPISODE_NUMBERS = ("usual_share", "calls", "affected", "later_calls", "later_affected")
+_EPISODE_NUMBERS = ("usual_share", "calls", "affected", "later_calls", "later_affected", "quiet_s")
 _DEPTH_MAX = 2
 # The join compares each failure of a destination with each of its callers in all zones.
 _LIST_MAX, _FAILURES_MAX = 50, 20_000

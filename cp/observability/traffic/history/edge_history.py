@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import copy
+from bisect import bisect_left
 from collections.abc import Sequence
 from http import HTTPStatus
 from typing import TypeVar
 
 from cp.observability.traffic import limits
 from cp.observability.traffic.comparison import Margin, Proportion, compare_proportions
-from cp.observability.traffic.counting.counts import LANE, Series
+from cp.observability.traffic.counting.counts import LANE, Series, lowest_count_in
 from cp.observability.traffic.counting.outcomes import FAILURES
+from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from cp.observability.traffic.failures import DESTINATION, Failure
 from cp.observability.traffic.history.baseline import Baseline
 from cp.observability.traffic.history.episodes import SLOW, Episode, Signal
@@ -21,7 +23,7 @@ Counted = Sequence[tuple[Series, int]]
 """The counts of one edge in one report."""
 
 # By `Signal.is_error`: the rise of a share that begins an episode, and the rise from which it is severe.
-_MARGINS = {True: Margin(0.005, 0.02), False: Margin(0.03, 0.25)}
+_MARGINS = {True: Margin(0.005, 0.02), False: Margin(0.02, 0.15)}
 # A false alarm only pauses the learning, so this significance level is higher than that for problems.
 _ALPHA = 0.01
 # A baseline with fewer calls may lack a status that is usual. Then only the loss of nearly all calls is an episode.
@@ -30,6 +32,7 @@ _WARM_UP_CALLS, _NEARLY_ALL, _NEARLY_ALL_CALLS = 10, 0.9, 3
 _MILD_S, _SEVERE_S, _OUTAGE_SHARE = 600.0, 86_400.0, 0.5
 _ENTRIES_MAX = 16
 _LAST_CALLS = 20
+_LONG_POLL_MS = 5_000
 
 
 class EdgeHistory:
@@ -92,13 +95,13 @@ class EdgeHistory:
             if series.signal is not None and not is_noise:
                 affected[series.signal] = affected.get(series.signal, 0) + (count & LANE)
                 self._note_failure(series)
-            if count >= self.baseline.slow_count:
+            if count >= self.baseline.slow_count and not self._is_first_long_poll(count):
                 affected[SLOW] = affected.get(SLOW, 0) + self.baseline.slow_in(count)
         if affected or self.episodes:
             # A rejected handshake is a failure without a call.
             calls = max(calls, max(affected.values(), default=0))
             if calls:
-                self._follow(start, end, affected, calls)
+                self._follow(start, end, elapsed_s, affected, calls)
             if abnormal := [episode for episode in self.episodes.values() if self._is_abnormal(episode)]:
                 self._keep_report(calls, elapsed_s, counted)
                 if any(episode.is_confirmed for episode in abnormal):
@@ -128,28 +131,37 @@ class EdgeHistory:
         ]
         return [copy.copy(episode) for episode in (*self.episodes.values(), *ended)]
 
+    def _is_first_long_poll(self, count: int) -> bool:
+        """Return whether a count has a request that took so long that the baseline cannot have any like it yet."""
+        age_ms = 1000 * (self.last_call - self.origin)
+        bucket = bisect_left(LATENCY_BOUNDS_MS, max(age_ms / 4, _LONG_POLL_MS)) + 1
+        return count >= lowest_count_in(bucket)
+
     def _patience_s(self, least_s: float) -> float:
         return min(max(least_s, limits.MISSED_CALLS * self.gap_s), limits.UNRESOLVED_S_MAX)
 
-    def _follow(self, start: float, end: float, affected: dict[Signal, int], calls: int) -> None:
+    def _follow(
+        self, start: float, end: float, elapsed_s: float, affected: dict[Signal, int], calls: int
+    ) -> None:
         """Update the episodes with a report, and begin those of its new signals."""
         for signal, episode in list(self.episodes.items()):
             was_real = _is_real(episode)
             episode.observe(start, end, affected.get(signal, 0), calls)
             if episode.ended and was_real:
                 self._end(episode)
-            elif episode.ended or not self._judge(episode, start):
+            elif episode.ended or not self._judge(episode):
                 del self.episodes[signal]
         for signal, count in affected.items():
             if signal not in self.episodes and self._has_room(signal):
-                self._begin(Episode.begin(signal, self._usual(signal).share, start, end, count, calls))
+                episode = Episode.begin(signal, self._usual(signal).share, start, end, count, calls)
+                episode.quiet_s = max(elapsed_s - (end - start), 0.0)
+                self._begin(episode)
 
     def _begin(self, episode: Episode) -> None:
-        start = episode.since
-        if not self._judge(episode, start):
+        if not self._judge(episode):
             return
         earlier = self.ended.get(episode.signal)
-        if earlier is not None and start - earlier.ended <= self._patience_s(limits.RELAPSE_S):
+        if earlier is not None and episode.since - earlier.ended <= self._patience_s(limits.RELAPSE_S):
             episode.is_confirmed |= episode.signal.is_error and _is_real(episode)
             episode.continue_from(earlier)
         self.episodes[episode.signal] = episode
@@ -165,8 +177,8 @@ class EdgeHistory:
         """Return whether another episode may begin. Clients cannot crowd out errors by provoking many statuses."""
         return sum(other.is_error == signal.is_error for other in self.episodes) < _ENTRIES_MAX
 
-    def _judge(self, episode: Episode, start: float) -> bool:
-        """Confirm an episode if the evidence suffices. Return False if it was chance, or has become normal."""
+    def _judge(self, episode: Episode) -> bool:
+        """Confirm an episode if the evidence suffices. Return False if it was chance."""
         signal = episode.signal
         share = episode.overall_share
         if not signal.is_error and self.baseline.calls() < _WARM_UP_CALLS:
@@ -175,8 +187,7 @@ class EdgeHistory:
             is_comparable = bool(self.baseline.counts) or _is_failure(signal)
             return is_comparable and share - episode.usual_share >= _NEARLY_ALL
         if episode.is_confirmed:
-            is_outage = signal != SLOW and episode.share >= _OUTAGE_SHARE
-            return is_outage or start - episode.worse_by < _SEVERE_S
+            return True
         margin = _MARGINS[signal.is_error]
         if share <= episode.usual_share + margin.harmful:
             return False
@@ -200,9 +211,13 @@ class EdgeHistory:
     def _is_abnormal(self, episode: Episode) -> bool:
         """Return whether an episode keeps the present calls out of the baseline."""
         share = episode.share if episode.is_confirmed else episode.overall_share
-        if share - episode.usual_share >= _MARGINS[episode.signal.is_error].tolerated:
+        if share - episode.usual_share >= _OUTAGE_SHARE and episode.signal != SLOW:
             return True
-        # A young baseline has not seen all that is normal, such as long polls, so it yields sooner.
+        # An edge that has had a few errors from its first report on needs a baseline, too.
+        is_new_error = episode.signal.is_error and episode.worse_since >= self.origin
+        if share - episode.usual_share >= _MARGINS[is_new_error].tolerated:
+            return self.last_call - episode.worse_by < _SEVERE_S
+        # A young baseline has not seen all that is normal, so it yields sooner.
         age_s = self.last_call - episode.since
         return episode.is_confirmed and age_s < min(_MILD_S, episode.since - self.origin)
 

@@ -54,6 +54,7 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
         calls: The calls until `last_affected`, of which `affected` had the signal.
         later_calls: The calls since then, of which `later_affected` had the signal.
         peak_share: The highest share of affected calls in a report.
+        quiet_s: For how long the edge had no calls before `worse_since`.
     """
 
     signal: Signal
@@ -70,6 +71,7 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
     later_calls: float = 0.0
     later_affected: float = 0.0
     peak_share: float = 0.0
+    quiet_s: float = 0.0
 
     @classmethod
     def begin(
@@ -124,6 +126,7 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
             is_settled = start - self.worse_by > _ROUND * (end - start)
             if is_settled and share > max(self.peak_share, self.share) + _ESCALATION_SHARE:
                 self.worse_since, self.worse_by = start, end
+                self.quiet_s = 0.0
                 weight = 0.0
             self.peak_share = max(self.peak_share, share)
         self.affected = self.affected * weight + self.later_affected + affected

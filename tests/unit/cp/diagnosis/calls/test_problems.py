@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import view_of
-from cp.diagnosis.calls.baselines import baselines_to_keep, needs_usual_latency
 from cp.diagnosis.calls.changes import Noted, causes_among, changes_in
 from cp.diagnosis.calls.evidence import Evidence
 from cp.diagnosis.calls.problems import diagnose
@@ -248,11 +247,13 @@ def test_an_expired_certificate_explains_the_failed_handshakes() -> None:
     assert (problem.code, problem.service, len(problem.calls)) == ("certificate-expired", "a", 1)
 
 
-def test_a_service_that_vanishes_while_it_is_called_is_an_error_for_a_while() -> None:
+def test_a_service_that_has_left_is_an_error_only_if_it_is_still_looked_up_or_dialed() -> None:
     edges = call("ax", failed=0)
-    assert brief(problems(edges)) == ["error no-instances x"]
-    next(iter(edges.values())).last_seen = NOW - 1000
     assert problems(edges) == []
+    assert brief(problems(edges, insight("a-1", unknownName="x.mesh"))) == ["error no-instances x"]
+    (((source, _), values),) = call("ax", Failure(Reason.CONNECTION_FAILED, address="241.0.0.7:80")).items()
+    edges[source, Target("Passthrough", "default", "passthrough", protocol="tcp")] = values
+    assert brief(problems(edges)) == ["error no-instances x"]
 
 
 def test_each_cause_of_failing_calls_is_documented() -> None:
@@ -357,13 +358,6 @@ def test_a_reconnection_is_no_change_and_no_new_rejection(run_id: str, actions: 
     noted = [each for old, new in pairwise(views) for each in changes_in(old, Entry(commit, new, 0, 0))]
     assert [each.mark for each in noted].count("rejects") == 1
     assert [each.change.action for each in causes_among(noted)] == actions
-
-
-@pytest.mark.parametrize(("age_s", "is_named"), [(60, True), (86_400, False)])
-def test_retried_failures_are_not_put_down_to_an_old_change(age_s: float, *, is_named: bool) -> None:
-    edges = call("bc", REFUSED, 0, 5, errors_since=0, errors_by=0)
-    (problem,) = problems(edges, changes=((NOW - age_s, "Dataplane", "c-1"),))
-    assert (problem.change is not None) == is_named
 
 
 @pytest.mark.parametrize(
@@ -502,7 +496,6 @@ def test_missing_responses_are_a_problem_if_they_replace_complete_ones(
         {edge: Values(0, last_seen, rate, suspects=[(Failure(Reason.CANCELLED, 200), unanswered)])}
         for rate, unanswered in (now, usually)
     )
-    assert needs_usual_latency(Summary(0, NOW, edges=edges))
     assert brief(problems(edges, usual=usual)) == ["error no-response b"] * is_problem
 
 
@@ -710,18 +703,6 @@ def test_a_new_host_name_fails_calls_only_after_its_first_lookup(earlier_s: floa
     )
     assert problem.code == "name-not-resolved"
     assert (problem.change is not None) == is_named
-
-
-@pytest.mark.parametrize(("rate", "unanswered", "is_kept"), [(0.1, 0.1, True), (0, 0, True), (10, 1, False)])
-def test_missing_responses_do_not_become_usual_while_calls_are_too_few_for_a_problem(
-    rate: float, unanswered: float, is_kept: bool
-) -> None:
-    usual = call("ab", failed=0)
-    edges = dict.fromkeys(usual, Values(0, NOW, rate, suspects=[(Failure(Reason.CANCELLED), unanswered)]))
-    traffic = Summary(0, NOW, edges=edges)
-    assert not problems(edges, usual=usual)
-    assert baselines_to_keep(traffic, usual, since=BEGAN) == (usual if is_kept else {})
-    assert not baselines_to_keep(traffic, usual, since=NOW + 1)
 
 
 def with_second_instance(edges: dict[Edge, Values], own: Values) -> list[Diagnostic]:

@@ -1,0 +1,89 @@
+"""Give a cause the beginning and the end that the episodes of its edge show (ADR 207). Pure; times are Unix seconds."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from cp.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, call_of, of_service
+from cp.observability.traffic.edges import Edge, Source, Values
+from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason
+from cp.observability.traffic.history.episodes import RETRIED, SLOW, Episode, Signal
+from cp.observability.traffic.limits import MISSED_CALLS
+from mesh.kinds.proxies.pods import name_in_zone
+
+# A call is reported when it ends, which for these is long after its cause.
+_REPORTED_LATE = (*TIMEOUTS, Reason.CANCELLED, Reason.CONNECTION_FAILED, SLOW.reason, RETRIED.reason)
+
+
+def episodes_of(values: Values, symptom: Failure | Signal) -> list[Episode]:
+    """Return an edge's open episodes of a symptom, or else those that have ended."""
+    if symptom in (SLOW, RETRIED):
+        alike = [episode for episode in values.episodes if episode.signal == symptom]
+    else:
+        # The join may have replaced the caller's reason with the destination's, but it keeps the statuses.
+        statuses = symptom.status, symptom.grpc_status
+        is_any_status = symptom.reason == Reason.CANCELLED
+        failures = [episode for episode in values.episodes if episode.signal not in (SLOW, RETRIED)]
+        alike = [
+            episode
+            for episode in failures
+            if episode.signal.reason == symptom.reason and (is_any_status or episode.signal[1:3] == statuses)
+        ] or [episode for episode in failures if episode.signal[1:3] == statuses]
+    return [episode for episode in alike if not episode.ended] or alike
+
+
+def is_ongoing(episodes: Sequence[Episode]) -> bool:
+    """Return whether a symptom was significant, and too few calls have succeeded since to show its end."""
+    return any(episode.is_confirmed and not episode.ended for episode in episodes)
+
+
+def date_cause(evidence: Evidence, cause: ProbableCause, edge: Edge, symptom: Failure | Signal) -> None:
+    """Set when a cause began, and when its calls got worse. Without an episode, its `since` and `by` are kept."""
+    values = evidence.traffic.edges[edge]
+    # A longer time ago, it was another problem.
+    earliest_end = values.last_seen - 2 * evidence.window_s
+    episodes = [episode for episode in episodes_of(values, symptom) if not 0 < episode.ended < earliest_end]
+    cause.has_worked = edge in evidence.usual
+    if episodes:
+        first = min(episodes, key=lambda episode: episode.since)
+        cause.since, cause.by = first.since, first.by
+        cause.worsened = Onset(first.worse_since, first.worse_by, first.quiet_s)
+    if symptom.reason in _REPORTED_LATE:
+        cause.delay_s += (values.percentile_ms(0.99) or 0.0) / 1000
+    if values.duration_s:
+        cause.last_call = values.last_seen
+        cause.periods_s = {call_of(edge): values.duration_s}
+
+
+def has_lapsed(evidence: Evidence, cause: ProbableCause) -> bool:
+    """Return whether a cause only rests on past calls, and its subject is gone."""
+    idle_s = evidence.traffic.now - cause.last_call
+    if not cause.last_call or idle_s < evidence.window_s:
+        return False
+    ((call, period_s),) = cause.periods_s.items()
+    # Such a cause explains a failure with the present state, which is no longer that of the call.
+    if cause.is_inferred and _has_changed(evidence, call.mesh, call.service, cause.last_call):
+        return True
+    if call.caller and not evidence.callers(Source(call.caller_mesh, call.caller)):
+        return True
+    services = evidence.services(call.mesh, call.service)
+    if cause.problem.code == "no-instances" or not services:
+        # It may have been retired, so only the calls that go on count.
+        calls = max(cause.calls[call].total * evidence.window_s, 1.0)
+        return idle_s > MISSED_CALLS * period_s / calls
+    instances = {
+        name_in_zone(dataplane) for service in services for dataplane in evidence.dataplanes(service)
+    }
+    is_of_instances = cause.problem.service == call.service and cause.problem.instances
+    return bool(is_of_instances and instances) and instances.isdisjoint(cause.problem.instances)
+
+
+def _has_changed(evidence: Evidence, mesh: str, service: str, since: float) -> bool:
+    return any(map(of_service(mesh, service), evidence.newest_changes(since - evidence.lag_s)))
+
+
+def may_be_repaired(evidence: Evidence, cause: ProbableCause) -> bool:
+    """Return whether a change may have removed a cause, and no call has been made since."""
+    if not cause.last_call or evidence.traffic.now - cause.last_call < evidence.window_s:
+        return False
+    return any(map(cause.suspects, evidence.newest_changes(cause.last_call)))
