@@ -30,6 +30,8 @@ class Feature(Enum):
     BINDING_POLICIES = 3, "a binding policy"
     # An older replica ignores the group, and would show all meshes to the token's holder.
     HIDDEN_MESHES = 3, "hiding other meshes"
+    # An older replica ignores the split, and would send traffic to a version that has failed.
+    VERSION_SPLITS = 3, "a canary to a version"
     # An older leader would never write the next step.
     ROLLOUTS = 3, "a CA rotation or an identity migration"
     # An older replica would take all resources for those of another zone.

@@ -137,12 +137,30 @@ def endpoint_rest(tags: _Pairs, labels: _Pairs, weight: int = 1) -> bytes:
 
 def merged_frame(frames: Sequence[bytes]) -> bytes:
     """Return the first of several frames of endpoints, with the sum of their weights."""
-    locality = msg("envoy.config.endpoint.v3.LocalityLbEndpoints").FromString(b"".join(frames))
-    first = locality.lb_endpoints[0]
-    first.load_balancing_weight.value = sum(
-        endpoint.load_balancing_weight.value or 1 for endpoint in locality.lb_endpoints
-    )
-    return field(2, serialize(first))
+    return reweighted_frame(frames[0], sum(map(frame_weight, frames)))
+
+
+def frame_weight(frame: bytes) -> int:
+    """Return the load-balancing weight in the frame of an endpoint."""
+    return int(_lb_endpoint(frame).load_balancing_weight.value or 1)
+
+
+def reweighted_frame(frame: bytes, weight: int) -> bytes:
+    """Return the frame of an endpoint with another load-balancing weight."""
+    endpoint = _lb_endpoint(frame)
+    endpoint.load_balancing_weight.value = weight
+    return field(2, serialize(endpoint))
+
+
+def draining_frame(frame: bytes) -> bytes:
+    """Return the frame of an endpoint that gets no new calls, and does not count towards the panic threshold."""
+    endpoint = _lb_endpoint(frame)
+    endpoint.health_status = "DRAINING"
+    return field(2, serialize(endpoint))
+
+
+def _lb_endpoint(frame: bytes) -> Any:
+    return msg("envoy.config.endpoint.v3.LocalityLbEndpoints").FromString(frame).lb_endpoints[0]
 
 
 @dataclass(frozen=True)

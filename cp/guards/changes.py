@@ -10,11 +10,14 @@ from cp.auth import tokens
 from cp.auth.access import Access, access_denied
 from cp.auth.roles import Edit
 from cp.auth.users import User
+from cp.guards.splits import is_split, put_split
 from cp.runtime.provenance import ACTOR
+from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
 from cp.write.checks import Allowed
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.plan import Plan
+from cp.write.planner import plan as plan_operations
 from mesh.documents.codec import decode, to_document
 from mesh.records import GUARD, GUARD_PLAN
 from mesh.records.guards import PREPARING, Author, Content, Guard, Guarded, GuardPlan
@@ -49,7 +52,19 @@ def digest_resources(view: View, keys: Iterable[ResourceKey]) -> tuple[Guarded, 
 
 def undo_of(guard: Guard, plan: GuardPlan) -> tuple[Content, ...]:
     """Return the writes that end a guard's effect on calls."""
-    return plan.undo if guard.canary is None or guard.step == PREPARING else plan.retreat
+    # A canary only has an undo if an earlier release has created MeshServices for it.
+    is_unrouted = guard.step == PREPARING and plan.undo
+    return plan.undo if guard.canary is None or is_unrouted else plan.retreat
+
+
+def plan_contents(view: View, contents: Sequence[Content], config: Config, allowed: Allowed) -> Plan:
+    """Plan the writes of a guard with a user's rights. Raises Problem if one is refused."""
+    resources = [content for content in contents if not is_split(content.key)]
+    made = plan_operations(view, operations_for(view, resources), config, allowed=allowed)
+    for content in contents:
+        if is_split(content.key):
+            put_split(made, content, allowed)
+    return made
 
 
 def operations_for(view: View, contents: Sequence[Content]) -> list[Operation]:

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from cp.auth.access import Access
 from cp.guards import limits
-from cp.guards.changes import guard_of, later_change, operations_for, record, rights_of, undo_of
+from cp.guards.changes import guard_of, later_change, plan_contents, record, rights_of, undo_of
 from cp.guards.measurement import Period, drained_since, exact_window_s, query_of
 from cp.guards.scope import overlaps
 from cp.guards.verdict import ANY_CALLER, Verdict
@@ -35,7 +35,6 @@ from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
 from cp.write.enforcement.reverting import opening_access
 from cp.write.plan import Plan
-from cp.write.planner import plan
 from cp.write.writer import run_check
 from mesh.records import GUARD, GUARD_PLAN
 from mesh.records.guards import PREPARING, Call, Content, Guard, GuardPlan
@@ -109,8 +108,12 @@ class Guards:
         run = self._runs.get(guard_id)
         if run is None or run.written != guard.written:
             run = self._runs[guard_id] = _Run(guard.written, now - guard.elapsed_s, now, now, guard.watched_s)
+        if guard.step == PREPARING and watched.undo:
+            return self._give_up(
+                view, guard_id, guard, watched, "an earlier release began it; start it again"
+            )
         if guard.step == PREPARING:
-            return self._prepare(view, guard_id, guard, watched, now, run)
+            return self._advance(view, guard_id, guard, watched)
         if now < (due := run.checked_at + min(limits.CHECK_S, watched.interval_s)):
             return due
         return self._check(guard_id, guard, watched, run, now)
@@ -121,22 +124,6 @@ class Guards:
         return is_inherited and self._live.clock.now() > guard.started_s + longest_s + limits.OVERDUE_S
 
     # --- watching -----------------------------------------------------------------------------
-
-    def _prepare(
-        self, view: View, guard_id: str, guard: Guard, watched: GuardPlan, now: float, run: _Run
-    ) -> Result | Awaitable[Result]:
-        """Route to the MeshServices of the versions only once clients know their identities, and whether to use TLS."""
-        assert guard.canary is not None
-        whole = view.get("MeshService", guard.meshes[0], guard.canary.service)
-        needs_tls = whole is not None and whole.status is not None and whole.status.tls.status == "Ready"
-        for created in filter(None, (view.get(*each.key) for each in watched.undo)):
-            has_tls = created.status is not None and created.status.tls.status == "Ready"
-            if created.spec.state != "Available" or created.status is None or (needs_tls and not has_tls):
-                if now - run.began_at < limits.EXTENSION_S_MIN:
-                    return now + limits.PREPARE_CHECK_S
-                why = f'the MeshService "{created.name}" has no instance that is ready'
-                return self._give_up(view, guard_id, guard, watched, why)
-        return self._advance(view, guard_id, guard, watched)
 
     async def _check(self, guard_id: str, guard: Guard, watched: GuardPlan, run: _Run, now: float) -> Result:
         elapsed_s = now - run.began_at
@@ -283,9 +270,7 @@ class Guards:
         """Plan writes with the present rights of the guard's user. Raises Problem if they are refused for good."""
         allowed = rights_of(guard.aborted_by or guard.author, self._access, view)
         try:
-            return await run_check(
-                lambda base: plan(base, operations_for(base, contents), self._config, allowed=allowed), view
-            )
+            return await run_check(lambda base: plan_contents(base, contents, self._config, allowed), view)
         except Problem as refused:
             if refused.status == 429 or refused.status >= 500:
                 raise RetryLater(refused.detail) from None

@@ -29,7 +29,9 @@ BASELINE_S = 300.0
 # If an outage began or ended in that time, the baseline is this long, or has only the last reports.
 SHORT_BASELINE_S = 60.0
 CHECK_S = 5.0
-PREPARE_CHECK_S = 0.5
+# How often a version split is checked, and how long it must have been without effect before it is deleted.
+SPLIT_CHECK_S = 5.0
+SPLIT_IDLE_S = 60.0
 # How often the progress is written to the log, at least. A new leader repeats what was not.
 SAVE_S = 15.0
 # A step is extended by its duration, but at least by this, while proxies do not report.

@@ -9,11 +9,11 @@ import msgspec
 from msgspec.structs import replace
 
 from cp.guards import limits
-from cp.guards.changes import all_guards, content_of, digest_resources, operations_for
+from cp.guards.changes import all_guards, content_of, digest_resources, plan_contents
+from cp.guards.splits import is_split
 from cp.http_errors import Problem
 from cp.write.checks import Allowed
 from cp.write.plan import Plan
-from cp.write.planner import plan
 from mesh.records import GUARD, GUARD_PLAN
 from mesh.records.guards import Guard, GuardPlan
 from mesh.registry import CREDENTIAL_KINDS
@@ -83,7 +83,8 @@ def _conflicts(guard: Guard, keys: Sequence[ResourceKey], others: dict[str, Guar
     for other_id, other in running.items():
         remedy = f"wait for it with `raftmesh guard wait {other_id}`, or abort it"
         for key in set(keys).intersection(each.key for each in other.resources):
-            yield f'{key.kind} "{key.name}" is still watched by guard {other_id}; {remedy}'
+            if not is_split(key):
+                yield f'{key.kind} "{key.name}" is still watched by guard {other_id}; {remedy}'
         if (
             guard.canary
             and other.canary
@@ -102,7 +103,7 @@ def _try_later_writes(made: Plan, watched: GuardPlan, allowed: Allowed) -> None:
         view = made.view
         for contents in writes:
             try:
-                view = plan(view, operations_for(view, contents), made.config, allowed=allowed).view
+                view = plan_contents(view, contents, made.config, allowed).view
             except Problem as refused:
-                what = "its routes cannot be written" if watched.steps else "it could not be undone"
+                what = "its traffic cannot be routed" if watched.steps else "it could not be undone"
                 raise Problem(refused.status, TITLE, f"{what}: {refused.detail}", refused.invalid) from None

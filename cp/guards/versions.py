@@ -1,57 +1,49 @@
-"""The versions of a service, and how routes refer to them: by tags, or by a MeshService for each. Pure."""
+"""The versions of a service, and how routes refer to them. Pure."""
 
 from __future__ import annotations
 
-import re
-from collections import defaultdict
-from collections.abc import Iterator
-from dataclasses import replace
-from fractions import Fraction
+from collections.abc import Collection
 from typing import Any, Literal
-
-import msgspec
 
 from cp.http_errors import Problem, not_valid
 from cp.observability.traffic.names import Names
 from mesh.admission.labels import ControlPlane
-from mesh.documents.json_form import plain
 from mesh.errors import FieldError
-from mesh.kinds.common import LabelSelector
 from mesh.kinds.services.meshservice import MeshService, Selector
-from mesh.limits import SERVICE_NAME_CHARS_MAX
 from mesh.proxies.selection import dataplanes_of
-from mesh.records.guards import Content
 from mesh.resource import (
     CANARY,
     DISPLAY_NAME,
     K8S_NAMESPACE,
-    ORIGIN,
     SERVICE_TAG,
     Resource,
-    ResourceKey,
     namespace_in,
 )
 from mesh.view import View
-from xds.envoy.resources.backends import service_exists, service_protocol
 from xds.model.inputs.facts import is_http
+from xds.model.inputs.protocols import service_exists, service_protocol
 
 TITLE = "Could not start a canary"
-LABEL = CANARY
-"""On what a canary creates: the name of its service."""
 Ref = dict[str, Any]
 Role = Literal["whole", "old", "new", ""]
 
 
-def own_labels(service: str, control_plane: ControlPlane) -> dict[str, str]:
-    """Return the labels of a resource that a canary creates."""
-    return {LABEL: service} | ({ORIGIN: "zone"} if control_plane.federated else {})
-
-
-def version_of(dataplane: Resource, service: str, key: str, *, with_labels: bool = True) -> str:
-    """Return the value of a tag of the inbounds of a service, else that of a label; "" if it has neither."""
+def tags_of(dataplane: Resource, service: str) -> dict[str, str]:
+    """Return the labels of a Dataplane, overridden by the tags of its first inbound for a service."""
     own = [tags for tags in dataplane.spec.tag_sets if tags.get(SERVICE_TAG) == service]
-    places = [*(own or dataplane.spec.tag_sets), *[dataplane.labels] * with_labels]
-    return next((str(each[key]) for each in places if key in each), "")
+    return {**dataplane.labels, **next(iter(own or dataplane.spec.tag_sets), {})}
+
+
+def version_of(dataplane: Resource, service: str, key: str) -> str:
+    """Return the value of one of `tags_of`; "" if the instance lacks it."""
+    return tags_of(dataplane, service).get(key, "")
+
+
+def instances_of(view: View, mesh: str, service: str) -> list[Resource]:
+    """Return the Dataplanes of a MeshService, or else those with this `kuma.io/service` tag."""
+    if stored := view.get("MeshService", mesh, service):
+        return dataplanes_of(view, stored)
+    return list(filter(None, (view.get(*key) for key in view.lookup("dataplane_by_service", mesh, service))))
 
 
 def _refusal(field: str, reason: str) -> Problem:
@@ -67,10 +59,10 @@ class Versions:
     Attributes:
         key, value: The parts of `to`; the key is "" for another service.
         has_resources: Routes refer to MeshServices and their ports, not to tags.
-        missing: The MeshServices of versions that do not exist yet.
+        instances: The Dataplanes of the service by their value of the key, which is "" if they lack it.
 
     Raises:
-        Problem: A service or version does not exist, or the versions cannot be told apart.
+        Problem: The service does not exist here.
     """
 
     def __init__(self, view: View, mesh: str, service: str, to: str, control_plane: ControlPlane) -> None:
@@ -86,13 +78,19 @@ class Versions:
             raise _refusal("service", "a MeshService belongs to its zone; start the canary there")
         self._names = Names(view, control_plane.zone)
         self._expect("service", service)
-        self.missing: list[Content] = []
-        self._instances: dict[str, set[str]] = {}
-        self._destinations: dict[str, str] = {}
+        self.instances: dict[str, list[Resource]] = {}
+        for dataplane in instances_of(view, mesh, service) if self.key else ():
+            self.instances.setdefault(version_of(dataplane, service, self.key), []).append(dataplane)
+
+    def other_than(self, values: Collection[str]) -> set[tuple[str, str]]:
+        """Return the key and value of each version that has instances, except for these values."""
+        return {(self.key, value) for value in self.instances if value not in values}
+
+    def expect_new(self) -> None:
+        """Raise Problem unless the new version exists beside another one."""
         if self.key:
-            self._instances = self._by_value()
-            self._destinations = {each: self._destination(each) for each in self._instances}
-        elif self.value == service:
+            self._expect_version()
+        elif self.value == self.service:
             raise _refusal("to", "must differ from the service")
         else:
             self._expect("to", self.value)
@@ -103,14 +101,14 @@ class Versions:
     @property
     def new_name(self) -> str:
         """The name of the service that has the new version."""
-        return self._destinations.get(self.value, self.value)
+        return self.service if self.key else self.value
 
     @property
     def names(self) -> set[str]:
         """The names of all services by which the versions are called."""
         resources = self._view.list("MeshService", self.mesh) if self.has_resources else ()
         parts = (each.name for each in resources if self.role({"kind": "MeshService", "name": each.name}))
-        return {self.service, self.new_name, *self._destinations.values(), *parts}
+        return {self.service, self.new_name, *parts}
 
     def sections(self) -> list[tuple[str, bool]]:
         """Return the section name of each port ("" if there is only one), and whether it carries HTTP requests."""
@@ -149,32 +147,28 @@ class Versions:
         """Return what a backend is to the canary; "" for another destination. is_own: in the route of a canary."""
         if self.is_service(ref):
             return "whole"
-        value = self._value_of(ref)
-        return "new" if value == self.value else "old" if value is not None or is_own else ""
+        value = self.value_of(ref)
+        if value is None:
+            # An earlier canary to another service has made that the stable one.
+            return "old" if is_own and not self.key else ""
+        return "new" if value == self.value else "old"
 
     def new(self, port: int) -> Ref:
-        """Return the reference to the new version."""
-        return self._ref(self.value, port)
+        """Return the reference to the service that has the new version."""
+        return {"kind": "MeshService", "name": self.new_name} | ({"port": port} if port else {})
 
-    def stable(self, ref: Ref, port: int) -> list[tuple[Ref, Fraction]]:
-        """Return a backend without the new version, and its weight: the whole service is divided by instances."""
-        weight = Fraction(ref.get("weight", 1))
-        if not self.is_service(ref):
-            return [(ref, weight)]
-        if not self.key:
-            return [(ref | {"port": port} if port and "sectionName" not in ref else ref, weight)]
-        old = {value: len(names) for value, names in self._instances.items() if value != self.value}
-        return [(self._ref(value, port), weight * count / sum(old.values())) for value, count in old.items()]
+    def stable(self, ref: Ref, port: int) -> Ref:
+        """Return a backend of the stable service, with its port."""
+        needs_port = port and self.is_service(ref) and "sectionName" not in ref
+        return ref | {"port": port} if needs_port else ref
 
-    def _ref(self, value: str, port: int) -> Ref:
-        if self.key and not self.has_resources:
-            return {"kind": "MeshServiceSubset", "name": self.service, "tags": {self.key: value}}
-        return {"kind": "MeshService", "name": self._destinations.get(value, value)} | (
-            {"port": port} if port else {}
-        )
+    def unpinned(self, ref: Ref, port: int) -> Ref:
+        """Return a backend that leads to all versions, and keeps its other tags."""
+        tags = {key: value for key, value in (ref.get("tags") or {}).items() if key != self.key}
+        return ref | {"tags": tags} if tags else self.new(port)
 
-    def _value_of(self, ref: Ref) -> str | None:
-        """The version to which a backend leads; None if it is none of the service."""
+    def value_of(self, ref: Ref) -> str | None:
+        """Return the version to which a backend leads; None if it is none of the service."""
         name = _name_of(ref)
         if not self.key:
             return name if ref["kind"] == "MeshService" and name == self.value else None
@@ -183,12 +177,13 @@ class Versions:
         stored = self._view.get("MeshService", self.mesh, name) if ref["kind"] == "MeshService" else None
         if stored is None:
             return None
-        selected = {each.name for each in dataplanes_of(self._view, stored)}
-        if not selected:
-            return "" if stored.labels.get(LABEL) == self.service else None
-        value = next((value for value, names in self._instances.items() if selected <= names), None)
+        selected = {dataplane.name for dataplane in dataplanes_of(self._view, stored)}
         # Other services of the same instances do not select them by their version.
-        return value if self.key in _selecting(stored.spec.selector) else None
+        value = selecting(stored.spec.selector).get(self.key)
+        if not selected:
+            return value if stored.labels.get(CANARY) == self.service else None
+        own = {dataplane.name for dataplane in self.instances.get(value or "", ())}
+        return value if selected <= own else None
 
     # --- finding the versions -------------------------------------------------------------------
 
@@ -217,82 +212,15 @@ class Versions:
             if lacking := sorted(own - other):
                 raise _refusal("to", f"{self.value} lacks the port {lacking[0]} of {self.service}")
 
-    def _dataplanes(self) -> list[Resource]:
-        if (stored := self._view.get("MeshService", self.mesh, self.service)) and self.has_resources:
-            return dataplanes_of(self._view, stored)
-        keys = self._view.lookup("dataplane_by_service", self.mesh, self.service)
-        return [each for key in keys if (each := self._view.get(*key))]
-
-    def _by_value(self) -> dict[str, set[str]]:
-        """The names of the Dataplanes of each version."""
-        found: dict[str, set[str]] = defaultdict(set)
-        what = "tag or label" if self.has_resources else "tag"
-        for dataplane in self._dataplanes():
-            value = version_of(dataplane, self.service, self.key, with_labels=self.has_resources)
-            found[value].add(dataplane.name)
-        if self.value not in found:
-            known = ", ".join(sorted(filter(None, found))[:10]) or "none"
+    def _expect_version(self) -> None:
+        version = f"{self.key}={self.value}"
+        if self.value not in self.instances:
+            known = ", ".join(sorted(filter(None, self.instances))[:10]) or "none"
             raise _refusal(
-                "to", f"no instance of {self.service} has the {what} {self.key}={self.value}; values: {known}"
+                "to", f"no instance of {self.service} has the tag or label {version}; values: {known}"
             )
-        if "" in found:
-            raise _refusal(
-                "to",
-                f'the Dataplane "{min(found[""])}" has no {what} {self.key}, so no route can tell it from the new '
-                f"version; give every instance of {self.service} one",
-            )
-        if len(found) == 1:
-            raise _refusal("to", f"all instances of {self.service} have {self.key}={self.value} already")
-        return dict(sorted(found.items()))
-
-    def _destination(self, value: str) -> str:
-        """The name of the service of a version. Adds it to `missing` if there is no such MeshService."""
-        if not self.has_resources:
-            return self.service
-        base = self._spec(self.service)
-        wanted = MeshService(selector=self._selector(value), ports=base.ports)
-        for parts in ((self.service, value), (self.service, self.key, value)):
-            name = re.sub("[^a-z0-9]+", "-", "-".join(parts).lower())[:SERVICE_NAME_CHARS_MAX].rstrip("-")
-            key = ResourceKey("MeshService", self.mesh, name)
-            stored = self._view.get(*key)
-            if stored is None and all(each.key != key for each in self.missing):
-                head = {"type": key.kind, "mesh": key.mesh, "name": name}
-                labels = own_labels(self.service, self._control_plane)
-                self.missing.append(Content(key, head | {"labels": labels, "spec": plain(wanted)}))
-                return name
-            if stored is not None and (stored.spec.selector, stored.spec.ports) == (
-                wanted.selector,
-                base.ports,
-            ):
-                return name
-        raise _refusal(
-            "to", f'the MeshService "{name}" selects other instances or ports; delete or rename it'
-        )
-
-    def _selector(self, value: str) -> Selector:
-        """The first selector that matches exactly the instances of a version."""
-        base = self._view.get("MeshService", self.mesh, self.service)
-        assert base is not None
-        for selector in self._selectors(base.spec.selector, {self.key: value}):
-            candidate = replace(base, spec=msgspec.structs.replace(base.spec, selector=selector))
-            if {each.name for each in dataplanes_of(self._view, candidate)} == self._instances[value]:
-                return selector
-        raise _refusal(
-            "to",
-            f"no MeshService can select only the instances of {self.service} with {self.key}={value}; "
-            f"give all of its inbounds the tag {self.key}, or all of its Dataplanes a label that only they have",
-        )
-
-    def _selectors(self, base: Selector, version: dict[str, str]) -> Iterator[Selector]:
-        if base.dataplane_tags:
-            yield Selector(dataplane_tags={**base.dataplane_tags, **version})
-        if base.dataplane_labels is not None:
-            yield Selector(dataplane_labels=LabelSelector(match_labels=_selecting(base) | version))
-        yield Selector(dataplane_tags={SERVICE_TAG: self.service, **version})
-        common = set.intersection(*(set(each.labels.items()) for each in self._dataplanes()))
-        own = {label: text for label, text in sorted(common) if not label.startswith("kuma.io/")}
-        for labels in (own, dict(sorted(common))) if own else (dict(sorted(common)),):
-            yield Selector(dataplane_labels=LabelSelector(match_labels=labels | version))
+        if len(self.instances) == 1:
+            raise _refusal("to", f"all instances of {self.service} have {version} already")
 
 
 def _name_of(ref: Ref) -> str:
@@ -304,7 +232,7 @@ def _name_of(ref: Ref) -> str:
     return f"{name}.{namespace}" if namespace else str(name)
 
 
-def _selecting(selector: Selector) -> dict[str, str]:
-    """The tags or labels by which a selector selects."""
+def selecting(selector: Selector) -> dict[str, str]:
+    """Return the tags or labels by which a selector selects."""
     labels = selector.dataplane_labels
     return dict((labels.match_labels if labels is not None else selector.dataplane_tags) or {})

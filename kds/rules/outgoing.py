@@ -31,7 +31,7 @@ from mesh.naming import copy_name, hashed_name
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
 from mesh.proxies.unreachable import STANDBY, UNREACHABLE_LABEL
 from mesh.reader import Reader
-from mesh.records import RECORDS
+from mesh.records import GLOBAL_VERSION_SPLIT, RECORDS
 from mesh.records.record import RECORD_KIND
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS
@@ -133,6 +133,8 @@ class ToZone:
         kind = KINDS[resource.kind]
         if resource.labels.get(SYNC) == "disabled" or not may_travel(resource):
             return False
+        if GLOBAL_VERSION_SPLIT.matches(resource.key):
+            return self._takes_split(resource, reader)
         if resource.origin != "zone":
             return Kds.GLOBAL_TO_ZONES in kind.kds
         if Kds.TO_OTHER_ZONES not in kind.kds or resource.zone == self.receiver.name:
@@ -144,6 +146,13 @@ class ToZone:
         if self.receiver.is_kuma and resource.kind in LABELLED_KINDS and not is_serving(resource):
             return False  # Kuma does not know the label
         return _is_enabled(reader, resource.zone) and not _is_spared(resource, self.receiver)
+
+    def _takes_split(self, record: Resource, reader: Reader) -> bool:
+        """Whether the zone can apply a version split, and may know the mesh that it belongs to."""
+        split = GLOBAL_VERSION_SPLIT.value_of(record)
+        if split is None or self.receiver.is_kuma:
+            return False
+        return permissions_of(reader, self.receiver.name).allows_mesh(split.mesh)
 
     def _makes_trust(self, trust: Resource, reader: Reader) -> bool:
         """Whether the zone makes, or has made, a MeshTrust with the name of this one's copy. Kuma cannot store the copy

@@ -31,6 +31,7 @@ from mesh.records.values import (
     ServiceAccountKeys,
     ZoneName,
 )
+from mesh.records.version_splits import VersionSplit
 
 # --- the cluster -------------------------------------------------------------------------------
 # The version that all replicas support (mesh/features.py).
@@ -61,6 +62,9 @@ ISSUED_TOKEN = Record("issued-token.", IssuedToken, unreadable=None)
 GUARD = Record("guard.", Guard, unreadable=None, cached=256)
 # By the id of a running guard. It has copies of resources, which may contain credentials.
 GUARD_PLAN = Record("guard-plan.", GuardPlan, unreadable=None, cached=32)
+# By a hash of a mesh and a service: the shares of its versions, from a canary of this zone or of Global.
+VERSION_SPLIT = Record("version-split.", VersionSplit, unreadable=None, cached=256)
+GLOBAL_VERSION_SPLIT = Record("global-version-split.", VersionSplit, unreadable=None, cached=256, synced=True)
 
 # --- proxies -----------------------------------------------------------------------------------
 # By the id of a join token (cp/enrollment/join_tokens.py).

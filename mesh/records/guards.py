@@ -10,7 +10,7 @@ from mesh.resource import ResourceKey
 from raftmesh.api.guards import Canary, Evidence, Sample, State
 
 PREPARING = -1
-"""The step of a canary whose routes are not written yet."""
+"""The step of a canary that has not shifted any traffic yet."""
 
 
 class _Value(msgspec.Struct, frozen=True, rename="camel"):
@@ -92,7 +92,7 @@ class GuardPlan(_Value, frozen=True, kw_only=True):
         normal: The earlier state of those calls whose `baseline` is that of an outage.
         interval_s: How often the proxies report.
         undo: Reverts the first change.
-        steps: Of a canary, the routes of each step; retreat: those that take all traffic from the new version.
+        steps: Of a canary, the writes of each step; retreat: those that take all traffic from the new version.
         new_service: Of a canary, the name by which routes call the new version.
         drain_s: The longest drain time of the proxies that the change drains; None if it drains none.
         served: The successful calls per second before the change (cp/guards/untrusted_clients.py); None if unknown.

@@ -140,6 +140,13 @@ class CanaryRequest(Model, frozen=True, forbid_unknown_fields=True):
     steps: tuple[int, ...] = STEPS_DEFAULT
 
 
+class CanaryReset(Model, frozen=True):
+    """The result of a reset. `changed` is false if no canary had set the shares of the service's versions."""
+
+    changed: bool
+
+
+RESET_CANARY = Endpoint("DELETE /canaries/{mesh}/{service}", NO_BODY, CanaryReset)
 START_CANARY = Endpoint("POST /canaries", CanaryRequest, StartedCanary)
 LIST_GUARDS = Endpoint("GET /guards", NO_BODY, GuardList)
 GET_GUARD = Endpoint("GET /guards/{id}", NO_BODY, Guard)

@@ -17,6 +17,7 @@ from raftmesh.api.guards import (
     ABORT_GUARD,
     GET_GUARD,
     LIST_GUARDS,
+    RESET_CANARY,
     START_CANARY,
     STEPS_DEFAULT,
     CanaryRequest,
@@ -228,6 +229,10 @@ class Client(RolloutMethods):
         """
         body = CanaryRequest(service, to, mesh, tuple(steps))
         return self.request(START_CANARY, body, params=_duration(interval_s), headers=reason_headers(reason))
+
+    def reset_canary(self, service: str, *, mesh: str = "default", reason: str = "") -> bool:
+        """Give all instances of a service equal shares again. Returns whether a canary had set other shares."""
+        return self.request(RESET_CANARY, mesh=mesh, service=service, headers=reason_headers(reason)).changed
 
     def guards(self, *, mesh: str = "") -> builtins.list[Guard]:
         """Return the running guards and canaries, and the last ones that ended; newest first."""

@@ -28,6 +28,7 @@ _DETECTORS = {
     "failure_percentage_request_volume": 50,
     "failure_percentage_threshold": 85,
 }
+_WEIGHTS_TOTAL = 1_000_000
 _OF_OUTLIERS = ("interval", "base_ejection_time", "max_ejection_percent", *_DETECTORS)
 
 
@@ -97,24 +98,31 @@ def client_assignment(ctx: Context, of_sidecar: Query) -> Encoded:
     """
     encoded: Encoded = ctx.derive(of_sidecar)
     spend(len(encoded.body) // 64)
-    localities = [
-        each for each in proto.parse(proto.msg_of_url(ENDPOINT), encoded.body).endpoints if each.lb_endpoints
-    ]
+    localities = list(filter(_serving, proto.parse(proto.msg_of_url(ENDPOINT), encoded.body).endpoints))
+    # Weights that a policy gives to localities are small numbers, and may have to be divided among versions.
+    scale = max(1, _WEIGHTS_TOTAL // max(1, sum(each.load_balancing_weight.value for each in localities)))
+    if all(len({each.load_balancing_weight.value for each in _serving(one)}) == 1 for one in localities):
+        scale = 1
     ranks = {priority: rank for rank, priority in enumerate(sorted({each.priority for each in localities}))}
-    parts = [part for locality in localities for part in _weighted(locality, ranks[locality.priority])]
+    parts = [part for locality in localities for part in _weighted(locality, ranks[locality.priority], scale)]
     return encode_assignment(encoded.name.removesuffix(CHECKED), parts)
 
 
-def _weighted(locality: Any, priority: int) -> Iterator[LocalityEndpoints]:
+def _serving(locality: Any) -> list[Any]:
+    """The endpoints of a locality without those on standby, which alone have a health status."""
+    return [endpoint for endpoint in locality.lb_endpoints if not endpoint.health_status]
+
+
+def _weighted(locality: Any, priority: int, scale: int) -> Iterator[LocalityEndpoints]:
     """Round robin ignores the weights of endpoints, so those of each weight are a locality with the sum of them."""
-    own = locality.load_balancing_weight.value
+    own = locality.load_balancing_weight.value * scale
     by_weight: dict[int, list[bytes]] = {}
-    for each in locality.lb_endpoints:
+    for each in _serving(locality):
         address, weight = each.endpoint.address.socket_address, each.load_balancing_weight.value or 1
         frame = socket_endpoint_frame(address.address, address.port_value)
-        by_weight.setdefault(1 if own else weight, []).append(frame)
+        by_weight.setdefault(weight, []).append(frame)
+    total = sum(weight * len(frames) for weight, frames in by_weight.items())
     for weight, frames in sorted(by_weight.items()):
         sub_zone = f"{locality.locality.sub_zone}/{weight}"
-        yield LocalityEndpoints(
-            tuple(frames), locality.locality.zone, priority, own or weight * len(frames), sub_zone
-        )
+        share = max(1, (own or total) * weight * len(frames) // total)
+        yield LocalityEndpoints(tuple(frames), locality.locality.zone, priority, share, sub_zone)

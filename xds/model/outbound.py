@@ -24,6 +24,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     checks contain. remote: whether other zones may have endpoints.
     log_dirs: in which health checks may write logs. checked: whether unreachable endpoints get traffic.
     fallbacks: the kinds whose fallback policy is active in `configs`.
+    needs_weights, reconnect_s: see xds/envoy/resources/split_clusters.py.
     """
 
     name: str
@@ -39,6 +40,8 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     checked: bool = False
     fallbacks: tuple[str, ...] = ()
     caps_rto: bool = False  # see Client
+    needs_weights: bool = False
+    reconnect_s: int = 0
 
 
 class Outbound(msgspec.Struct, frozen=True, cache_hash=True):

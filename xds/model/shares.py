@@ -7,28 +7,31 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
+from fractions import Fraction
 from typing import NamedTuple
 
 from mesh.kinds.proxies.pods import workload_name
 from mesh.kinds.traffic.meshglobalratelimit import KIND
 from mesh.proxies.unreachable import is_unreachable
+from mesh.records.version_splits import Subset
 from xds.engine import Context, derivation
 from xds.model.inputs.dataplanes import DataplaneFacts, InboundFacts, closed_ports, dataplane_facts
 from xds.model.inputs.facts import is_http
 from xds.model.inputs.policy_config import KindConfigs, decode_config, inbound_config
 from xds.model.inputs.policy_sets import members_of_kind, proxy_sets
+from xds.model.inputs.versions import tagged_split
 
 
 class Share(NamedTuple):
     """The part of a limit that one listener enforces.
 
     counter: the name of what is counted, which is equal for all instances. instances: among how many the limit is
-    divided; 1 if a rate limit service counts.
+    divided; 1 if a rate limit service counts. During a canary, it is the inverse of the instance's share of traffic.
     """
 
     mesh: str
     counter: str
-    instances: int = 1
+    instances: int | Fraction = 1
 
 
 def inbound_share(
@@ -46,7 +49,12 @@ def inbound_share(
         counts = _counts(ctx, mesh, "dataplane_by_service", inbound.service)
     else:
         counts = _counts(ctx, mesh, "dataplane_by_workload", workload_name(dict(facts.labels)))
-    return Share(mesh, counter, counts.get((counter, config), 1))
+    subsets = counts.get((counter, config), Counter())
+    own = _subset(ctx, facts, inbound)
+    if own is None or not own.percent or own not in subsets:
+        return Share(mesh, counter, max(1, subsets.total()))
+    percent_present = sum(subset.percent for subset in subsets if subset)
+    return Share(mesh, counter, Fraction(subsets[own] * percent_present, own.percent))
 
 
 def gateway_share(
@@ -65,15 +73,26 @@ def _counter(facts: DataplaneFacts, inbound: InboundFacts) -> str:
     return inbound.service or f"{workload_name(dict(facts.labels)) or facts.name}:{inbound.section}"
 
 
-@derivation
-def _counts(ctx: Context, mesh: str, index: str, value: str) -> Mapping[tuple[str, str], int]:
-    """How many inbounds of a service or workload have each (counter, config)."""
-    return Counter(each for key in ctx.lookup(index, mesh, value) for each in _limited(ctx, mesh, key.name))
+def _subset(ctx: Context, facts: DataplaneFacts, inbound: InboundFacts) -> Subset | None:
+    split = tagged_split(ctx, facts.mesh, inbound.service or workload_name(dict(facts.labels)))
+    return split.subset_of(dict(facts.labels + inbound.tags)) if split else None
 
 
 @derivation
-def _limited(ctx: Context, mesh: str, name: str) -> tuple[tuple[str, str], ...]:
-    """The (counter, config) of each HTTP inbound of a Dataplane that takes traffic."""
+def _counts(
+    ctx: Context, mesh: str, index: str, value: str
+) -> Mapping[tuple[str, str], Counter[Subset | None]]:
+    """How many inbounds of a service or workload have each (counter, config), by their subset."""
+    counts: dict[tuple[str, str], Counter[Subset | None]] = {}
+    for key in ctx.lookup(index, mesh, value):
+        for counter, config, subset in _limited(ctx, mesh, key.name):
+            counts.setdefault((counter, config), Counter())[subset] += 1
+    return counts
+
+
+@derivation
+def _limited(ctx: Context, mesh: str, name: str) -> tuple[tuple[str, str, Subset | None], ...]:
+    """The (counter, config, subset) of each HTTP inbound of a Dataplane that takes traffic."""
     facts, sets = dataplane_facts(ctx, mesh, name), proxy_sets(ctx, mesh, name, False)
     if facts is None or sets is None:
         return ()
@@ -81,6 +100,7 @@ def _limited(ctx: Context, mesh: str, name: str) -> tuple[tuple[str, str], ...]:
         (
             _counter(facts, inbound),
             inbound_config(ctx, KIND.name, mesh, members_of_kind(ctx, policies, KIND.name)),
+            _subset(ctx, facts, inbound),
         )
         for inbound, policies in zip(facts.inbounds, sets.endpoints, strict=False)
         if inbound.ready and is_http(inbound.protocol) and _serves(ctx, mesh, name, inbound.port)

@@ -24,6 +24,7 @@ from cp.guards import limits
 from cp.guards.changes import guard_of
 from cp.guards.measurement import with_baseline
 from cp.guards.scope import longest_drain_s, scope_of
+from cp.guards.splits import is_split
 from cp.guards.start import TITLE, add_guard, changed_keys, new_id
 from cp.http_errors import Problem, bad_parameter
 from cp.write.analysis import add_warnings
@@ -175,7 +176,9 @@ def guard_document(request: web.Request, context: Context, guard_id: str, guard:
         started=rfc3339(int(guard.started_s) * 1000),
         duration_seconds=guard.duration_s,
         watched_seconds=guard.watched_s,
-        resources=tuple(GuardedResource(*guarded.key) for guarded in guard.resources),
+        resources=tuple(
+            GuardedResource(*guarded.key) for guarded in guard.resources if not is_split(guarded.key)
+        ),
         canary=guard.canary,
         evidence=tuple(evidence),
         drained=guard.drained,

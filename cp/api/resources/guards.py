@@ -38,7 +38,8 @@ from cp.auth.rights import Right, Scope
 from cp.auth.roles import Edit
 from cp.guards import limits
 from cp.guards.canary import CanaryPlan, plan_canary
-from cp.guards.changes import all_guards, guard_of, operations_for, record, undo_of
+from cp.guards.changes import all_guards, guard_of, plan_contents, record, undo_of
+from cp.guards.splits import delete_splits, has_running_canary, is_split
 from cp.guards.versions import TITLE as CANARY_TITLE
 from cp.guards.versions import Versions
 from cp.http_errors import Problem, bad_parameter, bad_request, not_valid
@@ -46,8 +47,8 @@ from cp.limits import BODY_BYTES_MAX
 from cp.net.request_body import read_documents
 from cp.write.checks import control_plane_of
 from cp.write.plan import Plan
-from cp.write.planner import plan
 from mesh.errors import FieldError
+from mesh.features import Feature
 from mesh.records import GUARD_PLAN
 from mesh.records.guards import Call, Guard, GuardPlan
 from mesh.registry import KINDS
@@ -56,15 +57,18 @@ from raftmesh.api.guards import (
     ABORT_GUARD,
     GET_GUARD,
     LIST_GUARDS,
+    RESET_CANARY,
     START_CANARY,
     Canary,
     CanaryRequest,
+    CanaryReset,
     GuardList,
     StartedCanary,
 )
 from raftmesh.api.guards import Guard as GuardResponse
 from raftmesh.api.headers import INDEX_HEADER
 from raftmesh.api.transactions import COMMIT_GUARDED, Written
+from xds.model.inputs.versions import global_split
 
 
 @route(
@@ -107,9 +111,11 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
     def planned(view: View) -> tuple[View, GuardPlan, CanaryPlan]:
         control_plane = control_plane_of(context.config, view)
         versions = Versions(view, asked.mesh, asked.service, asked.to, control_plane)
+        if versions.key and (refusal := Feature.VERSION_SPLITS.refusal(view)):
+            raise Problem(409, CANARY_TITLE, refusal)
         made = plan_canary(view, versions, asked.steps, control_plane)
         if not made.steps:
-            why = "; ".join(made.warnings) or f"its routes already lead only to {asked.to}"
+            why = "; ".join(made.warnings) or f"all of it already goes to {asked.to}"
             raise Problem(409, CANARY_TITLE, f"no traffic of {asked.service} can be shifted: {why}")
         scope = tuple(Call(asked.mesh, "", name) for name in sorted(versions.names))
         watched = GuardPlan(
@@ -122,7 +128,7 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
     guard_id, add = await new_guard(request, context, origin, watched, canary)
 
     def amend(made: Plan) -> None:
-        keys = {each.key for step in (routes.services, *routes.steps) for each in step}
+        keys = {each.key for step in routes.steps for each in step}
         if (
             any(made.base.get(*key) != view.get(*key) for key in keys)
             and guard_of(made.base, guard_id) is None
@@ -130,10 +136,30 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
             raise Problem(409, CANARY_TITLE, f"a route of {asked.service} has just been changed; retry")
         add(made)
 
-    operations = operations_for(view, routes.services)
-    written = await context.resources.write(operations, origin, allowed_for(request, context), amend)
+    written = await context.resources.write((), origin, allowed_for(request, context), amend)
     body = StartedCanary(_shown(request, context, context.live.view, guard_id), tuple(routes.warnings))
     return Reply(body, 200, {INDEX_HEADER: str(written.index)})
+
+
+@route(RESET_CANARY, right=Right.WRITE, scope=Scope.MESH, tag="history", parameters=WRITE[2:])
+async def reset_canary(request: web.Request, context: Context, mesh: str, service: str) -> Reply[CanaryReset]:
+    """Give all instances of a service equal shares again, including those that a canary has put on standby."""
+    require_mesh(user_of(request, context), mesh)
+    allowed = allowed_for(request, context)
+    title = "Could not reset a canary"
+    had_split = False
+
+    def amend(made: Plan) -> None:
+        nonlocal had_split
+        delete_splits(made, mesh, service, allowed)
+        had_split = bool(made.writes)
+        if has_running_canary(made.base, mesh, service):
+            raise Problem(409, title, f"the canary of {service} is still running; abort it first")
+        if global_split(made.view, mesh, service):
+            raise Problem(409, title, f"Global has started a canary of {service}; reset it there first")
+
+    written = await context.resources.write((), origin_of(request, context), allowed, amend)
+    return Reply(CanaryReset(had_split), 200, {INDEX_HEADER: str(written.index)})
 
 
 @route(
@@ -178,8 +204,9 @@ async def abort_guard(request: web.Request, context: Context, id: str) -> Reply[
                 409, "Could not abort a guard", f"guard {id} has ended as {guard.state}: {guard.message}"
             )
         for stored in filter(None, (view.get(*each.key) for each in guard.resources)):
-            allowed(KINDS[stored.kind], stored.key, Edit(stored, stored))
-        plan(view, operations_for(view, undo_of(guard, watched)), context.config, allowed=allowed)
+            if not is_split(stored.key):
+                allowed(KINDS[stored.kind], stored.key, Edit(stored, stored))
+        plan_contents(view, undo_of(guard, watched), context.config, allowed)
         record(made, id, replace(guard, aborted_by=guard.aborted_by or author))
 
     written = await context.resources.write((), origin_of(request, context), allowed, amend)
@@ -206,7 +233,8 @@ async def _read_canary(request: web.Request) -> CanaryRequest:
 def is_guard_in_scope(request: web.Request, guard: Guard) -> bool:
     """Return whether the user may know of all that a guard watches, since its message may name any of it."""
     has_meshes = all(mesh_in_scope(request, mesh) for mesh in guard.meshes)
-    return has_meshes and all(in_scope(request, guarded.key) for guarded in guard.resources)
+    keys = (guarded.key for guarded in guard.resources if not is_split(guarded.key))
+    return has_meshes and all(in_scope(request, key) for key in keys)
 
 
 def _expect_guard(request: web.Request, view: View, guard_id: str) -> Guard:

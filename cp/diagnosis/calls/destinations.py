@@ -38,8 +38,8 @@ from mesh.proxies.layout import destinations_of, ports_of
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, MESH, Resource, namespace_in
-from xds.envoy.resources.backends import service_protocol
 from xds.model.inputs.facts import destination, is_http
+from xds.model.inputs.protocols import service_protocol
 from xds.model.routes import CATCH_ALL
 
 Json = Mapping[str, Any]

@@ -80,7 +80,10 @@ def _outcome(guard: Guard) -> str:
         return f"watched for {_progress(guard)}: {guard.message}"
     result, canary = _OUTCOMES.get(guard.state, ""), guard.canary
     if canary is not None:
-        result = f"the routes give {canary.share}% of the traffic of {canary.service} to {canary.to}"
+        result = f"the canary left {canary.share}% of the traffic of {canary.service} with {canary.to}"
+        if "=" in canary.to and canary.share in (0, 100) and guard.state in ("kept", "undone", "aborted"):
+            losers = "the other instances" if canary.share else "its instances"
+            result += f"; {losers} went on standby, and can be stopped"
     return f"{guard.state}: {guard.message}\n{result}"
 
 
@@ -98,7 +101,7 @@ def _details(guard: Guard) -> Iterator[str]:
 
     yield f"guard {guard.id}: {_subject(guard)}, by {guard.author} at index {guard.index}"
     yield _outcome(guard)
-    if guard.canary is not None:
+    if guard.canary is not None and guard.resources:
         yield "resources: " + ", ".join(f"{each.type} {each.name}" for each in guard.resources)
     if guard.evidence:
         rows = [
@@ -218,6 +221,7 @@ def _parse_steps(text: str) -> tuple[int, ...]:
 @no_wait_option
 @click.option("--status", "is_status", is_flag=True, help="show the latest canary of the service")
 @click.option("--abort", "is_abort", is_flag=True, help="take all traffic from the running canary")
+@click.option("--reset", "is_reset", is_flag=True, help="give traffic to the versions on standby again")
 @mesh_option()
 @reason_option
 @output_option()
@@ -230,6 +234,7 @@ def canary(
     no_wait: bool,
     is_status: bool,
     is_abort: bool,
+    is_reset: bool,
     mesh: str,
     reason: str,
     output: str,
@@ -240,10 +245,17 @@ def canary(
     The control plane does this, also if the command is interrupted. The exit status is 0 after the last step, 3 if the
     canary went back, 4 if it stopped because its routes were changed, and 5 if it could not go back.
     """
-    exclusive({"--to": to, "--status": is_status, "--abort": is_abort}, required=True)
+    exclusive({"--to": to, "--status": is_status, "--abort": is_abort, "--reset": is_reset}, required=True)
     client = connection.client()
     if is_abort:
         return _abort(client, service, mesh, reason, output)
+    if is_reset:
+        changed = client.reset_canary(service, mesh=mesh, reason=reason)
+        text = (
+            f"all instances of {service} get traffic again" if changed else f"{service} has nothing to reset"
+        )
+        show(output, {"changed": changed}, text)
+        return 0
     if is_status:
         _show_status(client, service, mesh, output)
         return 0

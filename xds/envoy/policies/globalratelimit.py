@@ -6,6 +6,7 @@ A descriptor for the service is (rate, counter), so its configuration only has t
 from __future__ import annotations
 
 from collections.abc import Iterator
+from fractions import Fraction
 
 from mesh.kinds.base import required
 from mesh.kinds.traffic.meshglobalratelimit import COUNTER_KEY, KIND, RATE_KEY, Http, PolicyConfig, Rate
@@ -137,7 +138,7 @@ def _buckets(http: Http, share: Share) -> Draft:
     }
 
 
-def _bucket(rate: Rate, instances: int) -> Draft:
+def _bucket(rate: Rate, instances: int | Fraction) -> Draft:
     """A share is rounded up to whole tokens, and its interval is longer by as much, so the rate stays exact."""
     tokens = -(-rate.num // instances)
     return {

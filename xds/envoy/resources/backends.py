@@ -21,7 +21,6 @@ from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.metadata import Meta, with_section
 from mesh.proxies.coverage import has_issuing_identity
 from mesh.proxies.external_access import is_open_to_all
-from mesh.proxies.unreachable import is_unreachable
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
@@ -39,6 +38,7 @@ from xds.envoy.resources.external_service import (
     presents_certificate,
 )
 from xds.envoy.resources.outbound import backend_cluster
+from xds.envoy.resources.split_clusters import with_split
 from xds.model.external_service import External
 from xds.model.fallbacks import activate_fallbacks
 from xds.model.identity import tls
@@ -46,7 +46,6 @@ from xds.model.identity.server_identities import answering, service_certified, s
 from xds.model.identity.server_names import server_names
 from xds.model.inputs import policy_config, policy_sets
 from xds.model.inputs.client import Counting
-from xds.model.inputs.dataplanes import dataplane_facts
 from xds.model.inputs.facts import (
     HTTP2_PROTOCOLS,
     Destination,
@@ -58,8 +57,10 @@ from xds.model.inputs.facts import (
     pairs,
 )
 from xds.model.inputs.localities import ClientLocality
-from xds.model.inputs.other_zones import is_in_other_zones, other_zones, remote_protocols
+from xds.model.inputs.other_zones import is_in_other_zones, other_zones
 from xds.model.inputs.policy_config import KindConfigs
+from xds.model.inputs.protocols import service_exists, service_protocol
+from xds.model.inputs.versions import global_split, tagged_split, version_split
 from xds.model.outbound import Backend
 from xds.model.telemetry import TelemetrySource
 from xds.types import CLUSTER, ENDPOINT, SECRET
@@ -266,6 +267,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     place = replace(locality_of(profile, policies), zone_first=True)
     if not external and not backend.remote:
         backend, place = _with_fallbacks(profile, backend, place)
+        backend, place = with_split(backend, place, version_split(ctx, profile.mesh, name))
     query = assignments.assignment.query(backend.name, kind, profile.mesh, name, port_number, place)
     return eds_items(ctx, backend, query)
 
@@ -424,8 +426,12 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         remote=bool(other_zones(ctx, profile.zone)),
     )
     place = locality_of(profile, policies)
-    if not is_in_other_zones(ctx, profile.mesh, service, profile.zone):
+    is_remote = is_in_other_zones(ctx, profile.mesh, service, profile.zone)
+    if not is_remote:
         backend, place = _with_fallbacks(profile, backend, place)
+    spans_zones = is_remote and global_split(ctx, profile.mesh, service) is not None
+    split = tagged_split(ctx, profile.mesh, service)
+    backend, place = with_split(backend, place, split, spans_zones=spans_zones)
     query = assignments.service_assignment.query(name, profile.mesh, tags, place)
     return eds_items(ctx, backend, query)
 
@@ -445,55 +451,4 @@ def locality_of(profile: Profile, policies: KindConfigs) -> ClientLocality:
     tags = tuple(pair for pair in profile.tags if pair[0] in wanted)
     return ClientLocality(
         profile.zone, policy_config.text_of(awareness), profile.zone_first, cross_zone, tags, ejects
-    )
-
-
-@derivation
-def service_protocol(ctx: Context, mesh: str, service: str) -> str:
-    """Return the protocol that all inbounds of a service support, here and in other zones; tcp if there is no inbound.
-
-    Unreachable proxies only count if there are no others: a dead one would decide it until its deletion.
-    """
-    offered = list(_protocols(ctx, mesh, service))
-    heard = [protocol for protocol, unreachable in offered if not unreachable]
-    stacks = [_STACKS[each] for each in heard or (protocol for protocol, _ in offered)]
-    return (
-        next((found for found in stacks[0] if all(found in stack for stack in stacks)), "tcp")
-        if stacks
-        else "tcp"
-    )
-
-
-@derivation
-def service_exists(ctx: Context, mesh: str, service: str) -> bool:
-    """Return whether any inbound has the tag of a service, here or in other zones."""
-    return any(True for _ in _protocols(ctx, mesh, service))
-
-
-# The protocols that a client can use instead if other inbounds of the same service do not support the first one.
-# Servers with HTTP/1.1 and HTTP/2 have no common version, so their clients forward bytes.
-_STACKS: Mapping[str, tuple[str, ...]] = {
-    "grpc": ("grpc", "http2", "tcp"),
-    "http2": ("http2", "tcp"),
-    "http": ("http", "tcp"),
-    "kafka": ("kafka", "tcp"),
-    "tcp": ("tcp",),
-}
-
-
-def _protocols(ctx: Context, mesh: str, service: str) -> Iterator[tuple[str, bool]]:
-    """(protocol, whether its proxy is unreachable)"""
-    for key in ctx.lookup("dataplane_by_service", mesh, service):
-        yield from _protocols_at(ctx, mesh, key.name, service)
-    yield from remote_protocols(ctx, mesh, service)
-
-
-@derivation
-def _protocols_at(ctx: Context, mesh: str, name: str, service: str) -> tuple[tuple[str, bool], ...]:
-    """The protocols of a service at one Dataplane. A derivation of its own, so that other changes do not propagate."""
-    facts = dataplane_facts(ctx, mesh, name)
-    inbounds = facts.inbounds if facts is not None else ()
-    unreachable = is_unreachable(ctx, "Dataplane", mesh, name)
-    return tuple(
-        {(inbound.protocol, unreachable): None for inbound in inbounds if inbound.service == service}
     )

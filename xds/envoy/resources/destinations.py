@@ -24,20 +24,14 @@ from mesh.resource import DISPLAY_NAME, SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.policies import hooks
-from xds.envoy.resources.backends import (
-    Backends,
-    Item,
-    Profile,
-    cluster_name,
-    is_traced_by_egress,
-    service_protocol,
-)
+from xds.envoy.resources.backends import Backends, Item, Profile, cluster_name, is_traced_by_egress
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
 from xds.model import routes
 from xds.model.inputs import kubernetes, policy_config, policy_sets, vips
 from xds.model.inputs.facts import Pairs, destination, destinations, is_http
 from xds.model.inputs.kubernetes import Reach
 from xds.model.inputs.policy_config import KindConfigs
+from xds.model.inputs.protocols import service_protocol
 from xds.model.outbound import Outbound
 from xds.model.telemetry import TelemetrySource
 from xds.types import LISTENER, ROUTE

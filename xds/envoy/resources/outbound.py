@@ -16,6 +16,7 @@ from xds.envoy.messages import cluster, hcm, lean_stats, traffic_stats, transpar
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.messages.sockets import offer_h2
 from xds.envoy.policies import hooks
+from xds.envoy.resources import split_clusters
 from xds.model.inputs.client import Counting
 from xds.model.inputs.facts import HTTP2_PROTOCOLS, is_http
 from xds.model.outbound import Backend, Outbound
@@ -33,6 +34,7 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     if backend.buffer_limit_bytes:
         draft["per_connection_buffer_limit_bytes"] = wrap_value(backend.buffer_limit_bytes)
     hooks.CLUSTER.apply(draft, backend)
+    split_clusters.complete_cluster(draft, backend)
     transparency.complete_cluster(draft, caps_rto=backend.caps_rto)
     if is_http(backend.protocol):
         transparency.complete_proxy_pool(draft, _flow_control(backend), pings=not _may_be_proxyless(backend))

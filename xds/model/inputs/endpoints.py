@@ -18,6 +18,7 @@ from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of
 from mesh.proxies.unreachable import is_unreachable
 from mesh.reader import Reader
+from mesh.records.version_splits import Subset
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, SERVICE_TAG, ZONE_TAG
 from mesh.work import spend
 from xds.encode import endpoint_rest, merged_frame, socket_endpoint_frame
@@ -55,6 +56,7 @@ class Endpoint(NamedTuple):
     """One endpoint: its address, and its frame in an assignment. tags: for load balancing by locality.
 
     unreachable: the control plane does not know whether it still runs (mesh/proxies/unreachable.py).
+    labels: those of its Dataplane. subset: set if its service has a version split (xds/model/inputs/versions.py).
     """
 
     zone: str
@@ -63,6 +65,8 @@ class Endpoint(NamedTuple):
     address: str = ""
     port: int = 0
     unreachable: bool = False
+    labels: Pairs = ()
+    subset: Subset | None = None
 
 
 @derivation
@@ -85,7 +89,8 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
             if facts.is_pod and any(each.port == port for each in endpoints):
                 continue  # two Services have this port, which does not double its share of requests
             frame = socket_endpoint_frame(address, port, endpoint_rest(tags, labels, selector.weight))
-            endpoints.append(Endpoint(dict(tags).get(ZONE_TAG, ""), frame, tags, address, port, unreachable))
+            zone = dict(tags).get(ZONE_TAG, "")
+            endpoints.append(Endpoint(zone, frame, tags, address, port, unreachable, facts.labels))
     return tuple(endpoints)
 
 

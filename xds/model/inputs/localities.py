@@ -38,6 +38,7 @@ class ClientLocality:
     the client's zone is unavailable. cross_zone: whether the client has a certificate, without which it cannot reach
     other zones. tags: of the client. ejects: whether it has outlier detection, and so may fail over at any time.
     ejects_by_default: whether it has the fallback outlier detection instead, which must not cause a failover.
+    keeps_removed: whether it goes on using a removed endpoint while that passes its health checks.
     """
 
     zone: str = ""
@@ -47,12 +48,19 @@ class ClientLocality:
     tags: Pairs = ()
     ejects: bool = False
     ejects_by_default: bool = False
+    keeps_removed: bool = False
 
 
 def localities_of(endpoints: Iterable[Endpoint], place: ClientLocality) -> list[LocalityEndpoints]:
     """Return the endpoints that may get traffic from clients at `place`, grouped by locality and priority."""
     config = _awareness(place)
     return _by_zone(endpoints) if config is None else _by_priority(endpoints, place, config)
+
+
+def priority_of(zone: str, place: ClientLocality) -> int | None:
+    """Return the priority of a zone's endpoints for clients at `place`; None if they get no traffic."""
+    config = _awareness(place)
+    return 0 if config is None else _priority(zone, place.zone, config)
 
 
 def _awareness(place: ClientLocality) -> LocalityAwareness | None:

@@ -37,6 +37,7 @@ from xds.model.inputs.endpoints import (
     service_endpoints,
 )
 from xds.model.inputs.facts import Pairs, destination, mesh_facts, protocol_of
+from xds.model.inputs.versions import global_split, in_subsets, tagged_split, version_split
 
 T = TypeVar("T")
 
@@ -265,16 +266,20 @@ def endpoints_for_zone(
     cross_zone: whether the clients have certificates, without which they cannot reach other zones.
     """
     if kind == "MeshService" and _is_local(ctx, mesh, name, zone):
-        return service_endpoints(ctx, mesh, name, port)
+        return _local_endpoints(ctx, mesh, name, port)
     members = _members(ctx, kind, mesh, name)
     local = (
-        service_endpoints(ctx, mesh, member, port) for member in members if _is_local(ctx, mesh, member, zone)
+        _local_endpoints(ctx, mesh, member, port) for member in members if _is_local(ctx, mesh, member, zone)
     )
     endpoints = list(itertools.chain.from_iterable(local))
     if cross_zone and zone:
         remote = _through_egresses(ctx, mesh, zone, _remote(ctx, kind, mesh, name, port, zone))
         endpoints.extend(each.endpoint() for each in remote)
     return _distinct(endpoints)
+
+
+def _local_endpoints(ctx: Context, mesh: str, name: str, port: int) -> tuple[Endpoint, ...]:
+    return in_subsets(service_endpoints(ctx, mesh, name, port), version_split(ctx, mesh, name))
 
 
 def _distinct(endpoints: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
@@ -372,8 +377,10 @@ def service_endpoints_for_zone(
     All instances get the same share of the traffic. Those of another zone may be behind several addresses, among which
     their weight is divided; so that it remains an integer, all weights are multiplied.
     """
+    service = dict(tags).get(SERVICE_TAG, "")
+    split = tagged_split(ctx, mesh, service)
     if not cross_zone or not zone:
-        return selected_endpoints(ctx, mesh, Selector(tags=tags))
+        return in_subsets(selected_endpoints(ctx, mesh, Selector(tags=tags)), split)
     remote = tuple(_through_egresses(ctx, mesh, zone, _remote_service(ctx, mesh, tags, zone)))
     addresses = Counter(zone for zone, _, _ in {(each.zone, each.address, each.port) for each in remote})
     factor = min(math.lcm(*addresses.values()), WEIGHT_FACTOR_MAX)
@@ -383,7 +390,7 @@ def service_endpoints_for_zone(
         each._replace(weight=min(max(each.weight * factor // addresses[each.zone], 1), weight_max)).endpoint()
         for each in remote
     )
-    return (*local, *weighted)
+    return in_subsets(local, split) + in_subsets(tuple(weighted), global_split(ctx, mesh, service))
 
 
 @derivation
@@ -391,7 +398,8 @@ def remote_service_endpoints(ctx: Context, mesh: str, tags: Pairs, zone: str) ->
     """Return the zone ingresses through which an egress reaches inbounds with the given tags in other zones."""
     remote = tuple(_remote_service(ctx, mesh, tags, zone))
     weight_max = REMOTE_WEIGHTS_MAX // max(len(remote), 1)
-    return tuple(each._replace(weight=min(each.weight, weight_max)).endpoint() for each in remote)
+    endpoints = tuple(each._replace(weight=min(each.weight, weight_max)).endpoint() for each in remote)
+    return in_subsets(endpoints, global_split(ctx, mesh, dict(tags).get(SERVICE_TAG, "")))
 
 
 @derivation

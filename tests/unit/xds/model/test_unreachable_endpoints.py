@@ -17,7 +17,7 @@ from tests.support.xds.model.other_zones import everywhere, far_service, ingress
 from tests.support.xds.model.unreachable_endpoints import STREAMS, unreachable
 from xds.engine import Engine
 from xds.envoy.proxies.derived_config import DerivedConfigSource
-from xds.envoy.resources.backends import service_protocol
+from xds.model.inputs.protocols import service_protocol
 from xds.types import CHECKED, CLUSTER, ENDPOINT
 
 

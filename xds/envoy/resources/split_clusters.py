@@ -1,0 +1,45 @@
+"""The cases in which endpoint weights alone would not give the versions of a service their shares (ADR 203)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import msgspec
+
+from mesh.records.version_splits import VersionSplit
+from xds.envoy.draft import Draft, seconds
+from xds.envoy.messages import cluster
+from xds.model.inputs.facts import is_http
+from xds.model.inputs.localities import ClientLocality
+from xds.model.outbound import Backend
+
+# A zone ingress picks an instance for each connection, and a caller would otherwise keep its connection for good.
+RECONNECT_PARTIAL_S = 2
+RECONNECT_STANDBY_S = 10
+
+
+def with_split(
+    backend: Backend, place: ClientLocality, split: VersionSplit | None, *, spans_zones: bool = False
+) -> tuple[Backend, ClientLocality]:
+    """Return a backend and its client's locality as a version split needs them.
+
+    Args:
+        spans_zones: The split also applies to instances behind the ingresses of other zones.
+    """
+    if split is None:
+        return backend, place
+    backend = msgspec.structs.replace(backend, needs_weights=split.is_partial)
+    if spans_zones and is_http(backend.protocol):
+        reconnect_s = RECONNECT_PARTIAL_S if split.is_partial else RECONNECT_STANDBY_S
+        backend = msgspec.structs.replace(backend, reconnect_s=reconnect_s)
+    keeps_removed = "MeshHealthCheck" in dict(backend.configs) and not backend.remote
+    return backend, replace(place, keeps_removed=keeps_removed)
+
+
+def complete_cluster(draft: Draft, backend: Backend) -> None:
+    """Edit a cluster after its policies."""
+    if backend.needs_weights and draft.get("lb_policy") == "RANDOM":
+        draft["lb_policy"] = "ROUND_ROBIN"  # the random load balancer ignores weights
+    if backend.reconnect_s:
+        options = cluster.http_options(draft).setdefault("common_http_protocol_options", {})
+        options["max_connection_duration"] = seconds(backend.reconnect_s)
