@@ -222,10 +222,10 @@ async def test_canaries(tmp_path: Path, by_tags: bool) -> None:
     async with running(tmp_path, 1, by_tags=by_tags) as world:
         world.failing.add("v2")
         await world.responders_become("v1", FAILED)
-        assert "give 0% of the traffic" in await world.canary(status=3)
+        assert "left 0% of the traffic" in await world.canary(status=3)
         await world.responders_become("v1")
         world.failing.clear()
-        assert "give 100% of the traffic" in await world.canary(status=0)
+        assert "left 100% of the traffic" in await world.canary(status=0)
         await world.responders_become("v2")
         assert "kept" in await world.cli("canary", "backend", "--status")
 

@@ -13,7 +13,7 @@ import pytest_asyncio
 import yaml
 
 from mesh.registry import POLICY_KINDS
-from tests.support.policies.harness import HOST
+from tests.support.policies.harness import HOST, MESH
 from tests.support.proxyless.harness import MTLS, PORT, PUT, TOOLS, GrpcMesh, xds
 from tests.support.waiting import eventually
 
@@ -188,6 +188,24 @@ async def test_routes_match_methods_and_headers_and_split_by_weight(mesh: GrpcMe
         assert await mesh.web.calls(BACKEND, 30, none="x") == {"v1": 30}
         shares = await mesh.web.calls(BACKEND, 150)
         assert set(shares) == {"v1", "v2"} and shares["v2"] < 45
+
+
+@pytest.mark.slow
+async def test_a_canary_shifts_calls_and_its_abort_takes_them_back(mesh: GrpcMesh) -> None:
+    asked = {"mesh": MESH, "service": "backend", "to": "version=v2", "steps": [10]}
+    guard = (await mesh.call("POST", "/canaries?duration=10m", asked))["guard"]
+
+    async def is_shifted() -> bool:
+        shares = await mesh.web.calls(BACKEND, 150)
+        assert set(shares) <= {"v1", "v2"}
+        return 0 < shares["v2"] < 30
+
+    await eventually(is_shifted)
+    await mesh.call("POST", f"/guards/{guard['id']}/abort")
+    await mesh.web.sees(BACKEND, "v1", count=100)
+    await mesh.old.sees(mesh.through_sidecar, "v1", count=100)
+    await mesh.call("DELETE", f"/canaries/{MESH}/backend")
+    await mesh.old.sees(mesh.through_sidecar, "v1", "v2")
 
 
 async def test_a_timeout_ends_slow_calls_and_spares_quick_ones(mesh: GrpcMesh) -> None:

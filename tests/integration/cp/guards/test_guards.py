@@ -11,7 +11,8 @@ from cp.guards import limits
 from cp.guards.changes import guard_of, later_change
 from cp.pki.encryption.envelope import is_sensitive
 from cp.runtime.view.history import History
-from mesh.records import GUARD_PLAN
+from mesh.records import GUARD_PLAN, VERSION_SPLIT
+from mesh.records.version_splits import split_suffix
 from mesh.transactions import put_of
 from raftstore.types import Key, Txn
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
@@ -206,11 +207,12 @@ async def test_a_canary_begins_by_itself_and_an_abort_takes_all_traffic_back(api
     ):
         assert (await api.call("POST", "/canaries", asked | wrong)).status == 400
     guard_id = (await api.call("POST", "/canaries", asked)).json["guard"]["id"]
-    await until_there(api, "MeshTCPRoute", "backend-canary", "default")
+    await until_there(api, "Config", VERSION_SPLIT.key(split_suffix("default", "backend")).name, "")
+    assert (await api.call("DELETE", "/canaries/default/backend")).status == 409
     assert (await api.get(f"/guards/{guard_id}")).json["canary"]["share"] == 10
     assert (await api.call("POST", "/canaries", asked)).status == 409
     assert (await aborted(api, guard_id))["canary"]["share"] == 0
-    route = (await api.get("/meshes/default/meshtcproutes/backend-canary")).json
-    assert [each["tags"] for each in route["spec"]["to"][0]["rules"][0]["default"]["backendRefs"]] == [
-        {"version": "v1"}
-    ]
+    (split,) = VERSION_SPLIT.values(api.worker.live.view)
+    assert split.standby == (("version", "v2"),)
+    for changed in (True, False):
+        assert (await api.call("DELETE", "/canaries/default/backend")).json == {"changed": changed}

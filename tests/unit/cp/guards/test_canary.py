@@ -1,104 +1,59 @@
-"""The routes of a canary, judged by the configuration that a caller derives from them."""
+"""The writes of a canary, judged by the configuration that a caller derives from them."""
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Sequence
-from typing import Any
 
 import pytest
 
-from chaos.builders import dataplane, mesh, mesh_service, policy
-from cp.guards.canary import CanaryPlan, plan_canary
-from cp.guards.changes import operations_for
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
+from chaos.workloads.features import policies
+from cp.guards import limits
+from cp.guards.canary import plan_canary
+from cp.guards.changes import plan_contents
+from cp.guards.splits import Expiry
+from cp.guards.upgrade import plan_upgrade
 from cp.guards.versions import Versions
 from cp.http_errors import Problem
+from cp.observability.traffic.names import Names
+from cp.runtime.reconciliation.reconciler import Writes
 from cp.runtime.settings.schema import Config
 from cp.write.checks import control_plane_of
-from cp.write.operations import PutOp
-from cp.write.planner import plan
 from cp.write.writer import allow_everything
+from kds.rules.outgoing import ToZone
+from kds.rules.receiver import Receiver
 from kube.resources.conversion import admit
 from mesh.documents.codec import to_document
-from mesh.records.guards import Content
+from mesh.records import GLOBAL_VERSION_SPLIT, ZONE_PERMISSIONS
+from mesh.records.permissions import Permissions
+from mesh.records.version_splits import VersionSplit
+from mesh.registry import POLICY_KINDS, ROUTE_KINDS
+from mesh.resource import CANARY
 from mesh.view import View
+from tests.support.cp.canaries import (
+    BACKEND,
+    ROOT,
+    TESTERS,
+    Json,
+    applied,
+    config_of_proxy,
+    dialects,
+    instance,
+    planned,
+    route,
+    shares,
+    stopped,
+    to,
+    world,
+    written,
+)
 from tests.support.kubernetes import derived
 from tests.support.kubernetes.custom_resources import config_of, custom, service
-from tests.support.xds.envoy.worlds import node, rendered, view_of
-from xds.envoy.proxies.derived_config import DerivedConfigSource
-
-Json = dict[str, Any]
-BACKEND = {"kind": "MeshService", "name": "backend"}
-ROOT = {"path": {"type": "PathPrefix", "value": "/"}}
-TESTERS = {"headers": [{"name": "x-tester", "type": "Present"}]}
-dialects = pytest.mark.parametrize("by_tags", [True, False], ids=["tags", "services"])
-
-
-def world(
-    by_tags: bool, *more: Json, protocol: str = "http", versions: Sequence[str] = ("v1", "v1", "v2")
-) -> View:
-    def instance(name: str, number: int, **tags: str) -> Json:
-        service, tags = name.rpartition("-")[0], {"kuma.io/protocol": protocol} | tags
-        return dataplane(name, address=f"10.0.0.{number}", service=service, tags=tags)
-
-    target = {"tags": {"kuma.io/service": "backend"}} if by_tags else {"backendRef": BACKEND | {"port": 80}}
-    documents = [
-        mesh(meshServices={"mode": "Disabled" if by_tags else "Exclusive"}),
-        dataplane("web", networking={"outbound": [{"port": 10001} | target]}),
-        instance("other-1", 9),
-        *(instance(f"backend-{n}", n, **({"version": v} if v else {})) for n, v in enumerate(versions, 1)),
-        *(mesh_service(name, protocol=protocol) for name in (() if by_tags else ("backend", "other"))),
-    ]
-    operations = [PutOp(each, initial_policies=False) for each in (*documents, *more)]
-    return plan(view_of([]), operations, Config(), allowed=allow_everything).view
-
-
-def route(*rules: tuple[Json, Json], name: str = "mine", **top: Any) -> Json:
-    listed = [{"matches": [match], "default": default} for match, default in rules]
-    return policy("MeshHTTPRoute", name, **top, to=[{"targetRef": BACKEND, "rules": listed}])
-
-
-def to(by_tags: bool, **weights: int) -> Json:
-    port = {} if by_tags else {"port": 80}
-    return {
-        "backendRefs": [BACKEND | {"name": name, "weight": weight} | port for name, weight in weights.items()]
-    }
-
-
-def planned(view: View, target: str = "version=v2", shares: Sequence[int] = (10, 100)) -> CanaryPlan:
-    control_plane = control_plane_of(Config(), view)
-    return plan_canary(
-        view, Versions(view, "default", "backend", target, control_plane), shares, control_plane
-    )
-
-
-def written(view: View, *writes: Sequence[Content]) -> View:
-    for contents in writes:
-        view = plan(view, operations_for(view, contents), Config(), allowed=allow_everything).view
-    return view
-
-
-def shares(view: View) -> list[dict[str, float]]:
-    """For each route of the caller in order, the percentage of each group of instances, such as "12" for two."""
-    config = rendered(DerivedConfigSource(view).connect(node("web"), lambda _: None).snapshot())
-    resources = {name.rpartition(".")[2]: each for name, each in config.items()}
-
-    def divided(action: Json) -> dict[str, float]:
-        clusters = action.get("weightedClusters", {}).get("clusters") or [
-            {"name": action["cluster"], "weight": 1}
-        ]
-        total = sum(each["weight"] for each in clusters)
-        return {instances(each["name"]): 100 * each["weight"] / total for each in clusters}
-
-    def instances(cluster: str) -> str:
-        localities = resources["ClusterLoadAssignment"][cluster]["endpoints"]
-        endpoints = (each["endpoint"] for locality in localities for each in locality["lbEndpoints"])
-        return "".join(sorted(each["address"]["socketAddress"]["address"][-1] for each in endpoints))
-
-    last = resources["Listener"]["outbound:127.0.0.1:10001"]["filterChains"][0]["filters"][-1]["typedConfig"]
-    if "statPrefix" in last and not {"routeConfig", "rds"} & last.keys():
-        return [divided(last)]
-    routes = last.get("routeConfig") or resources["RouteConfiguration"][last["rds"]["routeConfigName"]]
-    return [divided(each["route"]) for each in routes["virtualHosts"][0]["routes"]]
+from tests.support.mesh.gateways import mesh_gateway
+from tests.support.xds.envoy.worlds import view_of
+from xds.model.inputs.other_zones import endpoints_for_zone
 
 
 @dialects
@@ -108,18 +63,18 @@ def test_traffic_is_shifted_in_steps_and_the_retreat_leaves_none_to_the_new_vers
 ) -> None:
     view = world(by_tags, protocol=protocol)
     made = planned(view)
-    first = written(view, made.services, made.steps[0])
-    assert shares(first)[0] == {"12": 90, "3": 10}
+    first = written(view, made.steps[0])
+    assert shares(first)[0] == {"1": 45, "2": 45, "3": 10}
     assert shares(written(first, made.steps[1]))[0] == {"3": 100}
-    assert shares(written(first, made.retreat))[0] == {"12": 100}
+    assert shares(written(first, made.retreat))[0] == {"1": 50, "2": 50}
 
 
 @dialects
 def test_another_service_gets_the_traffic_and_the_retreat_leaves_nothing(by_tags: bool) -> None:
     view = world(by_tags)
     made = planned(view, "other")
-    first = written(view, made.services, made.steps[0])
-    assert shares(first)[0] == {"123": 90, "9": 10}
+    first = written(view, made.steps[0])
+    assert shares(first)[0] == {"1": 30, "2": 30, "3": 30, "9": 10}
     assert {each.key for each in written(first, made.retreat)} == {each.key for each in view}
 
 
@@ -127,8 +82,8 @@ def test_another_service_gets_the_traffic_and_the_retreat_leaves_nothing(by_tags
 def test_a_rule_without_a_path_keeps_its_precedence(by_tags: bool) -> None:
     view = world(by_tags, route((TESTERS, to(by_tags, other=1))))
     made = planned(view)
-    first = written(view, made.services, made.steps[0])
-    assert shares(first)[:2] == [{"9": 100}, {"12": 90, "3": 10}]
+    first = written(view, made.steps[0])
+    assert shares(first)[:2] == [{"9": 100}, {"1": 45, "2": 45, "3": 10}]
     assert first.get("MeshHTTPRoute", "default", "mine") is view.get("MeshHTTPRoute", "default", "mine")
 
 
@@ -138,8 +93,8 @@ def test_a_route_keeps_its_filters_and_its_other_destinations(by_tags: bool) -> 
     api = {"path": {"type": "Exact", "value": "/api"}}
     view = world(by_tags, route((api, {"filters": filters}), (ROOT, to(by_tags, backend=1, other=1))))
     made = planned(view)
-    first = written(view, made.services, made.steps[0])
-    assert shares(first) == [{"12": 90, "3": 10}, {"12": 45, "3": 5, "9": 50}]
+    first = written(view, made.steps[0])
+    assert shares(first) == [{"1": 45, "2": 45, "3": 10}, {"1": 22.5, "2": 22.5, "3": 5, "9": 50}]
     (only,) = first.list("MeshHTTPRoute", "default")
     assert to_document(only)["spec"]["to"][0]["rules"][0]["default"]["filters"] == filters
 
@@ -156,7 +111,7 @@ def test_pinned_versions_stay_and_the_retreat_restores_a_route_to_the_stable_ver
     )
     made = planned(view)
     first = written(view, made.steps[0])
-    assert shares(first) == [{"3": 100}, {"12": 100}, {"12": 90, "3": 10}]
+    assert shares(first) == [{"3": 100}, {"1": 50, "2": 50}, {"1": 45, "2": 45, "3": 10}]
     assert shares(written(first, made.retreat)) == shares(view)
 
 
@@ -164,11 +119,11 @@ def test_pinned_versions_stay_and_the_retreat_restores_a_route_to_the_stable_ver
 def test_the_next_canary_starts_from_the_version_that_has_the_traffic(by_tags: bool) -> None:
     view = world(by_tags, versions=("v1", "v2", "v3"))
     made = planned(view)
-    assert shares(written(view, made.services, made.steps[0]))[0] == {"1": 45, "2": 10, "3": 45}
-    done = written(view, made.services, made.steps[-1])
+    assert shares(written(view, made.steps[0]))[0] == {"1": 45, "2": 10, "3": 45}
+    done = written(view, made.steps[-1])
     assert not planned(done).steps
     made = planned(done, "version=v3")
-    first = written(done, made.services, made.steps[0])
+    first = written(done, made.steps[0])
     assert shares(first)[0] == {"2": 90, "3": 10}
     assert shares(written(first, made.retreat))[0] == {"2": 100}
 
@@ -176,7 +131,7 @@ def test_the_next_canary_starts_from_the_version_that_has_the_traffic(by_tags: b
 def test_a_tcp_route_is_not_disabled_by_an_http_route() -> None:
     to_backend = [{"targetRef": BACKEND, "rules": [{"default": to(True, backend=1, other=1)}]}]
     view = world(True, policy("MeshTCPRoute", "mine", to=to_backend))
-    assert shares(written(view, planned(view).steps[0])) == [{"12": 45, "3": 5, "9": 50}]
+    assert shares(written(view, planned(view).steps[0])) == [{"1": 22.5, "2": 22.5, "3": 5, "9": 50}]
 
 
 def test_versions_may_be_labels_of_dataplanes() -> None:
@@ -187,7 +142,7 @@ def test_versions_may_be_labels_of_dataplanes() -> None:
     ]
     view = world(False, *labelled, versions=())
     made = planned(view, "track=next")
-    assert shares(written(view, made.services, made.steps[0]))[0] == {"1": 90, "2": 10}
+    assert shares(written(view, made.steps[0]))[0] == {"1": 90, "2": 10}
 
 
 @dialects
@@ -195,7 +150,6 @@ def test_versions_may_be_labels_of_dataplanes() -> None:
     ("versions", "target", "reason"),
     [
         (("v1", "v2"), "version=v3", "values: v1, v2"),
-        (("", "v2"), "version=v2", 'the Dataplane "backend-1" has no tag'),
         (("v2",), "version=v2", "already"),
         (("v1",), "nobody", 'there is no service "nobody"'),
         (("v1",), "backend", "must differ"),
@@ -214,7 +168,7 @@ def test_a_route_in_kubernetes_is_named_and_left_alone(namespace: str, is_shifte
     """That of another namespace only applies there."""
     pods = [derived.pod(f"web-{n}", labels={"version": f"v{n}"}) for n in (1, 2)]
     objects, meshes = (
-        [derived.namespace(), derived.service(), *pods],
+        [derived.namespace(), derived.service(), derived.service("next"), *pods],
         [mesh(meshServices={"mode": "Exclusive"})],
     )
     target = service("web") if namespace == "shop" else service("web", namespace="shop")
@@ -222,7 +176,134 @@ def test_a_route_in_kubernetes_is_named_and_left_alone(namespace: str, is_shifte
     obj = custom("MeshHTTPRoute", "mine", namespace, to=[{"targetRef": target, "rules": rules}])
     view = derived.zone_of(objects, [*meshes, admit(obj, config_of(), view_of(meshes)).resource]).view
     control_plane = control_plane_of(config_of(), view)
-    versions = Versions(view, "default", "web.shop", "version=v2", control_plane)
+    versions = Versions(view, "default", "web.shop", "next.shop", control_plane)
     made = plan_canary(view, versions, [100], control_plane)
     assert bool(made.steps) == is_shifted
     assert f"can only be changed in Kubernetes, in the namespace {namespace}" in made.warnings[0]
+    # A version needs no route, so it does not matter who owns them.
+    versions = Versions(view, "default", "web.shop", "version=v2", control_plane)
+    made = plan_canary(view, versions, [10], control_plane)
+    assert not made.warnings
+    first = plan_contents(view, made.steps[0], config_of(), allow_everything).view
+    endpoints = endpoints_for_zone(Names(first, ""), "MeshService", "default", "web.shop", 80, "", False)
+    assert [endpoint.subset and endpoint.subset.percent for endpoint in endpoints] == [90, 10]
+
+
+# --- a version is a subset of its service ----------------------------------------------------------
+
+
+def sample_of(kind: str) -> Json:
+    """Return a policy for `backend`. Raises KeyError for a new kind: add it to chaos/workloads/features.py."""
+    provider = {"issuer": "login", "audiences": ["shop"], "jwks": {"url": "https://login.example/keys"}}
+    spec = json.loads(json.dumps(policies([kind], provider)[kind]).replace('"port": 10000', '"port": 80'))
+    for entry in spec.get("to", ()):
+        entry["targetRef"] = BACKEND
+    return policy(kind, "sample", **spec)
+
+
+@pytest.mark.slow
+@dialects
+@pytest.mark.parametrize("kind", POLICY_KINDS)
+def test_a_canary_changes_nothing_that_a_policy_has_configured(kind: str, by_tags: bool) -> None:
+    def configs(view: View) -> list[Json]:
+        # The shares of a global rate limit follow the traffic, which has its own test.
+        servers = () if kind == "MeshGlobalRateLimit" else ("backend-1", "backend-3")
+        ignored = {"ClusterLoadAssignment": None, "Secret": None}
+        return [config_of_proxy(view, name) | ignored for name in ("web", "redirected", "edge", *servers)]
+
+    builtin = {"inbound": [], "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "edge"}}}
+    gateway_route = route((ROOT, to(by_tags, backend=1)), targetRef={"kind": "MeshGateway", "name": "edge"})
+    gateway_route["spec"]["to"][0]["targetRef"] = {"kind": "Mesh"}
+    plain = applied(
+        world(by_tags),
+        mesh(mtls=MTLS, meshServices={"mode": "Disabled" if by_tags else "Exclusive"}),
+        dataplane("redirected", address="10.0.1.1", networking=TRANSPARENT),
+        dataplane("edge", address="10.0.1.2", networking=builtin),
+        mesh_gateway("default", "edge", [{"port": 8080, "protocol": "HTTP"}]),
+        gateway_route,
+    )
+    sample = sample_of(kind)
+    if kind in ROUTE_KINDS:
+        sample["spec"]["to"][0]["rules"][0]["default"] = to(by_tags, backend=1)
+    view = applied(plain, sample)
+    before = configs(view)
+    assert before != configs(plain) or kind == "MeshGlobalRateLimit", "the sample has no effect"
+    made = planned(view)
+    for contents, share in zip((*made.steps, made.retreat), (10, 100, 0), strict=True):
+        after = written(view, contents)
+        assert shares(after)[0].get("3", 0) == share
+        assert configs(after) == before
+
+
+@dialects
+def test_a_global_rate_limit_is_divided_like_the_traffic(by_tags: bool) -> None:
+    def tokens(view: View, number: int) -> int:
+        return int(re.findall(r"'maxTokens': (\d+)", str(config_of_proxy(view, f"backend-{number}")))[0])
+
+    view = world(by_tags, sample_of("MeshGlobalRateLimit"))
+    first, last = (written(view, step) for step in planned(view).steps)
+    assert [tokens(view, 1), tokens(first, 1), tokens(first, 3), tokens(last, 3)] == [200, 270, 60, 600]
+
+
+@dialects
+def test_a_later_deployment_gets_traffic_and_the_standby_is_the_last_resort(by_tags: bool) -> None:
+    view = world(by_tags, versions=("", "v2"))
+    promoted = written(view, planned(view).steps[-1])
+    assert shares(applied(promoted, instance(3, "v3")))[0] == {"2": 50, "3": 50}
+    assert shares(stopped(promoted, 2))[0] == {"1": 100}
+
+
+@dialects
+def test_a_failed_version_stays_out_of_the_next_canary_unless_it_is_the_only_other_one(by_tags: bool) -> None:
+    view = world(by_tags, versions=("v1", "v2", "v3"))
+    failed = written(view, planned(view).retreat)
+    assert shares(written(failed, planned(failed, "version=v3").steps[0]))[0] == {"1": 90, "3": 10}
+    assert shares(written(failed, planned(failed).steps[0]))[0] == {"1": 45, "2": 10, "3": 45}
+    alone = stopped(failed, 1)
+    assert shares(written(alone, planned(alone, "version=v3").steps[0]))[0] == {"2": 90, "3": 10}
+
+
+def test_a_split_outlasts_a_restart_and_expires_after_the_last_instance_on_standby() -> None:
+    view = world(True)
+    (split,) = planned(view).retreat
+    failed = written(view, [split])
+    gone = stopped(failed, 3)
+    expiry = Expiry()
+    results = [
+        expiry.reconcile(split.key, state, number * limits.SPLIT_IDLE_S)
+        for number, state in enumerate((failed, failed, gone, failed, gone, gone))
+    ]
+    assert [isinstance(result, Writes) for result in results] == [False] * 5 + [True]
+
+
+@dialects
+@pytest.mark.parametrize("weights", [{"v2": 100}, {"v1": 100}, {"v1": 75, "v2": 25}])
+def test_the_leftovers_of_an_earlier_release_are_removed_and_the_shares_stay(
+    by_tags: bool, weights: dict[str, int]
+) -> None:
+    own = {"labels": {CANARY: "backend"}}
+    refs, services = [], []
+    for version in ("v1", "v2"):
+        ref: Json = {"kind": "MeshServiceSubset", "name": "backend", "tags": {"version": version}}
+        if not by_tags:
+            selector = {"dataplaneTags": {"kuma.io/service": "backend", "version": version}}
+            services.append(mesh_service(f"backend-{version}", selector=selector) | own)
+            ref = {"kind": "MeshService", "name": f"backend-{version}", "port": 80}
+        if version in weights:
+            refs.append(ref | {"weight": weights[version]})
+    view = world(by_tags, *services, route(({}, {"backendRefs": refs}), name="backend-canary") | own)
+    upgraded = plan_upgrade(view, "default", "backend", Config()).view
+    assert shares(upgraded)[0] == shares(view)[0]
+    assert not [
+        resource for resource in upgraded if resource.name.startswith(("backend-v", "backend-canary"))
+    ]
+    assert not plan_upgrade(upgraded, "default", "backend", Config()).writes
+
+
+def test_a_split_of_global_only_reaches_zones_that_may_know_its_mesh() -> None:
+    split = VersionSplit(mesh="default", service="backend", key="version", value="v2", share=10)
+    record = GLOBAL_VERSION_SPLIT.resource(split, "x")
+    limited = ZONE_PERMISSIONS.resource(Permissions(meshes=("other",)), "limited")
+    view, _ = view_of([]).with_changes(9, [(limited.key, limited)])
+    zones = (Receiver("east", is_kuma=False), Receiver("limited", is_kuma=False), Receiver("kuma"))
+    assert [ToZone(zone).convert(record, view) is not None for zone in zones] == [True, False, False]

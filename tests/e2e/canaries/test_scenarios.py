@@ -1,0 +1,27 @@
+"""A service keeps its policies and its traffic before, during and after a canary, with real Envoys."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from chaos.harness.isolation import isolated
+from tests.support import canary_scenarios
+
+pytestmark = [
+    pytest.mark.envoy,
+    pytest.mark.slow,
+    pytest.mark.long,
+    pytest.mark.timeout(400),
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
+]
+
+
+@pytest.mark.parametrize("name", canary_scenarios.SCENARIOS)
+def test_scenario(name: str, tmp_path: Path) -> None:
+    command = [sys.executable, "-m", canary_scenarios.__name__, name, str(tmp_path)]
+    subprocess.run(isolated(command), check=True, timeout=360)
