@@ -163,6 +163,9 @@ class Period:
         for (source, target), values in chain(self._summary.outbounds(), self._summary.inbounds()):
             caller = ANY_CALLER if target.kind == INBOUND else source.name
             call = Call(source.mesh, caller, _NAMELESS.get(target.kind, self._name(target)))
+            if self._canary and self._canary.service in map(self._name, values.serves):
+                # An inbound need not have the name of the MeshService that selects it.
+                call = call if is_within(self._scope, call) else call._replace(service=self._canary.service)
             if is_within(self._scope, call):
                 yield call, (source, target), values
 
@@ -184,7 +187,10 @@ class Period:
             for name, share in values.instances.items():
                 if dataplane := self._view.get("Dataplane", mesh, name):
                     yield version_of(dataplane, service, key) == value, share
-        elif not key or (target.kind != INBOUND and self._name(target) != service):
+        # Before cluster version 3, a version had a MeshService of its own.
+        elif not key or (
+            target.kind != INBOUND and service not in (self._name(target), self._plan.new_service)
+        ):
             yield self._name(target) == self._plan.new_service, values
         elif key == "version":
             yield from ((version == value, share) for version, share in values.versions.items() if version)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import tempfile
 from collections import Counter
 from pathlib import Path
 
@@ -167,7 +168,7 @@ async def upgrade(harness: MeshHarness) -> None:
     await replica.stop()
     replica.program = THIS_BUILD
     await replica.start()
-    await cluster.raftmesh("cluster", "finish-upgrade", "--yes")
+    await cluster.raftmesh("cluster", "finish-upgrade")
 
     async def is_clean() -> bool:
         return not await leftovers(cluster) and "catalog-v2_" not in await web.admin("/clusters")
@@ -223,4 +224,6 @@ async def main(name: str, directory: Path) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(main(sys.argv[1], Path(sys.argv[2])))
+    # The paths of pytest are too long for the sockets of a proxy.
+    with tempfile.TemporaryDirectory() as temporary:
+        asyncio.run(main(sys.argv[1], Path(temporary)))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -16,12 +15,11 @@ pytestmark = [
     pytest.mark.envoy,
     pytest.mark.slow,
     pytest.mark.long,
-    pytest.mark.timeout(400),
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
 ]
 
 
 @pytest.mark.parametrize("name", canary_scenarios.SCENARIOS)
-def test_scenario(name: str, tmp_path: Path) -> None:
-    command = [sys.executable, "-m", canary_scenarios.__name__, name, str(tmp_path)]
+def test_scenario(name: str) -> None:
+    command = [sys.executable, "-m", canary_scenarios.__name__, name]
     subprocess.run(isolated(command), check=True, timeout=360)

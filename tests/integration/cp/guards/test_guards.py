@@ -216,3 +216,23 @@ async def test_a_canary_begins_by_itself_and_an_abort_takes_all_traffic_back(api
     assert split.standby == (("version", "v2"),)
     for changed in (True, False):
         assert (await api.call("DELETE", "/canaries/default/backend")).json == {"changed": changed}
+
+
+async def test_a_canary_needs_the_right_to_route_the_traffic_of_its_service(make_api: ApiFactory) -> None:
+    api = await make_api(**SETTINGS)
+    await until_there(api, "GlobalSecret", "user-token-signing-key-1")
+    await api.mesh()
+    for number in (1, 2):
+        tags = {"version": f"v{number}"}
+        await apply(api, dataplane(f"v{number}", address=f"10.0.0.{number}", service="backend", tags=tags))
+    for name, kind in (("ann", "MeshHTTPRoute"), ("bob", "MeshTimeout")):
+        await apply(api, role(name, {"types": [kind], "access": ["CREATE"]}), binding(name, name, name))
+    ann, bob = await user(api, "ann"), await user(api, "bob")
+    await api.delete("/access-role-bindings/default")
+    asked = {"service": "backend", "to": "version=v2"}
+    assert (await api.call("POST", "/canaries", asked, headers=bob)).status == 403
+    guard_id = (await api.call("POST", "/canaries", asked, headers=ann)).json["guard"]["id"]
+    assert (await api.call("POST", f"/guards/{guard_id}/abort", headers=bob)).status == 403
+    assert (await aborted(api, guard_id, headers=ann))["state"] == "aborted"
+    assert (await api.call("DELETE", "/canaries/default/backend", headers=bob)).status == 403
+    assert (await api.call("DELETE", "/canaries/default/backend", headers=ann)).json == {"changed": True}

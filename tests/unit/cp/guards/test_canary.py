@@ -305,5 +305,9 @@ def test_a_split_of_global_only_reaches_zones_that_may_know_its_mesh() -> None:
     record = GLOBAL_VERSION_SPLIT.resource(split, "x")
     limited = ZONE_PERMISSIONS.resource(Permissions(meshes=("other",)), "limited")
     view, _ = view_of([]).with_changes(9, [(limited.key, limited)])
-    zones = (Receiver("east", is_kuma=False), Receiver("limited", is_kuma=False), Receiver("kuma"))
+    zones = (
+        Receiver(name="east", is_kuma=False),
+        Receiver(name="limited", is_kuma=False),
+        Receiver(name="kuma"),
+    )
     assert [ToZone(zone).convert(record, view) is not None for zone in zones] == [True, False, False]
