@@ -92,6 +92,7 @@ nav:
   - Observability:
     - observability/troubleshooting.md
     - observability/diagnosis.md
+    - observability/silences.md
     - observability/traffic.md
     - observability/tap.md
     - observability/monitoring.md

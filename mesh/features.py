@@ -36,6 +36,9 @@ class Feature(Enum):
     ROLLOUTS = 3, "a CA rotation or an identity migration"
     # An older replica would take all resources for those of another zone.
     ZONE_NAMING = 3, "naming a running zone"
+    # An older replica cannot read these kinds.
+    SERVICE_PROFILES = 3, "a MeshServiceProfile"
+    SILENCES = 3, "a silence"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version
@@ -53,6 +56,19 @@ class Feature(Enum):
             f"{self.title} needs cluster version {self.version}, and this cluster is at version "
             f"{cluster_version(reader)}; upgrade all replicas, then run `raftmesh cluster finish-upgrade`"
         )
+
+
+FEATURE_OF_KIND = {
+    "MeshServiceProfile": Feature.SERVICE_PROFILES,
+    "MeshSilence": Feature.SILENCES,
+    "GlobalSilence": Feature.SILENCES,
+}
+"""The kinds that must not be stored before their feature is enabled."""
+
+
+def disabled_kinds(reader: Reader) -> set[str]:
+    """Return the kinds that some replica of the cluster may be unable to read."""
+    return {kind for kind, feature in FEATURE_OF_KIND.items() if not feature.is_enabled(reader)}
 
 
 def cluster_version(reader: Reader) -> int:

@@ -136,6 +136,14 @@ _SPECS: dict[str, Json] = {
     "MeshZoneAddress": {"spec": {"address": "10.0.0.1", "port": 10001}},
     "Secret": {"data": "dGVzdAo="},
     "Workload": {"spec": {}},
+    "MeshServiceProfile": {
+        "spec": {
+            "expectedStatuses": [404],
+            "expectedGrpcStatuses": ["NOT_FOUND"],
+            "errorPercentage": 2,
+            "latencyP95": "3s",
+        }
+    },
     "Zone": {"enabled": True},
     "ZoneEgress": {"networking": {"address": "10.0.0.1", "port": 10002}},
     "ZoneIngress": {

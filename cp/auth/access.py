@@ -105,6 +105,17 @@ def access_denied(user: User, what: str) -> Problem:
     return Problem(403, "Access Denied", f'user "{user}" cannot {what}')
 
 
+def _check_profile_name(user: User, edit: Edit) -> None:
+    """Check that no label redirects a MeshServiceProfile, since an owner's right to it goes by its name."""
+    profile = edit.after
+    if profile is None or profile.kind != "MeshServiceProfile":
+        return
+    if profile.namespace or profile.display_name != profile.name:
+        raise access_denied(
+            user, "give a MeshServiceProfile a namespace or display name; name it after its service"
+        )
+
+
 def _check_within_mesh(user: User, edit: Edit) -> None:
     """Raise an HTTP 403 error if the old or the new version of a written resource affects other meshes."""
     for resource in filter(None, edit):
@@ -199,6 +210,7 @@ class Access:
         if builtin_roles.is_limited(user):
             # Rules limit where an owner may write. These checks limit the effect on other owners.
             _check_within_mesh(user, edit)
+            _check_profile_name(user, edit)
             _check_no_pod_identity(user, edit, reaches_pods=self._reaches_pods)
 
     def authorize_token(

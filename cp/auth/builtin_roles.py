@@ -137,5 +137,6 @@ def _service_owner_rules(mesh: str, service: str, reaches_pods: bool) -> Rules:
         Rule(access=_WRITE, types=_FOR_OWN_PROXIES, mesh=mesh, when=own),
         Rule(access=_WRITE, types=_FOR_CALLERS, mesh=mesh, when=calls),
         Rule(access=("GENERATE_DATAPLANE_TOKEN",), mesh=mesh, when=tokens),
+        Rule(access=_WRITE, types=("MeshServiceProfile",), mesh=mesh, names=(service,)),
         Rule(access=("TAP",), mesh=mesh, names=(service,)),
     )

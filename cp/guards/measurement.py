@@ -34,6 +34,7 @@ from cp.observability.traffic.edges import (
 from cp.observability.traffic.failures import Reason, describe
 from cp.observability.traffic.joining import may_be_drained
 from cp.observability.traffic.limits import RECENT_S, STEP_S
+from cp.observability.traffic.profiles import Profile, Profiles
 from cp.observability.traffic.service import Traffic
 from cp.observability.traffic.summary import Summary
 from cp.runtime.view.clock import TOLERANCE_S
@@ -59,6 +60,7 @@ class Part(NamedTuple):
     values: Values
     refusals: Sequence[Refusal]
     seconds: float
+    profile: Profile
 
 
 class Period:
@@ -83,6 +85,7 @@ class Period:
         self._window_s = window_s
         self._scope = frozenset(plan.scope)
         self._end = end
+        self._profiles = Profiles(view)
         watched = list(self._watched())
         self._known = {call for call, _, _ in watched} | {call for call, _ in plan.baseline}
         self._reported_s = self._reported_durations()
@@ -97,14 +100,17 @@ class Period:
         for call, edge, values in watched:
             _, target = edge
             seconds = self._averaged_s(values)
+            profile = self._profiles.for_edge(edge, values)
             # A caller may report a closed stream before the other end reports that it has drained it.
             is_recent = end - max(values.errors_by, values.errors_resumed) < 2 * plan.interval_s
             undrained = _without_drained(values, expects_drain=is_recent and plan.drain_s is not None)
             whole = call._replace(service=canary.service) if canary else call
-            parts.append(Part(whole, *untrusted.split(call, edge, undrained), seconds))
+            parts.append(Part(whole, *untrusted.split(call, edge, undrained), seconds, profile))
             for is_new, counted in self._by_version(call.mesh, target, values):
                 share = _without_drained(counted)
-                part = Part(call._replace(service=self._label), *untrusted.split(call, edge, share), seconds)
+                part = Part(
+                    call._replace(service=self._label), *untrusted.split(call, edge, share), seconds, profile
+                )
                 versions[is_new].append(part)
                 # A client that connects to an inbound directly can choose the version that refuses it.
                 share = without_failures(share, is_refusal) if target.kind == INBOUND else share
@@ -167,7 +173,8 @@ class Period:
                 # An inbound need not have the name of the MeshService that selects it.
                 call = call if is_within(self._scope, call) else call._replace(service=self._canary.service)
             if is_within(self._scope, call):
-                yield call, (source, target), values
+                edge = source, target
+                yield call, edge, self._profiles.for_edge(edge, values).reclassify(values)
 
     @property
     def _label(self) -> str:
@@ -385,4 +392,6 @@ def _sum(parts: Sequence[Part], duration_s: float) -> Counted:
                 failures.append((failure, rate * part.seconds))
     reason = describe(added_up(failures)[0][0])[:200] if failures else ""
     sample = to_stored(counts._replace(duration_s=duration_s), refused)
-    return Counted(sample, reason, Rate(locked_out, duration_s), comparison.worst(losses))
+    # Zones may have different profiles of one service.
+    busiest = max(parts, key=lambda part: part.values.rate)
+    return Counted(sample, reason, Rate(locked_out, duration_s), comparison.worst(losses), busiest.profile)

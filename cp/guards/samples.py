@@ -12,6 +12,7 @@ from cp.guards import limits
 from cp.observability.traffic import comparison
 from cp.observability.traffic.comparison import REDIRECTED, REJECTED, UNANSWERED, Difference, Rate
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS, Values
+from cp.observability.traffic.profiles import NO_PROFILE, Profile
 from raftmesh.api.guards import Sample
 
 
@@ -22,12 +23,14 @@ class Counted(NamedTuple):
         reason: The most common reason for its failures, or for the refusals in `locked_out`.
         locked_out: The part of `sample.refused` that hit clients whose successful calls seem to be missing.
         loss: The evidence that these calls are missing.
+        profile: The destination's profile. Its expected statuses are already counted as successes.
     """
 
     sample: Sample = Sample()
     reason: str = ""
     locked_out: Rate = Rate(0.0, 0.0)
     loss: Difference = Difference()
+    profile: Profile = NO_PROFILE
 
 
 def to_stored(counts: comparison.Sample, refused: float = 0.0) -> Sample:

@@ -252,6 +252,8 @@ def assess(
     now = to_counts(after.sample)
     tests = _test_outcomes(before, after, status_margin, alpha)
     latency = _test_latency(before, after.sample, alpha)
+    if after.profile.is_fast_enough(now.buckets):
+        latency = comparison.NOT_APPLICABLE, Assessment("ok")
     lockout = _test_lockout(before, after, alpha)
     for difference, harm in (*tests, lockout, latency):
         if difference.is_worse:
@@ -290,6 +292,8 @@ def _test_outcomes(before: Sample, after: Counted, status_margin: Margin, alpha:
         failures = comparison.compare_with_limit(now.failed, limits.NEW_CALL_FAILURES, alpha)
         # If all calls were refused, no status is worse than that.
         usual = comparison.Sample(calls=before.refused, failures=before.refused)
+    if beyond_profile := after.profile.compare_failures(now.failed, alpha):
+        failures = comparison.mildest((failures, beyond_profile))
     failed = (
         f"{_format(now.failed)} failed, against {_format(to_counts(before).failed)}{_format_reason(after)}"
     )

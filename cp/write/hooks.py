@@ -33,6 +33,7 @@ from mesh.analysis.analyzers import service_modes
 from mesh.confinement.format_syntax import format_errors
 from mesh.documents.json_form import plain
 from mesh.errors import FieldError
+from mesh.features import FEATURE_OF_KIND
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.security.meshopa import is_sandboxed
 from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, parse_instances, revocation_list_name
@@ -63,6 +64,12 @@ def _mesh_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldE
     if update.admitted.step == "resource":
         yield from file_errors(update.resource, plan.config.general.data_source_dir)
         yield from unusable_ca_errors(update.resource, plan.config)
+
+
+def _feature_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
+    """Refuse a kind that some replica cannot read yet."""
+    if refusal := FEATURE_OF_KIND[update.resource.kind].refusal(plan.view):
+        yield FieldError("type", refusal)
 
 
 def _mode_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
@@ -197,6 +204,7 @@ def _check_identities(plan: Plan) -> None:
 VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]] = Hooks(
     ("Mesh", _mesh_errors),
     ("Mesh", _mode_errors),
+    (FEATURE_OF_KIND, _feature_errors),
     (("Mesh", "Dataplane"), _proxyless_errors),
     ("MeshProxyPatch", _patch_errors),
     (POLICY_KINDS, _format_errors),

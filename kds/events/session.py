@@ -21,13 +21,14 @@ from kds.events.limits import (
     UNPROCESSED_BYTES_MAX,
     WINDOW_BYTES,
 )
-from kds.events.receiver import Receiver
+from kds.events.receiver import Receiver, Superseded
 from kds.events.sender import Sender, is_due
 from kds.link_status import permissions_of, read_allowed, truncate_problem
 from kds.port import LiveViews
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver as Profile
+from mesh.features import disabled_kinds
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.records import CONFIRMATION_FOR_ZONE, ZONE_PERMISSIONS, ZONE_TAKEOVER
@@ -70,7 +71,8 @@ class Session:
         now: float,
     ) -> None:
         self._live, self._zone, self._is_global = live, zone, is_global
-        kinds = tuple(KINDS)
+        self._disabled_kinds = disabled_kinds(live.view)
+        kinds = tuple(kind for kind in KINDS if kind not in self._disabled_kinds)
         self._hello = Hello(
             PROTOCOL, cluster, zone, release, replica, WINDOW_BYTES, kinds, rules=frames.RULES
         )
@@ -116,8 +118,10 @@ class Session:
     def next(self, now: float) -> list[bytes] | None:
         """Return the next messages, a few milliseconds of work; [] if there is more to do, None if there is nothing.
 
-        Raises Silent.
+        Raises Silent or Superseded.
         """
+        if self._disabled_kinds and self._disabled_kinds != disabled_kinds(self._live.view):
+            raise Superseded("the upgrade is finished; a new connection subscribes to the new kinds")
         if not self._greeted:
             self._greeted = True
             return encode_message([self._hello], counted=False)
@@ -193,7 +197,9 @@ class Session:
         from_peer = FromZone(self._zone) if self._is_global else FromGlobal()
         own = self._hello
         self.sender = self.sender_type(self._live, to_peer, own.cluster, to_global=not self._is_global)
-        releases = (own.release, f"{hello.release}/{hello.rules}" if hello.rules else hello.release)
+        # A change of the releases causes a comparison, which fetches the kinds that were disabled before.
+        own_release = f"{own.release}/upgrading" if self._disabled_kinds else own.release
+        releases = (own_release, f"{hello.release}/{hello.rules}" if hello.rules else hello.release)
         self.receiver = self.receiver_type(
             from_peer, self._zone, hello.cluster, releases, to_global=self._is_global
         )

@@ -73,7 +73,7 @@ PRODUCER_KINDS = kinds_allowed_for(Owner.ZONE, as_producer=True)
 _SHOWN = {"*": Rule.SHOWN}
 _ONLY_SHOWN = (
     "DataplaneInsight HostnameGenerator MeshExternalService MeshGateway MeshIdentity MeshOpenTelemetryBackend "
-    "MeshTrust Workload ZoneEgressInsight ZoneIngressInsight"
+    "GlobalSilence MeshServiceProfile MeshSilence MeshTrust Workload ZoneEgressInsight ZoneIngressInsight"
 )
 _OF_PRODUCERS = {**_rows(Rule.PRODUCER, "targetRef to"), **_SHOWN}
 

@@ -101,7 +101,7 @@ def admit_document(
     version = kuma_versions.kuma_version_of(resource, before, control_plane.compatibility)
     if version == "3.0" and not own:
         errors += kuma_versions.validation_errors(document, resource, previous)
-    elif not own and KINDS[resource.kind].is_policy and not KINDS[resource.kind].in_kumactl:
+    elif not own and KINDS[resource.kind].wrapped and not KINDS[resource.kind].in_kumactl:
         errors += kuma_versions.unknown(document)  # without a misspelled condition, it would allow more
     errors += outbound_namespace_errors(document, decoded)
     step: Step = "document" if errors else "resource"

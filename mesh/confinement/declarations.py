@@ -36,7 +36,7 @@ _KINDS_BY_EFFECT = {
     effects.SAFEGUARDS: "MeshGlobalRateLimit MeshJWT MeshPassthrough MeshTLS",
     effects.ENVIRONMENT: "MeshOPA",
     effects.KEYS: "MeshProxyPatch",
-    effects.SERVICES: "MeshService Workload",
+    effects.SERVICES: "MeshService MeshServiceProfile Workload",
     effects.SHARED_NAMES: "MeshMultiZoneService",
     effects.ZONE_ADDRESS: "MeshZoneAddress",
     effects.MESH: (

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from mesh.kinds import common, mesh, mesh_backends, policy_structs, zone
-from mesh.kinds.observability import meshaccesslog, meshmetric, meshtrace
+from mesh.kinds.observability import meshaccesslog, meshmetric, meshserviceprofile, meshtrace
 from mesh.kinds.proxies import dataplane, dataplane_networking, meshgateway, meshproxypatch, zoneproxy
 from mesh.kinds.security import (
     accessrole,
@@ -327,6 +327,7 @@ PLAIN_FIELDS: Mapping[type, str] = {
     meshtrafficpermission.PolicyConfig: "action",
     meshtrafficpermission.Rule: "default",
     meshtrafficpermission.RuleConfig: "deny allowWithShadowDeny allow",
+    meshserviceprofile.MeshServiceProfile: "expectedStatuses expectedGrpcStatuses errorPercentage latencyP95",
     others.MeshOpenTelemetryBackend: "endpoint protocol env",
     others.MeshZoneAddress: "address port",
     others.OtelEndpoint: "address port path",

@@ -48,6 +48,41 @@ class Change(Model, frozen=True):
     display_name: str = ""
 
 
+class Silence(Model, frozen=True):
+    """Mutes one problem for a time. `code` to `severity` are those of the problem when it was silenced.
+
+    Attributes:
+        comment: The reason.
+        ends_at: When it expires; like `starts_at`, in RFC 3339.
+    """
+
+    id: str
+    code: str
+    type: str
+    mesh: str
+    name: str
+    zone: str
+    severity: Severity
+    created_by: str
+    comment: str
+    starts_at: str
+    ends_at: str
+
+
+class SilenceRequest(Model, frozen=True, forbid_unknown_fields=True):
+    """Asks to mute the listed problem with the id `problem`, for at most 30 days. `comment` is the reason."""
+
+    problem: str
+    duration_seconds: float
+    comment: str
+
+
+class SilenceList(Model, frozen=True):
+    """The active silences."""
+
+    items: list[Silence]
+
+
 class Diagnostic(Model, frozen=True, omit_defaults=True):
     """One problem, with its remedy.
 
@@ -67,6 +102,7 @@ class Diagnostic(Model, frozen=True, omit_defaults=True):
         overridden_by: The names of the policies that take precedence; KIND/NAME for those of another kind.
         id: In the list of problems, identifies the code and the subject. It is the same on every replica, and when
             the problem returns.
+        silence: The silence that mutes it. Its severity is then "info".
     """
 
     severity: Severity
@@ -89,6 +125,7 @@ class Diagnostic(Model, frozen=True, omit_defaults=True):
     direction: Direction = ""
     overridden_by: tuple[str, ...] = ()
     id: str = ""
+    silence: Silence | None = None
 
 
 class Diagnostics(Model, frozen=True):
@@ -182,3 +219,6 @@ class ExpiringCredentials(Model, frozen=True):
 LIST_PROBLEMS = Endpoint("GET /problems", NO_BODY, Diagnosis)
 LIST_STATUSES = Endpoint("GET /statuses", NO_BODY, StatusList)
 LIST_EXPIRATIONS = Endpoint("GET /expirations", NO_BODY, ExpiringCredentials)
+LIST_SILENCES = Endpoint("GET /silences", NO_BODY, SilenceList)
+CREATE_SILENCE = Endpoint("POST /silences", SilenceRequest, Silence)
+EXPIRE_SILENCE = Endpoint("DELETE /silences/{id}", NO_BODY, Silence)

@@ -51,6 +51,7 @@ SECTIONS = {
     "Observe and troubleshoot": {
         "status": "inspection.status:status",
         "doctor": "doctor.command:doctor",
+        "silence": "operations.silences:silence_group",
         "top": "inspection.top:top",
         "tap": "inspection.tap:tap",
         "inspect": "inspection.inspect:inspect",

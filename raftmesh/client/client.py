@@ -26,7 +26,15 @@ from raftmesh.api.guards import (
 )
 from raftmesh.api.headers import REASON_HEADER
 from raftmesh.api.history import GET_HISTORY, Commit, Event, Snapshot
-from raftmesh.api.problems import LIST_PROBLEMS, Diagnosis
+from raftmesh.api.problems import (
+    CREATE_SILENCE,
+    EXPIRE_SILENCE,
+    LIST_PROBLEMS,
+    LIST_SILENCES,
+    Diagnosis,
+    Silence,
+    SilenceRequest,
+)
 from raftmesh.api.traffic import GET_TRAFFIC, Traffic
 from raftmesh.api.transactions import (
     COMMIT_GUARDED,
@@ -280,6 +288,18 @@ class Client(RolloutMethods):
         if advice:
             params["advice"] = "true"
         return self.request(LIST_PROBLEMS, params=params)
+
+    def silence(self, problem_id: str, *, duration_s: float, comment: str) -> Silence:
+        """Mute a problem for at most 30 days; `comment` is the reason. Raises NotFound unless it is listed now."""
+        return self.request(CREATE_SILENCE, SilenceRequest(problem_id, duration_s, comment))
+
+    def silences(self, *, mesh: str = "") -> builtins.list[Silence]:
+        """Return the active silences, by default of all meshes."""
+        return self.request(LIST_SILENCES, params=_query(mesh=mesh)).items
+
+    def expire_silence(self, silence_id: str) -> Silence:
+        """End a silence now. Raises NotFound, or Conflict if another cluster has created it."""
+        return self.request(EXPIRE_SILENCE, id=silence_id)
 
     def traffic(self, *, mesh: str = "", service: str = "", window_s: float = 60.0) -> Traffic:
         """Return the rates, errors and latencies between services, by default in all meshes.

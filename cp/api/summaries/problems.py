@@ -24,6 +24,7 @@ from cp.auth.rights import Right, Scope
 from cp.diagnosis.calls.destinations import routed_to
 from cp.diagnosis.calls.selection import Selection
 from cp.diagnosis.diagnostician import Diagnostician, Problems, topology_for
+from cp.diagnosis.silences import with_silences
 from cp.http_errors import bad_parameter
 from cp.limits import DIAGNOSTICS_MAX
 from mesh.analysis.diagnostic import Diagnostic, by_urgency, problem_id
@@ -63,7 +64,7 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
     if "at" in request.query:
         problems = await diagnostician.at(view, time_ms / 1000)
     else:
-        problems = _visible(request, context, await diagnostician.now())
+        problems = await visible_problems(request, context)
     if flag(request, "advice", otherwise=False):
         advice = await diagnostician.advice(view, time_ms / 1000)
         problems = by_urgency([*problems, *advice])
@@ -76,8 +77,14 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
         problems = Selection.of_services(await topology_for(context, view), mesh, services, caller).of(
             problems
         )
+    problems = list(with_silences(problems, view, time_ms / 1000, is_global=context.config.mode == "global"))
     listed = [replace(problem, id=problem_id(problem)) for problem in problems[:DIAGNOSTICS_MAX]]
     return Diagnosis(len(problems), listed, _status(problems), rfc3339(time_ms))
+
+
+async def visible_problems(request: web.Request, context: Context) -> list[Diagnostic]:
+    """Return the current problems, before silences, without the details that the user may not read."""
+    return _visible(request, context, await diagnostician_of(context).now())
 
 
 def _concerns_mesh(problem: Diagnostic, mesh: str) -> bool:

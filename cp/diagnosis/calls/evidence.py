@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import difflib
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -22,6 +23,7 @@ from cp.observability.traffic.edges import (
     Target,
     Values,
 )
+from cp.observability.traffic.profiles import Profiles
 from cp.observability.traffic.summary import Summary
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.proxies import ProxySummary
@@ -199,6 +201,15 @@ class Evidence:
     _changes_read: int = 0
     _sections: dict[object, list[dict[str, Any]]] = field(default_factory=dict)
     _known: dict[object, Any] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.profiles = Profiles(self.view)
+        if self.profiles:
+            # All rules then see the expected statuses as successes, now and in the baseline.
+            self.traffic = dataclasses.replace(
+                self.traffic, edges=self.profiles.reclassify(self.traffic.edges)
+            )
+            self.usual = self.profiles.reclassify(self.usual)
 
     def once(self, key: object, compute: Callable[[], _T]) -> _T:
         """Return the result of `compute()`, cached under `key` for the rest of this diagnosis."""

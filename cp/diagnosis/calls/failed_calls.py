@@ -76,6 +76,8 @@ def _of_edge(
         total: The calls per second between the two services, on all ports.
         known: The reasons to leave out, because callers have reported them.
     """
+    if evidence.profiles.for_edge(edge, values).tolerates(values, duration_s(evidence, values)):
+        return
     shares = [(each, Rates(total, rate, 0.0)) for each, rate in values.failures[:FAILURES_PER_EDGE_MAX]]
     shares += [(each, Rates(total, 0.0, rate)) for each, rate in values.retried[:FAILURES_PER_EDGE_MAX]]
     attempts: dict[str, float] = defaultdict(float)

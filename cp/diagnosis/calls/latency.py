@@ -48,6 +48,8 @@ def slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
     for edge, values in evidence.traffic.calls():
         if edge[1].protocol != "http" or not slower_than(values.buckets, SLOW_MS).events:
             continue
+        if evidence.profiles.for_edge(edge, values).is_fast_enough(values.buckets):
+            continue
         symptom = Symptom(evidence, *edge, values, Failure(Reason.UNKNOWN))
         flow = flow_of(evidence, edge)
         outliers = _slow_instances(evidence, edge)

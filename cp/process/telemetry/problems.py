@@ -16,6 +16,7 @@ from cp.api.summaries.problems import diagnostician_of
 from cp.diagnosis.analyzers.kubernetes import kubernetes_problems
 from cp.diagnosis.analyzers.zones import diagnose_links
 from cp.diagnosis.diagnostician import WINDOW_S
+from cp.diagnosis.silences import with_silences
 from cp.observability.traffic.edges import Query
 from cp.runtime.reconciliation.leadership import Leadership
 from mesh.analysis.diagnostic import Diagnostic, by_urgency, problem_id
@@ -87,17 +88,23 @@ class ProblemMetrics(Collector):
         self._read_at = time.monotonic()
         if not self._is_in_charge() or self._read_at - self._computed_at > STALE_S:
             return
-        problems = self._problems
+        live = self._context.live
+        is_global = self._context.config.mode == "global"
+        problems = with_silences(self._problems, live.view, live.clock.now(), is_global=is_global)
         series = GaugeMetricFamily(
             "mesh_problems", "Problems, as `raftmesh doctor` lists them.", labels=(*LABELS, "id")
         )
-        counts = Counter(
-            (*(getattr(problem, label) for label in LABELS), problem_id(problem))
-            for problem in problems[:SERIES_MAX]
-        )
+        counts = Counter(map(_labels, problems[:SERIES_MAX]))
         for labels, count in counts.items():
             series.add_metric(labels, count)
         totals = GaugeMetricFamily("mesh_problems_listed", "The number of all problems.", labels=["severity"])
         for severity in ("error", "warning", "unknown"):
             totals.add_metric([severity], sum(each.severity == severity for each in problems))
         yield from (series, totals)
+
+
+def _labels(problem: Diagnostic) -> tuple[str, ...]:
+    values = {label: getattr(problem, label) for label in LABELS}
+    if problem.silence:
+        values["severity"] = "silenced"
+    return (*values.values(), problem_id(problem))

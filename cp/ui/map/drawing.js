@@ -161,7 +161,10 @@ function label(scene, link, state) {
 
 /** The tone of a service. It is green only if the control plane knows it to be healthy. */
 function toneOfService({ doubt }, { problems, status }) {
-  return problems.length ? toneOf(severityOf(problems)) : status === "online" && !doubt ? "ok" : "idle";
+  const severity = severityOf(problems);
+  if (severity !== "ok") return toneOf(severity);
+  // A silenced problem raises no alarm, but the service is not healthy either.
+  return status === "online" && !doubt && !problems.some((problem) => problem.silence) ? "ok" : "idle";
 }
 
 export function captionOf({ members, serving, role, status, problems }) {

@@ -4,11 +4,12 @@ import { h } from "../core/dom.js";
 import { percent, perSecond, sentence } from "../core/format.js";
 import { href } from "../core/route.js";
 import { ago, button, callLink, icon, linkButton, muted, resourceLink, toneOf } from "./basics.js";
+import { silenceControl } from "./silences.js";
 
 const SHOWN_PER_CODE = 3;
 const CALLS_SHOWN = 4;
 const NOUNS = { Dataplane: "Proxy" };
-const ORDER = ["error", "warning", "unknown"];
+const ORDER = ["error", "warning", "unknown", "info"];
 
 /** The list, errors first; nothing if there are no problems. mesh: the name that goes without saying. */
 export function problemList(problems, mesh) {
@@ -32,6 +33,7 @@ function group(code, problems, mesh) {
       calls.length > 0 && failingCalls(calls),
       change && origin(change),
       remedy && remedy !== next?.remedy && h("p.muted", sentence(remedy)),
+      silenceControl(problem),
     );
     return h(
       "li",

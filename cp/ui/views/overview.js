@@ -69,7 +69,9 @@ export function view(mesh) {
 function verdict(mesh, traffic, ofReplicas) {
   const { diagnosis, doubt } = mesh;
   const severity = severityOf([{ severity: diagnosis.status }, ...ofReplicas, { severity: doubt && "unknown" }]);
-  const titles = { ok: "No problems detected", unknown: "Health is unknown" };
+  const silenced = diagnosis.items.filter((problem) => problem.silence).length;
+  const calm = silenced ? count(silenced, "silenced problem") : "No problems detected";
+  const titles = { ok: calm, unknown: "Health is unknown" };
   const title = titles[severity] ?? count(diagnosis.total + ofReplicas.length, "problem");
   const scope = `in ${count(mesh.meshes.length, "mesh", "meshes")} and the control plane`;
   const { rate, errorRate } = total(traffic.calls.filter((call) => !call.isTcp));

@@ -7325,6 +7325,91 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: meshserviceprofiles.kuma.io
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false,Prune=false,ServerSideApply=true
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  group: kuma.io
+  names:
+    kind: MeshServiceProfile
+    listKind: MeshServiceProfileList
+    plural: meshserviceprofiles
+    singular: meshserviceprofile
+    categories:
+    - kuma
+    shortNames:
+    - msp
+  scope: Namespaced
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Mesh
+      type: string
+      jsonPath: .metadata.labels.kuma\.io/mesh
+    - name: Accepted
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].status
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].reason
+    - name: Message
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].message
+      priority: 1
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        type: object
+        x-kubernetes-preserve-unknown-fields: true
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            description: The normal behaviour of the service that has this resource's name. It does not change any proxy.
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+            properties:
+              expectedStatuses:
+                description: HTTP statuses that count as successes if the application sends them.
+                type: array
+                items:
+                  type: integer
+              expectedGrpcStatuses:
+                description: the same for gRPC.
+                type: array
+                items:
+                  description: 'One of: ABORTED, ALREADY_EXISTS, CANCELLED, DATA_LOSS, DEADLINE_EXCEEDED, FAILED_PRECONDITION,
+                    INTERNAL, INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNAUTHENTICATED,
+                    UNAVAILABLE, UNIMPLEMENTED, UNKNOWN.'
+                  type: string
+              errorPercentage:
+                description: up to this share of the calls may fail, for any reason; at most 50.
+                type: number
+              latencyP95:
+                description: the service is not slow while 95% of its requests take at most this long.
+                type: string
+          status:
+            description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+            default:
+              observedGeneration: -1
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: meshservices.kuma.io
   annotations:
     helm.sh/resource-policy: keep

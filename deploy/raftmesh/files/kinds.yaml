@@ -33,6 +33,7 @@ namespaced:
 - meshproxypatches
 - meshratelimits
 - meshretries
+- meshserviceprofiles
 - meshservices
 - meshtcproutes
 - meshtimeouts
@@ -64,6 +65,7 @@ namespacedStatus:
 - meshproxypatches/status
 - meshratelimits/status
 - meshretries/status
+- meshserviceprofiles/status
 - meshservices/status
 - meshtcproutes/status
 - meshtimeouts/status

@@ -11,7 +11,7 @@ from mesh.errors import closest
 from mesh.formats.durations import format_latency
 from raftmesh.api.problems import Change, Diagnosis, FailingCall
 from raftmesh.api.topology import GET_TOPOLOGY, ServiceSummary
-from raftmesh.cli.doctor.results import CheckResult
+from raftmesh.cli.doctor.results import CheckResult, Status
 from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
 
@@ -30,7 +30,7 @@ def rows_of(diagnosis: Diagnosis) -> list[CheckResult]:
         CheckResult(
             "/".join(filter(None, (each.mesh, each.name))) or "meshes",
             each.code,
-            "ok" if each.severity == "info" else each.severity,
+            _status(each),
             "\n".join(_lines(each, diagnosis.time)),
         )
         for each in diagnosis.items
@@ -40,6 +40,12 @@ def rows_of(diagnosis: Diagnosis) -> list[CheckResult]:
             CheckResult("meshes", "proxies", "warning", f"{more} more are not shown; fix the others first")
         )
     return rows
+
+
+def _status(problem: Diagnostic) -> Status:
+    if problem.silence:
+        return "silenced"
+    return "ok" if problem.severity == "info" else problem.severity
 
 
 def _lines(problem: Diagnostic, now: str) -> Iterator[str]:
@@ -54,6 +60,10 @@ def _lines(problem: Diagnostic, now: str) -> Iterator[str]:
         change = f", after {_change(problem.change)}" if problem.change else ""
         yield f"Began {age(problem.since, datetime.fromisoformat(now))} ago{change}."
     yield f"Remedy: {problem.remedy}."
+    if silence := problem.silence:
+        yield f"Silence {silence.id} by {silence.created_by}, until {silence.ends_at}: {silence.comment}"
+    elif problem.id and problem.severity != "info":
+        yield f"Problem ID: {problem.id}"
 
 
 def _call(call: FailingCall) -> str:

@@ -9,9 +9,9 @@ from typing import Literal, NamedTuple
 from raftmesh.cli.output import pluralize, printable, style_text, write_raw
 from raftmesh.cli.tables import table
 
-Status = Literal["ok", "unknown", "warning", "error"]
-_ORDER: tuple[Status, ...] = ("ok", "unknown", "warning", "error")
-_COLOURS = {"ok": "green", "unknown": "cyan", "warning": "yellow", "error": "red"}
+Status = Literal["ok", "silenced", "unknown", "warning", "error"]
+_ORDER: tuple[Status, ...] = ("ok", "silenced", "unknown", "warning", "error")
+_COLOURS = {"ok": "green", "silenced": "cyan", "unknown": "cyan", "warning": "yellow", "error": "red"}
 _INDENT = " " * 9
 
 
@@ -69,6 +69,7 @@ def print_fitted(results: Sequence[CheckResult], columns: int, *, folds_ok: bool
 
 def _totals(results: Sequence[CheckResult]) -> str:
     totals = [pluralize(count(results, status), status) for status in ("error", "warning")]
-    if unknown := count(results, "unknown"):
-        totals.append(f"{unknown} unknown")
+    for status in ("unknown", "silenced"):
+        if number := count(results, status):
+            totals.append(f"{number} {status}")
     return ", ".join(totals) + "\n"

@@ -85,7 +85,8 @@ def _lines(summary: Document, problems: Diagnosis) -> Iterator[str]:
     yield "\n" + table(("MESH", "mTLS", "PROXIES", "SERVICES", "POLICIES"), rows)
     for problem in problems.items[:PROBLEMS_SHOWN_MAX]:
         name = "/".join(part for part in (problem.mesh, problem.name) if part)
-        yield printable(f"{problem.severity}: {problem.type} {name}: {problem.message}")
+        severity = "silenced" if problem.silence else problem.severity
+        yield printable(f"{severity}: {problem.type} {name}: {problem.message}")
     count = problems.total
     yield f"{count or 'No'} known problem{'s' * (count != 1)}; `raftmesh doctor` also checks the replicas"
 

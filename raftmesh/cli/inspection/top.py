@@ -101,7 +101,10 @@ def lines_of(traffic: Traffic, problems: Sequence[Diagnostic] = ()) -> list[str]
     lines = [f"{traffic.time}, {window}, reporting proxies: {traffic.proxies}"]
     lines += [f"Warning: {each}" for each in traffic.warnings]
     problems = [each for each in problems if each.calls or each.severity != "warning"]
-    lines += [f"{each.severity.capitalize()}: {headline(each)}" for each in problems[:PROBLEMS_SHOWN_MAX]]
+    lines += [
+        f"{'Silenced' if each.silence else each.severity.capitalize()}: {headline(each)}"
+        for each in problems[:PROBLEMS_SHOWN_MAX]
+    ]
     if len(problems) > PROBLEMS_SHOWN_MAX:
         lines.append(f"`raftmesh doctor` lists {len(problems) - PROBLEMS_SHOWN_MAX} more.")
     if not edges:

@@ -13,6 +13,9 @@ apply -R -f policies/ --prune -l team=web  # also delete this team's resources t
 apply -f timeout.yaml --guard 2m  # undo it automatically if errors or latency get worse
 canary backend --to version=v2  # shift traffic in steps, and go back on failure
 canary backend --abort  # take all traffic from the new version now
+silence add 5d41402abc4b --duration 4h --reason "moving the database"  # the id is from doctor
+silence list  # who has silenced what, and until when
+silence expire 7c9e6679f4254b0e  # the problem counts again
 guard list  # guarded changes and canaries, with their outcomes
 guard status 3fa9c1d2e4  # the calls before and after the change
 guard wait 3fa9c1d2e4  # in CI: fail unless the change is kept

@@ -100,7 +100,9 @@ groups:
       summary: The link of zone {{ $labels.zone }} is {{ $value | humanizeDuration }} behind
       description: Run `raftmesh zone status {{ $labels.zone }}`.
   - alert: RaftmeshZoneDisconnected
-    expr: max by (control_plane, zone) (zone_link_connected{job="raftmesh"}) == 0
+    expr: |
+      max by (control_plane, zone) (zone_link_connected{job="raftmesh"}) == 0
+      unless on (control_plane, zone) mesh_problems{job="raftmesh", severity="silenced", code="zone-disconnected"}
     for: 5m
     labels: {severity: warning}
     annotations:

@@ -10,6 +10,7 @@ import pytest
 import yaml
 from playwright.async_api import Browser, expect
 
+from chaos.builders import dataplane
 from chaos.stored_resources import transaction_of
 from raftmesh.demo.scenario import until
 from tests.support.cp.auth.login import glewlwyd
@@ -273,3 +274,26 @@ async def test_a_ca_rotation_is_started_paused_resumed_and_aborted(
         await user.click("Rotate CA…")
         await user.click("Start")
         await user.sees("Rollout", "completed")
+
+
+@pytest.mark.long
+async def test_a_problem_is_silenced_and_a_deletion_is_guarded(
+    make_api: ApiFactory, browser: Browser
+) -> None:
+    api = await make_api()
+    await write(api, MESH, dataplane("backend"))
+    async with visit(browser, api.base) as user:
+        await user.open()
+        await user.problems.get_by_role("button", name="Silence").first.click()
+        await user.page.get_by_label("Reason").fill("being rebuilt")
+        await user.page.keyboard.press("Enter")
+        await user.sees(user.problems, "Silenced.*being rebuilt")
+        await user.click("Expire")
+        await expect(user.control("Expire")).to_have_count(0)
+        assert (await api.get("/silences")).json["items"] == []
+
+        await user.open("change?type=Dataplane&name=backend")
+        await user.page.get_by_label("Guard").check()
+        await user.click("Apply")
+        await user.sees("Plan", "Applied")
+        assert len((await api.get("/guards")).json["items"]) == 1

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import os
+import re
 from collections import deque
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
@@ -304,3 +305,67 @@ async def test_no_calls_are_no_success_and_a_revoked_user_undoes_nothing(
         await world.cli("revoke", "user-token", "--name", "ann")
         world.failing |= {"v1", "v2"}
         assert "the token is revoked" in await world.cli("guard", "wait", guard["id"], status=5)
+
+
+async def backend_has(world: World, *severities: str) -> list[Json]:
+    """Wait until the problems of `backend` have these severities, and return them."""
+    problems: list[Json] = []
+
+    async def holds() -> bool:
+        problems[:] = (await world.api.get(world.cluster.replicas[0].api, "/problems?service=backend"))[
+            "items"
+        ]
+        return tuple(problem["severity"] for problem in problems) == severities
+
+    await until(f"problems of the severities {severities}", holds, STEP_S)
+    return problems
+
+
+@pytest.mark.long
+async def test_a_silenced_problem_fails_neither_doctor_nor_the_metrics(tmp_path: Path) -> None:
+    async with running(tmp_path, 1, by_tags=False) as world:
+        world.failing.update(("v1", "v2"))
+        await world.responders_become(FAILED)
+        (problem,) = await backend_has(world, "error")
+        assert problem["id"] in await world.cli("doctor", "service", "backend", status=1)
+        await world.cli("silence", "add", problem["id"], "--reason", "a bad disk")
+        assert "1 silenced" in await world.cli("doctor", "service", "backend")
+        world.failing.add("db")
+        port = yaml.safe_load(world.cluster.replicas[0].config_path.read_text())["diagnostics"]["serverPort"]
+
+        async def only_db_alerts() -> bool:
+            async with aiohttp.request("GET", f"http://{HOST}:{port}/metrics") as response:
+                series = re.findall(
+                    r'mesh_problems{.*service="(\w+)",severity="(\w+)"', await response.text()
+                )
+            return set(series) == {("backend", "silenced"), ("db", "error")}
+
+        await until("only db raises an alert", only_db_alerts, STEP_S)
+        _, row = (await world.cli("silence", "list")).splitlines()
+        await world.cli("silence", "expire", row.split()[0])
+        await backend_has(world, "error")
+
+
+@pytest.mark.long
+async def test_problems_and_guards_honour_a_profile(tmp_path: Path) -> None:
+    async def declare(**spec: Any) -> None:
+        await world.cli(
+            "apply",
+            "-f",
+            "-",
+            given=[{"type": "MeshServiceProfile", "mesh": "default", "name": "backend", "spec": spec}],
+        )
+
+    faults = [
+        {"delay": {"value": "1200ms", "percentage": 12}},
+        {"abort": {"httpStatus": 500, "percentage": 15}},
+    ]
+    async with running(tmp_path, 1, by_tags=False) as world:
+        await declare(errorPercentage=30, latencyP95="2s")
+        await world.guarded(at_backend("MeshFaultInjection", {"http": faults}), duration="20s")
+        await backend_has(world)
+        await world.cli("delete", "meshfaultinjection", "new")
+        world.failing.update(("v1", "v2"))
+        await backend_has(world, "error")
+        await declare(expectedStatuses=[500])
+        await backend_has(world)

@@ -16,6 +16,7 @@ _STATUS = "tests/unit/cp/pki/controllers/test_identity_status.py::"
 _BUNDLED = "tests/unit/cp/pki/certificates/test_bundled.py::"
 _SPIFFE = "tests/unit/xds/model/identity/test_spiffe.py::"
 _ON_DEMAND = "tests/unit/xds/envoy/test_on_demand.py::"
+_PROFILES = "tests/unit/cp/observability/traffic/test_profiles.py::"
 _TARGETS = f"{_ROLES}test_the_target_of_a_policy"
 
 # Kind -> test -> fields.
@@ -35,6 +36,10 @@ _SHOWN: dict[str, dict[str, str]] = {
     },
     "AccessRoleBinding": {
         f"{_ROLES}test_roles_are_given_by_name_and_by_group": "subjects[].type subjects[].name roles[]"
+    },
+    "MeshServiceProfile": {
+        f"{_PROFILES}test_only_statuses_of_the_application_are_expected": "expectedStatuses[] expectedGrpcStatuses[]",
+        f"{_PROFILES}test_a_guard_accepts_only_what_is_declared": "errorPercentage latencyP95",
     },
     "Dataplane": {
         f"{_ON_DEMAND}test_a_dataplane_overrides_its_mesh": "networking.transparentProxying.loading",

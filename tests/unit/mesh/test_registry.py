@@ -78,6 +78,8 @@ def test_who_may_write_what() -> None:
         "ZoneIngressInsight",
         "ZoneInsight",
         "ZoneServices",
+        "MeshSilence",
+        "GlobalSilence",
     }
     assert {name for name, kind in KINDS.items() if kind.admin_only} == {"Secret", "GlobalSecret"}
 

@@ -11,7 +11,16 @@ from tests.fault_matrix.operations import OPERATIONS
 
 EVERY_CASE = "every case"
 # No proxy's configuration depends on these, so a fault cannot turn them into a failed request.
-NOT_IN_PROXIES = {"AccessRole", "AccessRoleBinding", "MeshInsight", "ServiceInsight", "Workload"}
+NOT_IN_PROXIES = {
+    "AccessRole",
+    "AccessRoleBinding",
+    "MeshInsight",
+    "ServiceInsight",
+    "Workload",
+    "MeshServiceProfile",
+    "MeshSilence",
+    "GlobalSilence",
+}
 # The row, workload or outage scenario of each kind and feature that has no row under its own name.
 COVERED_BY: dict[str | Feature, str] = {
     "Config": EVERY_CASE,

@@ -8,13 +8,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from chaos.stored_resources import resource
+from chaos.stored_resources import resource, transaction_of
 from chaos.virtual_time import run
 from kds.events import frames
 from kds.events.frames import Change, Commit, Frame, Hello, ProtocolError, Resume, encode_message
 from kds.events.limits import SILENCE_S, UNPROCESSED_BYTES_MAX, WINDOW_BYTES
 from kds.events.receiver import Superseded
 from kds.events.session import Session, Silent
+from mesh.features import version_record
 from mesh.resource import ResourceKey
 from raftstore.types import Txn
 from tests.support.kds.events.clusters import MESH, TestCluster, cluster, dataplane, timeout
@@ -262,3 +263,21 @@ def test_a_peer_that_ignores_the_window_is_disconnected(counted: bool, reason: s
                 one.received(data, 0.0)
 
     receiving(floods)
+
+
+def test_new_kinds_are_only_subscribed_to_once_the_upgrade_is_finished() -> None:
+    async def set_version(zone: TestCluster, version: int) -> None:
+        outcome = await zone.store.submit(transaction_of(version_record(version)))
+        await zone.live.wait_for(outcome.index, 5)
+
+    async def work() -> None:
+        async with cluster("zone") as zone:
+            await set_version(zone, 2)
+            upgrading = session(zone)
+            assert "MeshSilence" not in str(said(upgrading))
+            await set_version(zone, 3)
+            with pytest.raises(Superseded, match="upgrade"):
+                said(upgrading)
+            assert "MeshSilence" in str(said(session(zone)))
+
+    run(work())

@@ -219,6 +219,9 @@ def test_every_kind_that_travels_has_the_form_that_kuma_expects() -> None:
         "Zone",
         "ZoneInsight",
         "ZoneServices",
+        "MeshServiceProfile",
+        "MeshSilence",
+        "GlobalSilence",
     } == set(encoded_kinds())
 
 

@@ -43,6 +43,9 @@ DIRECTIONS = {
     "ZoneIngress": Z2G | SHARED,
     "ZoneServices": Z2G | SHARED,  # only between clusters of raftmesh
     "Workload": Z2G,
+    "MeshServiceProfile": G2Z | Z2G,
+    "MeshSilence": G2Z | Z2G,
+    "GlobalSilence": G2Z | Z2G,
     "Dataplane": Z2G,
     "DataplaneInsight": Z2G,
     "ZoneIngressInsight": Z2G,

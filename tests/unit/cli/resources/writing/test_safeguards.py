@@ -31,7 +31,7 @@ HELD = "it releases changes whose source would write them again after an undo"
 
 UNGUARDED_COMMANDS = {
     NO_RESOURCES: "get|describe|plan|export|status|doctor|top|tap|inspect|explain|suggest|history|diff|watch|gui"
-    "|backup|version|cp run|install rate-limits|mesh status|(config|cluster|encryption) .*",
+    "|backup|version|cp run|install rate-limits|mesh status|(config|cluster|encryption|silence) .*",
     CREDENTIALS: "login|logout|(generate|revoke|readmit) .*",
     A_GUARD: "canary|guard .*",
     A_ROLLOUT: "mesh (rollout .*|migrate-identity|rotate-ca|skip-proxies)",
@@ -46,7 +46,7 @@ UNGUARDED_MODULES = {
     A_GUARD: "resources/writing/safeguards.py",
 }
 UNGUARDED_ROUTES = {
-    NO_RESOURCES: "/cluster/.*",
+    NO_RESOURCES: "/cluster/.*|/silences.*",
     CREDENTIALS: "/tokens/.*|/login/.*|/logout|/meshes/{mesh}/revoked-instances.*",
     A_GUARD: "/guards.*|/canaries",
     A_ROLLOUT: "/meshes/{mesh}/rollout.*",

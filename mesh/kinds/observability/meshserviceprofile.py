@@ -1,0 +1,84 @@
+"""MeshServiceProfile: the normal behaviour of one service, for the diagnosis and for guards (ADR 215)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from mesh.errors import FieldError
+from mesh.formats.durations import parse_s
+from mesh.kinds.base import Duration, Kds, Kind, Model
+from mesh.reader import Reader
+from mesh.resource import Resource
+
+GrpcStatus = Literal[
+    "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "ALREADY_EXISTS",
+    "PERMISSION_DENIED", "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", "UNIMPLEMENTED",
+    "INTERNAL", "UNAVAILABLE", "DATA_LOSS", "UNAUTHENTICATED",
+]  # fmt: skip
+HttpStatus = Annotated[int, Meta(ge=300, le=599)]
+STATUSES_MAX = 32
+# No profile can declare that most calls fail.
+ERROR_PERCENTAGE_MAX = 50
+
+
+class MeshServiceProfile(Model):
+    """The normal behaviour of the service that has this resource's name. It does not change any proxy.
+
+    expectedStatuses: HTTP statuses that count as successes if the application sends them.
+    expectedGrpcStatuses: the same for gRPC. errorPercentage: up to this share of the calls may fail, for any reason;
+    at most 50. latencyP95: the service is not slow while 95% of its requests take at most this long.
+    """
+
+    expected_statuses: tuple[HttpStatus, ...] = ()
+    expected_grpc_statuses: tuple[GrpcStatus, ...] = ()
+    error_percentage: float = 0.0
+    latency_p95: Duration | None = None
+
+
+def validate(resource: Resource[MeshServiceProfile], reader: Reader) -> Iterator[FieldError]:
+    spec = resource.spec
+    lists = {"expectedStatuses": spec.expected_statuses, "expectedGrpcStatuses": spec.expected_grpc_statuses}
+    for name, statuses in lists.items():
+        if len(statuses) > STATUSES_MAX:
+            yield FieldError(f"spec.{name}", f"must have at most {STATUSES_MAX} items")
+    if not 0 <= spec.error_percentage <= ERROR_PERCENTAGE_MAX:
+        reason = (
+            f"must be between 0 and {ERROR_PERCENTAGE_MAX}; for a known outage, use `raftmesh silence add`"
+        )
+        yield FieldError("spec.errorPercentage", reason)
+    if spec.latency_p95 is not None and not latency_ms(spec):
+        yield FieldError("spec.latencyP95", "must be a duration greater than 0, such as 500ms")
+
+
+def latency_ms(spec: MeshServiceProfile) -> float:
+    """Return `latencyP95` in milliseconds; 0 if it is absent or invalid, as it may be in a copy from a zone."""
+    try:
+        return max(parse_s(spec.latency_p95 or "0s") * 1000, 0.0)
+    except ValueError:
+        return 0.0
+
+
+MESH_SERVICE_PROFILE = Kind(
+    name="MeshServiceProfile",
+    scope="mesh",
+    path="meshserviceprofiles",
+    arg="meshserviceprofile",
+    short="msp",
+    singular="Mesh Service Profile",
+    plural="Mesh Service Profiles",
+    spec_type=MeshServiceProfile,
+    in_kumactl=False,
+    kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
+    validate=validate,
+    example="""
+        # For the service backend, 404s, 2% of failed calls and responses within 3s are normal.
+        name: backend
+        spec:
+          expectedStatuses: [404]
+          errorPercentage: 2
+          latencyP95: 3s
+    """,
+)
