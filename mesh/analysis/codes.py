@@ -215,6 +215,9 @@ CODES: dict[str, Code] = {
     "calls-failing": Code("error", "watch the calls with raftmesh tap, and see the logs of both proxies"),
     "proxy-not-starting": Code("error", "search the replicas' logs for this proxy and its mesh"),
     "zone-disconnected": Code("error", "check the control planes at both ends, and the zone's token"),
+    "caller-isolated": Code(
+        "error", "check the routes and the firewall of their hosts, or replace these instances"
+    ),
     "slow-network": Code(
         "warning", "check the network between the hosts for loss and delay, and the CPU of both proxies"
     ),

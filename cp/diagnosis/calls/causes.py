@@ -412,6 +412,11 @@ def _cancelled(symptom: Symptom) -> ProbableCause:
     return overdue(symptom, "slow-application", "does not respond before its callers give up")
 
 
+def _without_reason(symptom: Symptom) -> ProbableCause | None:
+    # A status shows that the call has arrived.
+    return _unreachable_outside(symptom) if symptom.failure.status else _connection_closed(symptom)
+
+
 def _connection_closed(symptom: Symptom) -> ProbableCause | None:
     # The caller's keepalive closes a connection whose packets are dropped.
     return _unreachable_outside(symptom) or undelivered(symptom)
@@ -482,6 +487,7 @@ _RULES: Mapping[str, Callable[[Symptom], ProbableCause | None]] = {
     **dict.fromkeys(TIMEOUTS, reached_limits.timed_out),
     Reason.CANCELLED: _cancelled,
     Reason.CONNECTION_CLOSED: _connection_closed,
+    Reason.UNKNOWN: _without_reason,
     Reason.CONNECTION_REFUSED: _connection_failed,
     Reason.CONNECTION_FAILED: _connection_failed,
     Reason.PROTOCOL_ERROR: _of_instance(

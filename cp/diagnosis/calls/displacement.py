@@ -29,21 +29,30 @@ _FALLEN = Margin(0.25, 0.5)
 _ANY_FALL = Margin(0.0, 0.5)
 # The share has already passed the strict test.
 _ALPHA_OF_RATE = 0.01
+_ALPHA_OF_NEW = 0.01
+SINGLE_CALL = 1.5  # counts are estimates, and not whole numbers
 _MAJORITY = Margin(0.5, 0.5)
 
 Harm = Literal["error", "warning"] | None
 
 
 class Split(NamedTuple):
-    """The numbers of calls with one symptom (`bad`), and of successes (`good`), during a period."""
+    """The numbers of calls during a period: with one symptom (`bad`), successful (`good`), and all (`calls`)."""
 
     bad: float
     good: float
+    calls: float
     duration_s: float
 
     @property
     def proportion(self) -> Proportion:
-        return Proportion(self.bad, self.bad + self.good)
+        """The bad calls among all. If another fault ends the successes, the usual noise is no larger a share."""
+        return Proportion(self.bad, self.calls)
+
+    @property
+    def is_total(self) -> bool:
+        """Whether no call has succeeded, mostly because of this symptom."""
+        return not self.good and self.proportion.share > 0.5
 
     @property
     def good_rate(self) -> Rate:
@@ -61,21 +70,29 @@ class Split(NamedTuple):
 
 def splits_of(flow: Flow, measure: Measure) -> tuple[Split, Split]:
     """Return the calls of a flow with a symptom, and its successes: in the window, and in the baseline."""
-    now = Split(flow.count_now(measure), flow.now.successes, flow.now.duration_s)
-    before = Split(flow.count_before(measure), flow.before.successes, flow.before.duration_s)
+    now = Split(flow.count_now(measure), flow.now.successes, flow.now.calls, flow.now.duration_s)
+    before = Split(
+        flow.count_before(measure), flow.before.successes, flow.before.calls, flow.before.duration_s
+    )
     return now, before
 
 
 def harm_by_share(observed: Split, reference: Split, alpha: float = ALPHA) -> Harm:
     """Return "error" if a symptom has halved the share of successes, and "warning" if it has lowered it less."""
+    if not reference.bad:
+        # The strict level is for a constant background, which has a chance of a false alarm in every window.
+        alpha = max(alpha, _ALPHA_OF_NEW)
     found = compare_proportions(observed.proportion, reference.proportion, STATUS_MARGIN, alpha)
     if not found.is_worse:
         return None
-    return "error" if 1 - found.observed <= HALVED * (1 - found.reference) else "warning"
+    displaced = found.observed - found.reference
+    return "error" if displaced >= (1 - HALVED) * reference.good / reference.calls else "warning"
 
 
 def harm_since(now: Split, before: Split) -> Harm:
     """Return how much a symptom has displaced the successes of a baseline, like `harm_by_share`."""
+    if has_ceased(now, before):
+        return "error"
     harm = harm_by_share(now, before)
     if harm is None or not has_displaced(now, before):
         return None
@@ -84,6 +101,11 @@ def harm_since(now: Split, before: Split) -> Harm:
         has_fallen = compare_rates(now.good_rate, before.good_rate, _ANY_FALL, _ALPHA_OF_RATE).is_worse
         return harm if has_fallen else None
     return harm
+
+
+def has_ceased(now: Split, before: Split) -> bool:
+    """Return whether all calls have a symptom that none had before. Rare calls never give more evidence than that."""
+    return now.is_total and not before.bad and min(now.bad, before.good) > SINGLE_CALL
 
 
 def has_displaced(now: Split, before: Split) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from http import HTTPStatus
 
 from cp.diagnosis.calls.chains import fails_for_it
-from cp.diagnosis.calls.displacement import Split, harm_since, splits_of
+from cp.diagnosis.calls.displacement import SINGLE_CALL, Split, harm_since, has_displaced, splits_of
 from cp.diagnosis.calls.evidence import Evidence
 from cp.diagnosis.calls.flows import Flow, duration_s, failing_for, flow_of
 from cp.diagnosis.calls.severity import harm_of
@@ -19,6 +19,8 @@ from raftmesh.api.problems import Severity
 _OF_CLIENTS = frozenset({Reason.NO_ROUTE, Reason.TOKEN_REJECTED, Reason.TOKEN_DENIED, Reason.OPA_DENIED})
 # These also hit legitimate calls, so even a few are worth a note.
 _DELIBERATE = frozenset({Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.DENIED})
+# With fewer calls in an average window, more than 1 % of the windows have none.
+_QUIET_CALLS = 4.6
 EXPECTED = _OF_CLIENTS | _DELIBERATE | {Reason.CANCELLED}
 
 
@@ -39,11 +41,14 @@ def severity_limit(evidence: Evidence, edge: Edge, failure: Failure) -> Severity
 
 def _of_rejections(evidence: Evidence, edge: Edge, reason: str) -> Severity | None:
     now, before = splits_of(flow_of(evidence, edge), failing_for(reason))
-    if harm := harm_of(evidence, edge, failing_for(reason)):
-        return harm
     if edge[1].kind == UNROUTED and _has_lost_a_route(evidence, edge, now, before):
         return "error"
-    if now.bad <= now.good:
+    if reason == Reason.NO_ROUTE and edge[1].kind == UNROUTED and _is_quiet(before, now.duration_s):
+        # A scanner can outnumber the users of such a site, and their absence from one window means nothing.
+        return "unknown" if now.is_mostly_bad and not now.good else None
+    if harm := harm_of(evidence, edge, failing_for(reason)):
+        return harm
+    if now.proportion.share <= 0.5:
         return "info" if reason in _DELIBERATE else None
     if reason == Reason.DENIED:
         # Permissions do not depend on chance, so one call is enough.
@@ -51,11 +56,17 @@ def _of_rejections(evidence: Evidence, edge: Edge, reason: str) -> Severity | No
     if not now.is_mostly_bad:
         return None if reason == Reason.NO_ROUTE else "unknown"
     if not now.good:
-        return "error"
+        # If these clients were as many before, the users have left, or fail for another reason.
+        is_as_before = reason in _OF_CLIENTS and before.good and before.bad and not has_displaced(now, before)
+        return "unknown" if is_as_before else "error"
     # Most calls are rejected, but as many succeed as before, if that is known.
     if reason in _DELIBERATE:
         return "warning" if before.good else "error"
     return "info" if before.good or reason == Reason.NO_ROUTE else "warning"
+
+
+def _is_quiet(before: Split, window_s: float) -> bool:
+    return 0 < before.good_rate.per_second * window_s < _QUIET_CALLS
 
 
 def _is_intruder(evidence: Evidence, edge: Edge, before: Split) -> bool:
@@ -72,12 +83,18 @@ def _has_lost_a_route(evidence: Evidence, unrouted: Edge, now: Split, before: Sp
     for edge in flow_of(evidence, unrouted).edges:
         backend = Flow(evidence, [edge])
         usual_bad = before.bad_rate.per_second * backend.before.duration_s
-        usual = Split(usual_bad, backend.before.successes, backend.before.duration_s)
-        if harm_since(Split(now.bad, backend.now.successes, now.duration_s), usual) != "error":
+        usual = Split(
+            usual_bad, backend.before.successes, usual_bad + backend.before.calls, backend.before.duration_s
+        )
+        current = Split(now.bad, backend.now.successes, now.bad + backend.now.calls, now.duration_s)
+        is_all = now.is_total and now.bad > SINGLE_CALL
+        if not usual.good or not (is_all or harm_since(current, usual) == "error"):
             continue
         last_call = evidence.traffic.edges[edge].last_seen
+        # The change lies between the last call that had the route, and the next one.
+        next_call = last_call + _QUIET_CALLS / usual.good_rate.per_second
         changes = evidence.newest_changes(last_call - evidence.lag_s)
-        if any(noted.time_s <= last_call + evidence.lag_s and of_routes(noted) for noted in changes):
+        if any(noted.time_s <= next_call + evidence.lag_s and of_routes(noted) for noted in changes):
             return True
     return False
 
@@ -87,16 +104,16 @@ def _of_cancellations(evidence: Evidence, edge: Edge, failure: Failure) -> Sever
         return None  # only the caller knows whether it was a timeout
     values = evidence.traffic.edges[edge]
     cancelled = failing_for(Reason.CANCELLED)
-    if harm := harm_of(evidence, edge, cancelled):
-        return harm
     if fails_for_it(evidence, edge[0], cancelled(values)):
         return "error"
     at_instance = dict(values.failures).get(failure, 0.0) * duration_s(evidence, values)
     if fails_alone(evidence, edge, failure.instance, at_instance):
         return "error"
+    if harm := harm_of(evidence, edge, cancelled):
+        return harm
     now, before = splits_of(flow_of(evidence, edge), cancelled)
     if before.bad > before.good > 0:
         return None  # long polls, which their clients usually end
     if now.is_mostly_bad:
         return "info" if now.good and before.good else "error"
-    return None if now.good else "unknown"
+    return "unknown" if now.is_total else None

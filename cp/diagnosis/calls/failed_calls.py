@@ -7,9 +7,11 @@ from collections.abc import Container, Iterator
 
 from msgspec.structs import replace
 
+from cp.diagnosis.calls.callers import narrow_to_callers
 from cp.diagnosis.calls.causes import OF_DESTINATION, cause_of
 from cp.diagnosis.calls.chains import PASSED_ON
 from cp.diagnosis.calls.continuity import date_cause, episodes_of, is_ongoing
+from cp.diagnosis.calls.displacement import SINGLE_CALL
 from cp.diagnosis.calls.evidence import (
     Call,
     Evidence,
@@ -20,14 +22,12 @@ from cp.diagnosis.calls.evidence import (
 )
 from cp.diagnosis.calls.expected_failures import EXPECTED, severity_limit
 from cp.diagnosis.calls.flows import duration_s, failing_for, flow_of, inbounds_of
-from cp.diagnosis.calls.siblings import fails_alone, instances_of, outliers_by
+from cp.diagnosis.calls.siblings import bystanders, fails_alone, outliers_by, starved_instances
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Target, Values
-from cp.observability.traffic.failures import Failure, Reason
+from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason
 from cp.observability.traffic.history.episodes import RETRIED
 
-# Beside an outlier, an instance is not named for failing less than this share of its calls.
-_BACKGROUND_SHARE = 0.1
 FAILURES_PER_EDGE_MAX = 20
 # A caller may report the same calls with another reason. All others are faults of their own.
 _OF_BOTH_ENDS = frozenset(Reason) - {
@@ -80,6 +80,7 @@ def _of_edge(
         return
     shares = [(each, Rates(total, rate, 0.0)) for each, rate in values.failures[:FAILURES_PER_EDGE_MAX]]
     shares += [(each, Rates(total, 0.0, rate)) for each, rate in values.retried[:FAILURES_PER_EDGE_MAX]]
+    shares = _without_background(evidence, edge, shares)
     attempts: dict[str, float] = defaultdict(float)
     for failure, rates in shares:
         if failure.instance and not failure.via:
@@ -95,14 +96,22 @@ def _of_edge(
         limit = severity_limit(evidence, edge, failure)
         if limit is None:
             continue
+        if rates.retried and failure == Failure(Reason.UNKNOWN) and edge[1].protocol == "tcp":
+            # Every deployment makes callers connect again. It is a fault only if an instance stays without calls.
+            is_outlier = (
+                bool(starved_instances(evidence, edge)) and rates.retried * evidence.window_s > SINGLE_CALL
+            )
+            limit = limit if is_outlier else "info"
         if failure.reason == Reason.CALLER_WITHOUT_MTLS and values.last_error <= values.errors_by:
             limit = "warning"  # so far, it may be a port scan
         cause = _cause(
             evidence, edge, values, _placed(failure, values) if edge[1].kind == INBOUND else failure
         )
+        cause = narrow_to_callers(evidence, edge, failure, cause)
         if limit != "error":
             cause.problem = replace(cause.problem, severity=mildest(cause.problem.severity, limit))
-        _name_instances(evidence, edge, failure, cause)
+        if failure.reason in EXPECTED and not cause.problem.instances:
+            outliers_by(evidence, edge, failing_for(failure.reason)).name_in(cause)
         cause.is_outlier = is_outlier
         cause.calls[call_of(edge)] = rates
         cause.since, cause.by = values.errors_since, values.errors_by or values.last_error
@@ -143,16 +152,26 @@ def _is_out_of_step(evidence: Evidence, cause: ProbableCause, values: Values, in
     return cause.is_unconfirmed and (has_changed or has_left_window)
 
 
-def _name_instances(evidence: Evidence, edge: Edge, failure: Failure, cause: ProbableCause) -> None:
-    """Let a cause name only the instances that stand out, if some do."""
-    outliers = outliers_by(evidence, edge, failing_for(failure.reason))
-    if not outliers.instances:
-        return
-    own = instances_of(evidence, edge).get(failure.instance)
-    if failure.reason in EXPECTED:
-        outliers.name_in(cause)
-    elif own is not None and own.sample.failed.share < _BACKGROUND_SHARE:
-        cause.problem = replace(cause.problem, instances=(), detail="")
+def _without_background(
+    evidence: Evidence, edge: Edge, shares: list[tuple[Failure, Rates]]
+) -> list[tuple[Failure, Rates]]:
+    """Leave out the few failures of healthy instances, if another instance has far more of the same kind."""
+    seconds = duration_s(evidence, evidence.traffic.edges[edge])
+    counts: dict[str, dict[str, float]] = defaultdict(lambda: defaultdict(float))
+    for failure, rates in shares:
+        if failure.instance and not failure.via:
+            counts[_kind(failure)][failure.instance] += (rates.failed + rates.retried) * seconds
+    spared = {kind: bystanders(evidence, edge, failed) for kind, failed in counts.items() if len(failed) > 1}
+    return [
+        (failure, rates)
+        for failure, rates in shares
+        if failure.instance not in spared.get(_kind(failure), ())
+    ]
+
+
+def _kind(failure: Failure) -> str:
+    # The attempts of both end alike, so the join cannot tell which of them an instance had.
+    return Reason.CANCELLED if failure.reason in TIMEOUTS else failure.reason
 
 
 def _cause(evidence: Evidence, edge: Edge, values: Values, failure: Failure) -> ProbableCause:

@@ -96,6 +96,11 @@ def inbounds_of(evidence: Evidence, edge: Edge) -> dict[Edge, Values]:
     }
 
 
+def inbound_flow(evidence: Evidence, edge: Edge) -> Flow:
+    """Return the calls that an edge's destination receives from all its callers."""
+    return evidence.once(("inbound", edge[1]), lambda: Flow(evidence, list(inbounds_of(evidence, edge))))
+
+
 def duration_s(evidence: Evidence, values: Values) -> float:
     """Return the time over which the rates of an edge are means: the window, or less if the edge is new."""
     age_s = evidence.traffic.now - values.first_seen
@@ -104,7 +109,9 @@ def duration_s(evidence: Evidence, values: Values) -> float:
 
 def sample_of(evidence: Evidence, values: Values) -> Sample:
     """Return the counts of an edge or an instance in the window."""
-    return Sample.from_values(values, duration_s(evidence, values))
+    sample = Sample.from_values(values, duration_s(evidence, values))
+    # The last calls of a rarely called edge stand in for the window, and cover a longer time.
+    return sample._replace(duration_s=max(sample.duration_s, values.duration_s))
 
 
 @lru_cache(maxsize=100)  # a measure is a key of cached comparisons

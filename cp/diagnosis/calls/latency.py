@@ -8,15 +8,14 @@ from msgspec.structs import replace
 
 from cp.diagnosis.calls.continuity import date_cause
 from cp.diagnosis.calls.delivery import undelivered
-from cp.diagnosis.calls.displacement import Harm, Split, has_displaced
+from cp.diagnosis.calls.displacement import Harm, Split, has_ceased, has_displaced
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, call_of
-from cp.diagnosis.calls.flows import flow_of
+from cp.diagnosis.calls.flows import flow_of, inbound_flow
 from cp.diagnosis.calls.siblings import Instance, Outliers, find_outliers, instances_of, pooled
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.comparison import (
     ALPHA,
     RATE_MARGIN,
-    Difference,
     Margin,
     Proportion,
     Rate,
@@ -30,11 +29,14 @@ from cp.observability.traffic.edges import Edge
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.history.episodes import SLOW
 from cp.observability.traffic.limits import SLOW_MS
-from mesh.formats.durations import parse_s
+from mesh.formats.durations import format_latency, parse_s
 from mesh.resource import Resource
 
 # A guard has a change to suspect. Without one, only a large slowdown is worth an alert.
 _SLOWDOWNS = (Slowdown(3.0, SLOW_MS, Margin(0.05, 0.25)),)
+# By chance, one instance gets more long polls than another.
+_OF_INSTANCES = (Slowdown(3.0, SLOW_MS, Margin(0.15, 0.25)),)
+_VERY_SLOW_MS = 3 * SLOW_MS
 # For the tests that only locate a slowdown that is already known.
 _ALPHA_OF_PLACE = 0.05
 _ALPHA_OF_INSTANCES = 0.005
@@ -56,14 +58,16 @@ def slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
         if outliers.instances:
             slow = slower_than(pooled(outliers.instances).buckets, SLOW_MS)
             message = "has instances that respond much more slowly than the others"
-            detail = f"{slow.share:.0%} of their calls take over {SLOW_MS:,.0f} ms"
+            detail = f"{slow.share:.0%} of their calls take over {format_latency(SLOW_MS)}"
             cause = _in_destination(symptom, message, [each.dataplane for each in outliers.instances])
             outliers.name_in(cause)
-        elif found := _slowdown(flow.now, flow.before):
-            limit_ms = float(found.subject)
+        elif limit_ms := _exceeded_ms(flow.now, flow.before):
+            slow = slower_than(flow.now.buckets, limit_ms)
             usual = slower_than(flow.before.buckets, limit_ms).share
-            detail = f"{found.observed:.0%} of the calls take over {limit_ms:,.0f} ms; usually {usual:.0%} do"
-            cause = _locate(symptom, slower_than(flow.now.buckets, limit_ms).events, limit_ms)
+            detail = (
+                f"{slow.share:.0%} of the calls take over {format_latency(limit_ms)}; usually {usual:.0%} do"
+            )
+            cause = _locate(symptom, slow.events, limit_ms)
         else:
             continue
         cause.problem = replace(cause.problem, severity="warning", detail=detail)
@@ -78,17 +82,24 @@ def overdue(symptom: Symptom, code: str, message: str) -> ProbableCause:
     return _injected_delay(symptom, symptom.servers) or undelivered(symptom) or symptom.waited(code, message)
 
 
-def _slowdown(now: Sample, before: Sample) -> Difference | None:
-    """Return how calls have become slower. Slow calls that come on top, such as new long polls, do not count."""
+def _exceeded_ms(now: Sample, before: Sample) -> float:
+    """Return a latency that far more calls exceed than before, or 0. Calls that only come on top do not count."""
     found = compare_latencies(now.buckets, _of_successes(before), _SLOWDOWNS)
-    if not found.is_worse:
-        return None
+    if found.is_worse:
+        limit_ms = float(found.subject)
+        if has_displaced(_split(now, limit_ms), _split(before, limit_ms)):
+            return limit_ms
+    return _VERY_SLOW_MS if _is_always_slower(now, before) else 0.0
 
-    def split(sample: Sample) -> Split:
-        slow = slower_than(sample.buckets, float(found.subject))
-        return Split(slow.events, slow.trials - slow.events, sample.duration_s)
 
-    return found if has_displaced(split(now), split(before)) else None
+def _is_always_slower(observed: Sample, reference: Sample) -> bool:
+    """Return whether all calls are very slow, and none of a reference is slow. That suffices for few calls."""
+    return has_ceased(_split(observed, _VERY_SLOW_MS), _split(reference, _VERY_SLOW_MS / 2))
+
+
+def _split(sample: Sample, limit_ms: float) -> Split:
+    slow = slower_than(sample.buckets, limit_ms)
+    return Split(slow.events, slow.trials - slow.events, slow.trials, sample.duration_s)
 
 
 def _of_successes(sample: Sample) -> list[float]:
@@ -103,9 +114,14 @@ def _of_successes(sample: Sample) -> list[float]:
 
 def _slow_instances(evidence: Evidence, edge: Edge) -> Outliers:
     def judge(group: Sequence[Instance], reference: Sequence[Instance], alpha: float) -> Harm:
+        usual = inbound_flow(evidence, edge).before
+        if _is_always_slower(pooled(group), pooled(reference)) and _is_always_slower(pooled(group), usual):
+            return "warning"
         # Least-request balancing leaves a slow instance only a few calls, and this is only a warning.
         alpha *= _ALPHA_OF_INSTANCES / ALPHA
-        found = compare_latencies(pooled(group).buckets, _of_successes(pooled(reference)), _SLOWDOWNS, alpha)
+        found = compare_latencies(
+            pooled(group).buckets, _of_successes(pooled(reference)), _OF_INSTANCES, alpha
+        )
         return "warning" if found.is_worse else None
 
     def find() -> Outliers:

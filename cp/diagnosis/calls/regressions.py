@@ -43,8 +43,11 @@ def redirected_calls(evidence: Evidence) -> Iterator[ProbableCause]:
     for edge, values in evidence.traffic.outbounds():
         if edge[1].kind == PASSTHROUGH or not (responses := values.redirects()):
             continue
-        # Siblings prove nothing here: followers redirect to their leader.
-        if severity := harm_since(*splits_of(flow_of(evidence, edge), Values.redirect_rate)):
+        now, before = splits_of(flow_of(evidence, edge), Values.redirect_rate)
+        # Siblings alone prove nothing here: followers redirect to their leader.
+        is_new = bool(before.good) and now.proportion.share > 2 * before.proportion.share
+        severity = harm_of(evidence, edge, Values.redirect_rate) if is_new else harm_since(now, before)
+        if severity:
             symptom = Symptom(evidence, *edge, values, _commonest(responses))
             yield _completed(_redirected(symptom), symptom, Values.redirect_rate, severity)
 
@@ -70,7 +73,7 @@ def _if_mostly_refused(symptom: Symptom) -> Severity | None:
     edge = symptom.source, symptom.target
     now, before = splits_of(flow_of(symptom.evidence, edge), _refused_rate)
     if not now.is_mostly_bad:
-        return "unknown" if not now.good and before.good > before.bad else None
+        return "unknown" if now.is_total and before.good > before.bad else None
     failure = symptom.failure
     if (
         failure.status == HTTPStatus.TOO_MANY_REQUESTS

@@ -11,18 +11,27 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cp.diagnosis.calls.displacement import HALVED, Harm, Split, harm_by_share
+from cp.diagnosis.calls.displacement import HALVED, Harm, Split, harm_by_share, has_ceased, splits_of
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, of_resources
-from cp.diagnosis.calls.flows import Measure, inbounds_of, sample_of
-from cp.observability.traffic.comparison import ALPHA, Sample, pool
+from cp.diagnosis.calls.flows import Measure, flow_of, inbound_flow, inbounds_of, sample_of
+from cp.observability.traffic.comparison import ALPHA, Proportion, Sample, compare_proportions, pool
 from cp.observability.traffic.edges import Edge, Values
 from cp.observability.traffic.names import version_of
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.kinds.proxies.pods import name_in_zone
+from mesh.proxies.serving import has_deregistered
 from mesh.resource import Resource
 
 # An instance is avoided if it serves less than this part of what the busiest one serves.
 _AVOIDED = 0.5
+# An instance is not named if its share of failures is less than this part of the worst instance's.
+_BACKGROUND = 0.3
+# So few failures at an instance may be those of clients that leave.
+_FEW = 2.5
+# More instances add little evidence to a reference group, and each comparison adds them up again.
+_REFERENCE_MAX = 20
+# Failures name their instance, so there is no search among many. Outlier detection stops them after three.
+_ALPHA_OF_NAMED = 0.05
 
 
 class Instance(NamedTuple):
@@ -74,26 +83,25 @@ def pooled(instances: Iterable[Instance]) -> Sample:
     return pool(instance.sample for instance in instances)
 
 
-# More instances add little evidence to a reference group, and each comparison adds them up again.
-_REFERENCE_MAX = 20
-
-
 def find_outliers(
     instances: Iterable[Instance], share_of: Callable[[Instance], float], judge: Judge
 ) -> Outliers:
     """Compare the instances that have a symptom most often with the others: each by itself, and by version.
 
     Args:
-        share_of: Returns the share of an instance's calls that have the symptom.
+        share_of: Returns how strongly an instance has the symptom, such as the share of its calls.
     """
     shares = [(share_of(instance), instance) for instance in instances]
+    ordered = sorted(share for share, _ in shares) or [0.0]
     # The reference leaves out all that may be affected, so that bad instances do not excuse each other.
-    midrange = (max((s for s, _ in shares), default=0) + min((s for s, _ in shares), default=0)) / 2
+    midrange = (ordered[0] + ordered[-1]) / 2
     reference = [instance for share, instance in shares if share <= midrange][:_REFERENCE_MAX]
     groups = [[instance] for share, instance in shares if share > midrange]
     if not groups:
         return Outliers()
-    # Instances that have too few calls each may have enough as a version.
+    # Instances that have too few calls each may have enough together: those without a success, and a version.
+    if dead := [instance for (instance,) in groups if not instance.sample.successes]:
+        groups.append(dead)
     versions: dict[str, list[Instance]] = defaultdict(list)
     for _, instance in shares:
         versions[instance.version].append(instance)
@@ -114,10 +122,13 @@ def outliers_by(evidence: Evidence, edge: Edge, measure: Measure) -> Outliers:
 
     def split(group: Sequence[Instance]) -> Split:
         bad = sum(measure(instance.values) * instance.sample.duration_s for instance in group)
-        return Split(bad, sum(instance.sample.successes for instance in group), evidence.window_s)
+        good = sum(instance.sample.successes for instance in group)
+        return Split(bad, good, sum(instance.sample.calls for instance in group), evidence.window_s)
 
     def judge(group: Sequence[Instance], reference: Sequence[Instance], alpha: float) -> Harm:
         own, others = split(group), split(reference)
+        if has_ceased(own, others) and has_ceased(own, splits_of(inbound_flow(evidence, edge), measure)[1]):
+            return "error"
         # With sticky sessions a crawler stays at one instance, which still serves its users.
         serves_as_many = own.good / len(group) > HALVED * others.good / len(reference)
         gets_more = own.proportion.trials / len(group) * HALVED > others.proportion.trials / len(reference)
@@ -131,7 +142,7 @@ def outliers_by(evidence: Evidence, edge: Edge, measure: Measure) -> Outliers:
 
 
 def fails_alone(evidence: Evidence, edge: Edge, name: str, failed: float) -> bool:
-    """Return whether an instance fails most of its attempts, while its siblings do the work.
+    """Return whether an instance fails most of its attempts, unlike its siblings or the baseline.
 
     Retries and outlier detection hide such an instance from the share of failed calls.
 
@@ -147,17 +158,74 @@ def fails_alone(evidence: Evidence, edge: Edge, name: str, failed: float) -> boo
         ),
     )
     served = instances[name].sample.successes if name in instances else 0.0
-    if served >= _AVOIDED * busiest.successes:
+    if served > _AVOIDED * busiest.successes:
         return False
     key = "Dataplane", edge[1].mesh, name
     if evidence.view.get(*key) is None or not evidence.reports_reasons(key):
         return False  # its successes are unknown
-    reference = Split(busiest.failures, busiest.successes, evidence.window_s)
-    return harm_by_share(Split(failed, served, evidence.window_s), reference, _ALPHA_OF_NAMED) == "error"
+    received = instances[name].sample.calls if name in instances else 0.0
+    own = Split(failed, served, max(failed + served, received), evidence.window_s)
+    reference = Split(busiest.failures, busiest.successes, busiest.calls, evidence.window_s)
+    before = flow_of(evidence, edge).before
+    if has_ceased(own, Split(before.failures, before.successes, before.calls, before.duration_s)):
+        return True
+    return harm_by_share(own, reference, _ALPHA_OF_NAMED) == "error"
 
 
-# The failures name the instance, so there is no search among many. Outlier detection stops them after three.
-_ALPHA_OF_NAMED = 0.01
+def starved_instances(evidence: Evidence, edge: Edge) -> list[Resource]:
+    """Return the instances that receive next to no calls, while others of their version do.
+
+    This locates failures without an address: retried TCP connections, and those in the load reports of gRPC.
+    """
+
+    def find() -> list[Resource]:
+        instances = instances_of(evidence, edge)
+        most: dict[str, float] = defaultdict(float)
+        for instance in instances.values():
+            most[instance.version] = max(most[instance.version], instance.sample.calls)
+        starved = []
+        for dataplane in evidence.dataplanes(evidence.service(edge[1])):
+            insight = evidence.topology.sources[dataplane.key][1]
+            if (
+                dataplane.key not in evidence.traffic.reporting
+                or insight is None
+                or has_deregistered(insight)
+            ):
+                continue  # it is starting or stopping
+            calls = instances[dataplane.name].sample.calls if dataplane.name in instances else 0.0
+            if any(calls + 0.5 < _BACKGROUND * most[version] for version in _versions(dataplane)):
+                starved.append(dataplane)
+        return starved
+
+    return evidence.once(("starved", edge[1]), find)
+
+
+def _versions(dataplane: Resource) -> set[str]:
+    return {version_of(dataplane, inbound.port) for inbound in dataplane.spec.networking.inbound}
+
+
+def bystanders(evidence: Evidence, edge: Edge, failed: Mapping[str, float]) -> set[str]:
+    """Return the instances at which one kind of failure is only the background to that at a far worse instance.
+
+    Args:
+        failed: The number of these failures at each instance.
+    """
+    instances = instances_of(evidence, edge)
+    attempts = {
+        name: Proportion(count, count + (instances[name].sample.successes if name in instances else 0.0))
+        for name, count in failed.items()
+    }
+    worst = max(attempts.values(), key=lambda own: own.share)
+    spared = set()
+    for name, own in attempts.items():
+        if own.share >= _BACKGROUND * worst.share:
+            continue
+        if (
+            own.events < _FEW <= worst.events
+            or compare_proportions(worst, own, alpha=_ALPHA_OF_NAMED).is_worse
+        ):
+            spared.add(name)
+    return spared
 
 
 def with_version(evidence: Evidence, problem: Diagnostic) -> Diagnostic:
@@ -170,9 +238,7 @@ def with_version(evidence: Evidence, problem: Diagnostic) -> Diagnostic:
     for service in evidence.services(problem.mesh, problem.service):
         for dataplane in evidence.dataplanes(service):
             versions = affected if name_in_zone(dataplane) in named else spared
-            versions.update(
-                version_of(dataplane, inbound.port) for inbound in dataplane.spec.networking.inbound
-            )
+            versions.update(_versions(dataplane))
     if len(affected) != 1 or "" in affected or not spared or affected & spared:
         return problem
     return with_detail(problem, f"only version {affected.pop()} is affected")

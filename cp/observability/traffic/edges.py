@@ -100,7 +100,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
             reason CANCELLED: responses that the caller left before their end, and connections without any.
             Redirects are also here.
         versions: The share of each `version` of the destination.
-        instances: Of an inbound: the share of each Dataplane.
+        instances: Of an inbound: the share of each Dataplane. Else the network and TLS failures of each calling one.
         callers: Of an inbound: the share of each SPIFFE ID, without latencies; "" for callers without an identity.
         serves: Of an inbound: the destinations that lead to it, as `Target.addressed` returns them.
         identities: Input of the join: the SPIFFE IDs of the caller.

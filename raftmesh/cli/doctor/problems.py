@@ -1,4 +1,4 @@
-"""The list of problems as rows: of all meshes, one service or one call. Nothing is judged here (ADR 96)."""
+"""The list of problems as rows: of all meshes, one service or one call. The server finds them (ADR 96)."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from mesh.errors import closest
 from mesh.formats.durations import format_latency
 from raftmesh.api.problems import Change, Diagnosis, FailingCall
 from raftmesh.api.topology import GET_TOPOLOGY, ServiceSummary
+from raftmesh.api.traffic import TrafficEdge
 from raftmesh.cli.doctor.results import CheckResult, Status
 from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
 
 CALLS_SHOWN_MAX, PASSING_CALLS_SHOWN_MAX, INSTANCES_SHOWN_MAX = 5, 20, 10
+# It takes five successes to rule out, with 95 % confidence, that half of the calls fail.
+CALLS_MIN = 5
 
 
 def headline(problem: Diagnostic) -> str:
@@ -143,7 +146,8 @@ def _other_calls(
     """The rates of the calls that no problem affects. sources: the names of the caller, else the service, in calls."""
     affected, rows = {(each.caller, each.service) for each in failing}, []
     only = (caller or service).partition(".")[0] if len(sources) == 1 else ""
-    for edge in client.traffic(mesh=mesh, service=only).edges:
+    traffic = client.traffic(mesh=mesh, service=only)
+    for edge in traffic.edges:
         to = edge.destination
         ends = edge.source.name, ".".join(filter(None, (to.name, to.namespace)))
         is_wanted = (all if caller else any)((ends[0] in sources, ends[1] == service))
@@ -153,10 +157,23 @@ def _other_calls(
             message = (
                 f"{ends[0]} to {ends[1] or 'addresses outside the mesh'}: {edge.rate:.2g} {unit}/s{latency}"
             )
-            rows.append(CheckResult(f"{mesh}/{service}", "calls", "ok", message))
+            if doubt := _doubt(edge, traffic.window_seconds):
+                message += f"; inconclusive, because {doubt}"
+            rows.append(CheckResult(f"{mesh}/{service}", "calls", "unknown" if doubt else "ok", message))
     if not rows and not failing:
-        message = (
-            "no call was seen in the last minute, so none is known to succeed; make one, and run this again"
-        )
+        message = "inconclusive, because no call was seen in the last minute; make some, and run this again"
         return [CheckResult(f"{mesh}/{service}", "calls", "unknown", message)]
+    rows.sort(key=lambda row: row.status == "ok")
     return rows[:PASSING_CALLS_SHOWN_MAX]
+
+
+def _doubt(edge: TrafficEdge, window_s: float) -> str:
+    """Return why the absence of a problem does not show that some calls work, or ""."""
+    succeeded = edge.rate - edge.error_rate
+    if edge.grpc_statuses:
+        succeeded = edge.grpc_statuses.get("OK", 0.0)
+    elif edge.statuses:
+        succeeded = min(succeeded, edge.statuses.get("1xx", 0.0) + edge.statuses.get("2xx", 0.0))
+    if succeeded <= edge.rate / 2:
+        return f"only {succeeded / edge.rate:.0%} are known to succeed"
+    return "there were too few calls" if edge.rate * window_s < CALLS_MIN else ""

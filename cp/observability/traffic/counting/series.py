@@ -34,6 +34,11 @@ _OF_CALLERS = frozenset({
     Reason.SERVER_NOT_TRUSTED, Reason.TOKEN_REJECTED, Reason.TOKEN_DENIED, Reason.KEYS_UNAVAILABLE,
     Reason.RATE_LIMITER_FAILED, Reason.DRAINED,
 })  # fmt: skip
+# The caller's own host can cause these. Only they are counted by calling instance, so successes cost nothing more.
+_OF_HOSTS = frozenset({
+    Reason.CONNECTION_FAILED, Reason.CONNECTION_REFUSED, Reason.CONNECTION_CLOSED, Reason.TIMEOUT, Reason.CANCELLED,
+    Reason.NAME_NOT_RESOLVED, Reason.CERTIFICATE_EXPIRED, Reason.CALLER_NOT_TRUSTED, Reason.SERVER_NOT_TRUSTED,
+})  # fmt: skip
 
 
 class Key(NamedTuple):
@@ -151,16 +156,17 @@ class Reader(NamedTuple):
             requested is not None and requested is not target and requested.addressed() != target.addressed()
         )
         source = self.source(target, passes_on=is_zone)
-        return [
-            Key(
-                source,
-                target if target.protocol == protocol else target._replace(protocol=protocol),
-                outcome,
-                version,
-                None,
-                requested if is_rerouted else None,
-            )
-        ]
+        if target.protocol != protocol:
+            target = target._replace(protocol=protocol)
+        keys = [Key(source, target, outcome, version, None, requested if is_rerouted else None)]
+        if (
+            not is_zone
+            and outcome.shares == FAILURES
+            and outcome.failure
+            and outcome.failure.reason in _OF_HOSTS
+        ):
+            keys.append(Key(source, target, outcome.without_facts(), "", ("instances", self.proxy.name)))
+        return keys
 
     def _refined(self, failure: Failure, target: Target) -> Failure:
         blocked = (Reason.UNKNOWN_DESTINATION, Reason.NO_LISTENER, Reason.NO_ROUTE)

@@ -30,6 +30,8 @@ _ALPHA = 0.01
 _WARM_UP_CALLS, _NEARLY_ALL, _NEARLY_ALL_CALLS = 10, 0.9, 3
 # After these times, a mild and a severe difference are the new normal. The loss of half of the calls never is.
 _MILD_S, _SEVERE_S, _OUTAGE_SHARE = 600.0, 86_400.0, 0.5
+# A symptom that the baseline lacks is kept out of it from this share on, until more calls have decided.
+_NEW_SHARE = 0.1
 _ENTRIES_MAX = 16
 _LAST_CALLS = 20
 _LONG_POLL_MS = 5_000
@@ -197,6 +199,9 @@ class EdgeHistory:
         if signal.is_error and not usual.events:
             # Errors need no baseline to be bad.
             episode.is_confirmed = True
+        elif not usual.events and episode.affected >= _NEARLY_ALL_CALLS and share >= margin.tolerated:
+            # Then the last calls are kept, with which the instances of a quiet service can be compared.
+            episode.is_confirmed = True
         elif compare_proportions(Proportion(episode.affected, episode.calls), usual, margin, _ALPHA).is_worse:
             episode.is_confirmed = True
             if usual.events:
@@ -212,6 +217,8 @@ class EdgeHistory:
         """Return whether an episode keeps the present calls out of the baseline."""
         share = episode.share if episode.is_confirmed else episode.overall_share
         if share - episode.usual_share >= _OUTAGE_SHARE and episode.signal != SLOW:
+            return True
+        if not (episode.is_confirmed or episode.usual_share) and share >= _NEW_SHARE:
             return True
         # An edge that has had a few errors from its first report on needs a baseline, too.
         is_new_error = episode.signal.is_error and episode.worse_since >= self.origin

@@ -15,6 +15,7 @@ import msgspec
 _RECOVERY_LOG_RATIO = math.log(100)
 # Shares are kept this far from 0 and 1, where a single call would be infinite evidence.
 _SHARE_MIN = 0.001
+_UNCONFIRMED_SHARE_MAX = 1 / 3
 # Older calls lose weight beyond this number, so that the share of an episode follows its course.
 _CALLS_MAX = 200
 # An episode has escalated if a report exceeds its highest share by this much, with this many affected calls.
@@ -115,7 +116,11 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
     def _recovery_evidence(self, affected: float, calls: float) -> float:
         """Return the log-likelihood ratio of some calls: positive if they look usual, negative if not."""
         usual = min(max(self.usual_share, _SHARE_MIN), 1 - 3 * _SHARE_MIN)
-        share = min(max(self.share, usual + _SHARE_MIN), 1 - _SHARE_MIN)
+        share = self.share
+        if not (self.is_confirmed or self.usual_share or self.signal.is_error):
+            # One of a few instances may be at fault. If the next success ended this, the baseline would learn it.
+            share = min(share, _UNCONFIRMED_SHARE_MAX)
+        share = min(max(share, usual + _SHARE_MIN), 1 - _SHARE_MIN)
         return affected * math.log(usual / share) + (calls - affected) * math.log((1 - usual) / (1 - share))
 
     def _extend(self, start: float, end: float, affected: int, calls: int) -> None:

@@ -1,0 +1,154 @@
+"""The three comparisons find faults among the noise of a public site, and nothing in the noise alone."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.builders import policy
+from chaos.traffic_reports import DENIED, REFUSED
+from tests.support.diagnosis.simulated_site import SERVERS, Behavior, Call, Logged, Site, responds
+
+pytestmark = pytest.mark.slow
+
+OK = Call()
+SLOW = responds(ms=2500)
+GAVE_UP = Logged(0, flags="DC", details="downstream_remote_disconnect")
+TIMED_OUT = Logged(504, 15_000, "UT", "response_timeout")
+ABANDONED = Call(GAVE_UP, GAVE_UP)
+UNROUTED = Call(Logged(404, flags="NR", details="route_not_found"), None, is_routed=False)
+EXPIRED_TOKEN = responds(401, details="jwt_authn_access_denied{Jwt_is_expired}")
+NOT_CONNECTED = Call(Logged(503, flags="UF", details="connection_timeout"), None)
+DOWN = responds(503, flags="UF", details=REFUSED)
+
+
+def always(call: Call) -> Behavior:
+    return lambda caller, server: call
+
+
+def only_at(call: Call, *names: str) -> Behavior:
+    return lambda caller, server: call if caller in names or server in names else OK
+
+
+USERS = 5.0
+NOISE = [
+    (0.15, always(call))
+    for call in (UNROUTED, EXPIRED_TOKEN, ABANDONED, responds(404), responds(302), responds(ms=20_000))
+]
+
+
+def brief(site: Site) -> list[str]:
+    return sorted(" ".join((found.severity, found.code, *found.instances)) for found in site.problems())
+
+
+def after_fault(site: Site, fault: Behavior) -> list[str]:
+    site.run(120, (USERS, always(OK)), *NOISE)
+    site.run(45, (USERS, fault), *NOISE)
+    return brief(site)
+
+
+FAULTS = {
+    "404 at one": (only_at(responds(404), "shop-2"), "error client-errors shop-2"),
+    "404 at two": (only_at(responds(404), "shop-1", "shop-3"), "error client-errors shop-1 shop-3"),
+    "429": (always(responds(429)), "error client-errors"),
+    "redirects": (always(responds(302)), "error endless-redirects"),
+    "redirects at one": (only_at(responds(302), "shop-1"), "error endless-redirects shop-1"),
+    "gateway redirects": (always(Call(Logged(302), None, is_routed=False)), "error endless-redirects"),
+    "one is slow": (only_at(SLOW, "shop-2"), "warning slow-application shop-2"),
+    "all are slow": (always(SLOW), f"warning slow-application {' '.join(SERVERS)}"),
+    "slow network": (always(Call(SLOW.at_caller)), "warning slow-network"),
+    "one hangs": (only_at(Call(TIMED_OUT, GAVE_UP), "shop-2"), "error slow-application shop-2"),
+    "one hangs until clients leave": (only_at(ABANDONED, "shop-2"), "error slow-application shop-2"),
+    "firewall": (only_at(Call(TIMED_OUT, None), "shop-2"), "error instance-unreachable shop-2"),
+    "firewall until clients leave": (
+        only_at(Call(GAVE_UP, None), "shop-2"),
+        "error instance-unreachable shop-2",
+    ),
+    "firewall at a caller": (only_at(NOT_CONNECTED, "web-2"), "error caller-isolated web-2"),
+    "all tokens": (always(EXPIRED_TOKEN), "error tokens-refused"),
+    "no route": (always(UNROUTED), "error no-route"),
+    "denied": (always(responds(403, details=DENIED)), "error permission-denied"),
+}
+
+
+@pytest.mark.parametrize("name", FAULTS)
+def test_a_fault_is_named_until_it_is_repaired(name: str) -> None:
+    fault, expected = FAULTS[name]
+    site = Site(1)
+    assert after_fault(site, fault) == [expected]
+    site.run(45, (USERS, always(OK)), *NOISE)
+    assert brief(site) == []
+
+
+@pytest.mark.parametrize("rate", [0.2, 0.02])
+@pytest.mark.parametrize("name", ["429", "redirects", "all tokens", "denied", "404 at one", "one is slow"])
+def test_a_fault_is_named_with_few_calls(name: str, rate: float) -> None:
+    fault, expected = FAULTS[name]
+    site = Site(1)
+    site.run(int(20 / rate), (rate, always(OK)))
+    site.run(int(25 / rate), (rate, fault))
+    assert brief(site) == [expected]
+
+
+@pytest.mark.parametrize(
+    "burst", [UNROUTED, EXPIRED_TOKEN, responds(404), responds(302), responds(ms=20_000)]
+)
+def test_noise_is_no_problem_even_if_it_outnumbers_the_users(burst: Call) -> None:
+    site = Site(1)
+    site.run(60, (USERS, always(OK)), *NOISE)
+    for users, others in ((USERS, 2 * USERS), (USERS, 0.01), (USERS / 10, 0.01)):
+        for _ in range(12):
+            site.run(5, (users, always(OK)), (others, always(burst)), *NOISE)
+            assert brief(site) == []
+
+
+def test_not_modified_is_a_success() -> None:
+    assert after_fault(Site(1), always(responds(304))) == []
+
+
+def test_a_retry_that_fails_does_not_hide_the_first_fault() -> None:
+    calls = {"shop-1": NOT_CONNECTED._replace(is_retried=True), "shop-2": DOWN._replace(is_retried=True)}
+    assert after_fault(Site(1), lambda caller, server: calls.get(server, responds(500))) == [
+        "error application-errors shop-3",
+        "error application-unreachable shop-2",
+        "error instance-unreachable shop-1",
+    ]
+
+
+def test_a_failing_instance_does_not_hide_a_slow_one() -> None:
+    calls = {"shop-1": responds(500), "shop-2": SLOW}
+    assert after_fault(Site(1), lambda caller, server: calls.get(server, OK)) == [
+        "error application-errors shop-1",
+        "warning slow-application shop-2",
+    ]
+
+
+def test_a_version_that_has_never_worked_is_named() -> None:
+    site = Site(1)
+    site.run(45, (USERS, only_at(responds(404), "shop-3")))
+    (problem,) = site.problems()
+    assert problem.detail == "only version v2 is affected"
+
+
+def test_a_frozen_proxy_is_no_slow_application() -> None:
+    site = Site(1)
+    site.run(60, (USERS, always(OK)))
+    site.frozen.add("shop-2")
+    site.run(25, (USERS, only_at(Call(TIMED_OUT, None), "shop-2")))
+    (problem,) = site.problems()
+    assert problem.instances == ("shop-2",)
+    assert "frozen" in problem.remedy
+
+
+@pytest.mark.parametrize(
+    ("fault", "code"),
+    [
+        ({"delay": {"value": "2500ms", "percentage": 100}}, "fault-injected"),
+        ({"delay": {"value": "10ms", "percentage": 100}}, "slow-application"),
+        ({"delay": {"value": "2500ms", "percentage": "0.5"}}, "slow-application"),
+        ({"abort": {"httpStatus": 500, "percentage": 1}}, "slow-application"),
+    ],
+)
+def test_fault_injection_is_only_blamed_for_the_delay_that_it_causes(fault: object, code: str) -> None:
+    site = Site(1, policy("MeshFaultInjection", "chaos", rules=[{"default": {"http": [fault]}}]))
+    after_fault(site, always(SLOW))
+    assert [problem.code for problem in site.problems()] == [code]
