@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
 import resource
 import shutil
 import sys
@@ -16,7 +15,6 @@ from pathlib import Path
 
 from chaos.guarantees import Violation
 from chaos.harness import kit
-from chaos.harness.isolation import isolated
 from chaos.trials import at_start, conduct
 from raftmesh.demo.launcher import THIS_BUILD
 from tests.generated_outages import broken_builds, noise, site
@@ -141,10 +139,7 @@ def main(arguments: Sequence[str]) -> int:
     if options.noise and not shutil.which("prometheus"):
         print("--noise needs the program prometheus", file=sys.stderr)
         return 2
-    command = isolated(
-        [sys.executable, "-m", "tests.generated_outages", "--inside", *arguments], all_users=True
-    )
-    os.execvp(command[0], command)
+    return site.run_isolated([sys.executable, "-m", "tests.generated_outages", "--inside", *arguments])
 
 
 if __name__ == "__main__":

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import subprocess
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
@@ -14,7 +15,7 @@ import msgspec
 
 from chaos import builders
 from chaos.harness.clusters import START_S, Cluster
-from chaos.harness.isolation import use_absent_resolver
+from chaos.harness.isolation import isolated, use_absent_resolver
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MESH, MeshHarness, permission
 from chaos.processes.namespaces import Network
@@ -93,6 +94,22 @@ async def until_exists(cluster: Cluster, path: str) -> None:
     await until(f"{cluster.name} has {path}", exists, START_S, 0.5)
 
 
+def run_isolated(command: Sequence[str]) -> int:
+    """Run a command that uses `running` in its own namespaces and session, and return its exit status."""
+    with subprocess.Popen(isolated(command, all_users=True), start_new_session=True) as process:
+        try:
+            _prioritize_session(process.pid)
+            return process.wait()
+        finally:
+            process.kill()
+
+
+def _prioritize_session(leader_pid: int) -> None:
+    """Raise a session's share of the CPU. With Linux's autogroups, `nice` only counts within a session."""
+    with contextlib.suppress(OSError):
+        Path(f"/proc/{leader_pid}/autogroup").write_text(str(-_PRIORITY))
+
+
 @contextlib.asynccontextmanager
 async def running(
     directory: Path,
@@ -101,7 +118,7 @@ async def running(
     environ: Mapping[str, str] | None = None,
     build: Sequence[str] = THIS_BUILD,
 ) -> AsyncIterator[Site]:
-    """Run a site in the block. The process must be root, inside `chaos.harness.isolation.isolated`."""
+    """Run a site in the block. The process must be root, inside `run_isolated`."""
     directory.chmod(0o755)  # redirected proxies do not run as root
     # This process runs all clients and applications. It and the shared control planes take precedence over the proxies,
     # because a busy machine would otherwise give each of them no more CPU than one proxy of a hundred.
@@ -117,6 +134,8 @@ async def running(
                 home = await harness.zone("home", await harness.cluster("global", 1, {"mode": "global"}))
             else:
                 home = await harness.cluster("home", 1)
+            for cluster in (home, home.issuer):
+                _prioritize_session(cluster.replicas[0].process.pid)
             harness.build = lowered
             site = Site(harness, home, await harness.machine(Machine, "internet"))
             await site.add_mesh(MESH)

@@ -18,7 +18,7 @@ from tests.generated_outages.scene import BASELINE_S, Scene, fault
 from tests.support.policies.tokens import Issuer
 from tests.support.protocols.protocol import Protocol
 
-_LIFETIME_S = BASELINE_S + 45  # includes the start of the gateway
+_LIFETIME_S = BASELINE_S + 60  # includes the start of the gateway
 
 
 async def _expire_at_gateway(scene: Scene, **lifetimes_s: float) -> list[Expected]:
