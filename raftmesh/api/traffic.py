@@ -97,6 +97,7 @@ class Flow(Rates, frozen=True, kw_only=True):
     Attributes:
         versions: The rates by the `version` of the responding instance.
         active: The number of open requests or connections; None for a past time.
+        empty_rate: The rate of connections that carried nothing. For HTTP, they are not part of `rate`.
     """
 
     mesh: str
@@ -109,6 +110,7 @@ class Flow(Rates, frozen=True, kw_only=True):
     versions: dict[str, Rates]
     active: int | None
     series: RateSeries | None = None
+    empty_rate: float = 0.0
 
 
 class RequestedDestination(Model, frozen=True):
@@ -176,6 +178,7 @@ class Traffic(Model, frozen=True):
     Attributes:
         window_seconds: The period of the means; 0 for the latest reports.
         proxies: The number of proxies that report.
+        handshakes: The connections that gateways receive at their TLS ports.
         silent: Connected proxies that do not report.
         unknown_zones: None unless Global responds.
     """
@@ -192,6 +195,7 @@ class Traffic(Model, frozen=True):
     silent_total: int
     incomplete: tuple[ReportingGap, ...]
     incomplete_total: int
+    handshakes: tuple[InboundTraffic, ...] = ()
     series: SeriesRange | None = None
     unknown_zones: tuple[UnknownZone, ...] | None = None
 

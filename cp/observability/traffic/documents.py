@@ -15,6 +15,7 @@ from cp.observability.traffic.edges import (
     TimeSeries,
     Values,
     edge_document,
+    is_gateway_listener,
     timestamp,
 )
 from cp.observability.traffic.failures import Failure, describe, grpc_name
@@ -35,7 +36,9 @@ def by_importance(summary: Summary) -> list[Edge]:
 
 def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
     """The rates of all edges and inbounds. at: the past time of the rates, at which open requests are unknown."""
-    edges, inbounds, hops = [], [], []
+    edges, hops = [], []
+    inbounds: list[Json] = []
+    handshakes: list[Json] = []
     for edge in by_importance(summary):
         target, values = edge[1], summary.edges[edge]
         if at is not None and values.first_seen > at:
@@ -43,6 +46,7 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
         numbers = (
             _numbers(values)
             | _times(values)
+            | {"emptyRate": round(values.empty_rate, 4)}
             | _parts(values, "versions")
             | {"active": round(values.active) if at is None else None}
         )
@@ -50,7 +54,8 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
             numbers["series"] = _series_document(summary.series[edge], values.first_seen, summary.now)
         if target.kind == INBOUND:
             where = {"mesh": target.mesh, "service": target.name, "zone": zone, "port": target.port}
-            inbounds.append(
+            listed = handshakes if is_gateway_listener(*edge) else inbounds
+            listed.append(
                 where | {"protocol": target.protocol} | numbers | _parts(values, "instances", "callers")
             )
         elif edge[0].kind in ZONE_PROXIES:
@@ -68,6 +73,7 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
         "warnings": summary.warnings,
         "edges": edges,
         "inbounds": inbounds,
+        "handshakes": handshakes,
         "zoneProxies": hops,
     }
 

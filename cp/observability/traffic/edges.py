@@ -69,6 +69,11 @@ class Target(NamedTuple):
 Edge = tuple[Source, Target]
 
 
+def is_gateway_listener(source: Source, target: Target) -> bool:
+    """Return whether an edge counts the TLS connections of a gateway's clients. A gateway has no other inbounds."""
+    return target.kind == INBOUND and source.kind == "Gateway"
+
+
 Shares = list[tuple[Failure, float]]
 """Failures, each with its rate per second."""
 
@@ -112,6 +117,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         histories: Input of `merge_histories`: what each worker remembers of the edge.
         baseline: The usual calls, without shares by version, instance or caller; None if they are unknown.
         episodes: The open and the recent episodes. Like `baseline`, only in a Summary `with_history`.
+        empty_rate: Connections that carried nothing. Of an HTTP edge, they are not part of `rate`.
     """
 
     first_seen: float
@@ -144,6 +150,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     histories: list[History] = []
     baseline: Values | None = None
     episodes: list[Episode] = []
+    empty_rate: float = 0.0
 
     def add(self, other: Values) -> None:
         """Add what another worker knows, or another edge. The baseline stays that of `self`."""
@@ -152,6 +159,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         self.rate += other.rate
         self.error_rate += other.error_rate
         self.retried_rate += other.retried_rate
+        self.empty_rate += other.empty_rate
         self.latency_us += other.latency_us
         self.timed += other.timed
         self.active += other.active
@@ -243,6 +251,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         self.rate *= factor
         self.error_rate *= factor
         self.retried_rate *= factor
+        self.empty_rate *= factor
         self.latency_us *= factor
         self.timed *= factor
         self.statuses = {name: rate * factor for name, rate in self.statuses.items()}

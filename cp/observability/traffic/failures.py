@@ -35,9 +35,14 @@ class Reason(StrEnum):
     SERVER_WITHOUT_TLS = "server-without-tls"
     TLS_FAILED = "tls-failed"
     NO_LISTENER = "no-listener"
+    # Between a gateway and its clients.
+    CERTIFICATE_REFUSED = "certificate-refused"
+    UNKNOWN_SERVER_NAME = "unknown-server-name"
+    HANDSHAKE_FAILED = "handshake-failed"
     # A policy.
     DENIED = "denied"
     TOKEN_REJECTED = "token-rejected"
+    UNKNOWN_SIGNING_KEY = "unknown-signing-key"
     TOKEN_DENIED = "token-denied"
     KEYS_UNAVAILABLE = "keys-unavailable"
     OPA_DENIED = "opa-denied"
@@ -58,6 +63,7 @@ class Reason(StrEnum):
 
 CALLER, DESTINATION, ZONE_PROXY = "caller", "destination", "zone-proxy"
 REDIRECTS = frozenset({301, 302, 303, 307, 308})  # 304 is a success
+GATEWAY_HANDSHAKES = (Reason.CERTIFICATE_REFUSED, Reason.UNKNOWN_SERVER_NAME, Reason.HANDSHAKE_FAILED)
 TIMEOUTS = (Reason.TIMEOUT, Reason.STREAM_IDLE, Reason.STREAM_TOO_LONG)
 
 
@@ -121,8 +127,12 @@ _WORDING: dict[str, str] = {
     Reason.SERVER_WITHOUT_TLS: "the server{at} does not speak TLS",
     Reason.TLS_FAILED: "the TLS handshake{at} failed",
     Reason.NO_LISTENER: "the receiving proxy has no listener for this connection",
+    Reason.CERTIFICATE_REFUSED: "the client refused the gateway's certificate",
+    Reason.UNKNOWN_SERVER_NAME: "the client asked for a host name (SNI) that no listener has",
+    Reason.HANDSHAKE_FAILED: "the client sent no TLS or no host name (SNI), or has no version or cipher in common",
     Reason.DENIED: "denied, because no permission allows the caller{peer}",
     Reason.TOKEN_REJECTED: "the token of the end user is missing, expired or not trusted",
+    Reason.UNKNOWN_SIGNING_KEY: "the token is signed with a key that is not in its issuer's key set",
     Reason.TOKEN_DENIED: "no entry of `allow` matches the request, or the port does not have HTTP",
     Reason.KEYS_UNAVAILABLE: "the proxy could not fetch the keys of the token's issuer",
     Reason.OPA_DENIED: "denied by OPA",

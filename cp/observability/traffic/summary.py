@@ -25,6 +25,7 @@ from cp.observability.traffic.edges import (
     TimeSeries,
     Values,
     decode_part,
+    is_gateway_listener,
     timestamp,
     union,
 )
@@ -125,7 +126,11 @@ class Summary:
 
     def inbounds(self) -> Iterator[tuple[Edge, Values]]:
         """Yield what the proxies of each service received, sorted. The source is the service itself."""
-        return self._edges(lambda _, target: target.kind == INBOUND)
+        return self._edges(lambda source, target: target.kind == INBOUND and source.kind != "Gateway")
+
+    def handshakes(self) -> Iterator[tuple[Edge, Values]]:
+        """Yield the connections that each gateway received at each TLS port, sorted."""
+        return self._edges(is_gateway_listener)
 
     def hops(self) -> Iterator[tuple[Edge, Values]]:
         """Yield what zone proxies passed on, sorted. The callers count these calls, too."""

@@ -53,7 +53,7 @@ from mesh.records.loading import DELTA_FEATURE, loading_of
 from mesh.resource import PROXYLESS, Resource, is_proxyless
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
-from xds.model.inputs.client import LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
+from xds.model.inputs.client import CLIENT_STATS_FEATURE, LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
 from xds.server.addresses import plain_address
 
 PORT_MAX = 65535
@@ -63,7 +63,7 @@ HTTP_STATUS = {"UNAUTHENTICATED": 401, "NOT_FOUND": 404, "UNAVAILABLE": 503}
 # Runners of older releases expect a port.
 ADMIN_SOCKET_SINCE = (2, 14)
 # By version of Envoy. An older one does not start with the sink in its bootstrap.
-_COUNTING_SINCE = {STATS_FEATURE: (1, 38), SCOPED_STATS_FEATURE: (1, 39)}
+_COUNTING_SINCE = {STATS_FEATURE: (1, 38), CLIENT_STATS_FEATURE: (1, 38), SCOPED_STATS_FEATURE: (1, 39)}
 # Before, the loggers that count traffic have no scope of their own, and the matcher of a listener would apply to them.
 _LEAN_SINCE = _COUNTING_SINCE[SCOPED_STATS_FEATURE]
 # HTTP needs the filter that runs a list of other filters, and Lua VMs that listeners share.

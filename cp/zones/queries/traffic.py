@@ -35,7 +35,7 @@ from mesh.view import View
 ZONE_TRAFFIC = queries.Query("traffic", Query, bytes)
 # Both ends report at different times. So a difference between them only counts beyond this share.
 _NOISE = 0.25
-_LISTS = ("edges", "inbounds", "zoneProxies")
+_LISTS = ("edges", "inbounds", "handshakes", "zoneProxies")
 
 
 async def respond_to_global(traffic: Traffic, query: Query) -> bytes:

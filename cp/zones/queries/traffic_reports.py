@@ -43,7 +43,7 @@ _ITEMS_MAX = 200_000
 _ROW_BYTES_MAX, _ROWS_BYTES_MAX, _REPORT_BYTES_MAX = 256 << 10, 12 << 20, 24 << 20
 _WARNINGS_MAX, _TEXT_CHARS_MAX = 10, 300
 _NUMBER_MAX = 1e12
-_RATES = ("rate", "error_rate", "retried_rate", "latency_us", "timed", "active", "duration_s")
+_RATES = ("rate", "error_rate", "retried_rate", "empty_rate", "latency_us", "timed", "active", "duration_s")
 _TIMES = (
     "first_seen",
     "last_seen",

@@ -13,7 +13,7 @@ import click
 
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.formats.durations import format_latency, format_s
-from raftmesh.api.traffic import GET_TRAFFIC, Traffic, TrafficEdge
+from raftmesh.api.traffic import GET_TRAFFIC, Flow, InboundTraffic, Traffic, TrafficEdge
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor.problems import headline
@@ -31,7 +31,7 @@ PROBLEMS_SHOWN_MAX = 5
 STATUS_CLASSES = ("1XX", "2XX", "3XX", "4XX", "5XX")
 COLUMNS = (
     *("MESH", "SOURCE", "FROM", "DESTINATION", "ZONE"),
-    *("RATE", "ERRORS", *STATUS_CLASSES, "GRPC", "P50", "P99", "OPEN", "SEEN"),
+    *("RATE", "ERRORS", "EMPTY", *STATUS_CLASSES, "GRPC", "P50", "P99", "OPEN", "SEEN"),
 )
 _OWN_SCREEN, _FORMER_SCREEN, _CLEAR = "\033[?1049h", "\033[?1049l", "\033[H\033[J"
 
@@ -107,33 +107,51 @@ def lines_of(traffic: Traffic, problems: Sequence[Diagnostic] = ()) -> list[str]
     ]
     if len(problems) > PROBLEMS_SHOWN_MAX:
         lines.append(f"`raftmesh doctor` lists {len(problems) - PROBLEMS_SHOWN_MAX} more.")
-    if not edges:
+    if not edges and not traffic.handshakes:
         return [*lines, "No calls were reported in the last hour."]
     needed = {
-        "MESH": len({each.mesh for each in edges}) > 1,
+        "MESH": len({each.mesh for each in (*edges, *traffic.handshakes)}) > 1,
         "FROM": traffic.unknown_zones is not None
         or any(each.seen_by for each in edges),  # callers of several zones
         "ZONE": any(each.destination.zone != each.source.zone for each in edges),
     }
     now = datetime.fromisoformat(traffic.time)
-    rows = [_cells(each, now) for each in edges]
-    for name in (*STATUS_CLASSES, "GRPC", "P50", "P99"):
+    rows = [_ends_of_handshakes(port) | _cells(port, now) for port in traffic.handshakes]
+    rows += [_ends(edge) | _cells(edge, now) for edge in edges]
+    for name in ("EMPTY", *STATUS_CLASSES, "GRPC", "P50", "P99"):
         needed[name] = any(row[name] != "-" for row in rows)
     columns = [name for name in COLUMNS if needed.get(name, True)]
     return lines + table(columns, ([row[name] for name in columns] for row in rows)).splitlines()
 
 
-def _cells(edge: TrafficEdge, now: datetime) -> dict[str, str]:
-    to, rate, is_http = edge.destination, edge.rate, edge.protocol == "http"
-    errors = f"{edge.error_rate / rate:.1%}" if rate else "-"
+def _ends(edge: TrafficEdge) -> dict[str, str]:
+    to = edge.destination
     return {
-        "MESH": edge.mesh,
         "SOURCE": edge.source.name,
         "FROM": edge.source.zone or "other",
         "DESTINATION": ".".join(filter(None, (to.name, to.namespace))) + (f":{to.port}" if to.port else ""),
         "ZONE": to.zone,
+    }
+
+
+def _ends_of_handshakes(port: InboundTraffic) -> dict[str, str]:
+    return {
+        "SOURCE": "(TLS clients)",
+        "FROM": "-",
+        "DESTINATION": f"{port.service}:{port.port}",
+        "ZONE": port.zone,
+    }
+
+
+def _cells(edge: Flow, now: datetime) -> dict[str, str]:
+    rate = edge.rate
+    is_http = edge.protocol == "http"
+    errors = f"{edge.error_rate / rate:.1%}" if rate else "-"
+    return {
+        "MESH": edge.mesh,
         "RATE": f"{rate:.{2 if 0 < rate < 1 else 1}f} {'req' if is_http else 'conn'}/s",
         "ERRORS": errors + (f" for {age(edge.errors_since, now)}" if edge.errors_since else ""),
+        "EMPTY": f"{edge.empty_rate:.2f} conn/s" if edge.empty_rate else "-",
         **{name: _share(edge.statuses.get(name.lower(), 0.0), rate) for name in STATUS_CLASSES},
         "GRPC": _commonest_grpc_error(edge),
         "P50": _milliseconds(edge.p50_ms),
@@ -149,7 +167,7 @@ def _share(part: float, whole: float) -> str:
     return "<1%" if part < whole / 100 else f"{part / whole:.0%}"
 
 
-def _commonest_grpc_error(edge: TrafficEdge) -> str:
+def _commonest_grpc_error(edge: Flow) -> str:
     """gRPC responds with the HTTP status 200 even if a call fails, so the status classes say little about it."""
     errors = [(rate, name) for name, rate in edge.grpc_statuses.items() if rate and name != "OK"]
     if not errors:

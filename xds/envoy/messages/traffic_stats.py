@@ -2,7 +2,8 @@
 
 Each statistic has one tag, whose value is the fields of a format below, joined by ";". Envoy appends it to the name, so
 the control plane finds all that it knows about a series by one look-up (cp/observability/traffic/counting/series.py).
-No field comes from a path or header. **Any change here drains the connections of every proxy.**
+No field comes from a path or header. **Any change here drains the connections of every proxy,** unless it depends
+on a new flag of `Counting`, which a proxy gets only when it starts.
 """
 
 from __future__ import annotations
@@ -38,6 +39,8 @@ _UPSTREAM_FAILURE = "%UPSTREAM_TRANSPORT_FAILURE_REASON%"
 _DOWNSTREAM_FAILURE = "%DOWNSTREAM_TRANSPORT_FAILURE_REASON%"
 # The caller has sent something, or has waited, and has received nothing. A probe of the port does neither.
 _UNANSWERED = "%CEL(response.size == 0 && (request.size > 0 || request.duration > duration('0.5s')))%"
+# In a listener's log, these are the sizes of the connection's payload, without TLS.
+_EMPTY = "request.size == 0 && response.size == 0"
 _GRPC_FAILURES = ("DEADLINE_EXCEEDED", "UNIMPLEMENTED", "INTERNAL", "UNAVAILABLE", "DATA_LOSS")
 # Eviction leaves the series of at most five reports. So Envoy, which does not count what it drops, only reaches its cap
 # after a report that the control plane has counted as capped.
@@ -67,6 +70,18 @@ def count_traffic(
         _append(listener, "access_log", _of_connections(counting, side, name))
     if side != OUTBOUND:
         _append(listener, "access_log", _of_rejections(counting, side, name))
+    if managers and name and side in (OUTBOUND, INBOUND) and Counting.CLIENTS in counting:
+        _append(listener, "access_log", _of_empty_connections(counting, side, name))
+
+
+def count_handshakes(listener: Draft, counting: Counting, port: int) -> None:
+    """Add `tls` to a gateway's listener if it terminates TLS: the connections of its clients, when they close."""
+    terminates_tls = any("transport_socket" in chain for chain in listener["filter_chains"])
+    if terminates_tls and Counting.CLIENTS in counting:
+        # Anybody can connect, so neither the client's address nor its server name may be in a series.
+        has_name = "%CEL(connection.requested_server_name != '')%"
+        fields = f"{port};%DOWNSTREAM_TLS_VERSION%;{has_name};%CEL({_EMPTY})%;%RESPONSE_FLAGS%;{_DOWNSTREAM_FAILURE}"
+        _append(listener, "access_log", (_logger(counting, {"counters": [_counter("tls", fields)]}),))
 
 
 def _append(draft: Draft, field: str, loggers: tuple[Any, ...]) -> None:
@@ -138,19 +153,25 @@ def _of_rejections(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
         else "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"
     )
     denied = "" if side == PASSTHROUGH else _DOWNSTREAM_FAILURE
-    expression = {"expression": "connection.transport_failure_reason != ''"}
     rejected = _any(
         {"response_flag_filter": {"flags": ["NR"]}},
-        {"extension_filter": named_extension("envoy.access_loggers.extension_filters.cel", _CEL, expression)},
+        _where("connection.transport_failure_reason != ''"),
     )
     fields = f"{side};{name};;;{address};{_OF_CONNECTION};{denied}"
     return (_logger(counting, {"counters": [_counter("reject", fields)]}, rejected, "failures"),)
 
 
+@lru_cache(maxsize=64)
+def _of_empty_connections(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
+    """`empty`: connections to an HTTP port whose client waited, and sent nothing. A port probe does not wait."""
+    waited = _where(f"{_EMPTY} && request.duration > duration('0.5s')")
+    return (_logger(counting, {"counters": [_counter("empty", f"{side};{name}")]}, waited),)
+
+
 def _logger(counting: Counting, stats: Draft, only: Draft | None = None, scope: str = "calls") -> Any:
     """An AccessLog. Series with addresses have a scope of their own, so that they cannot displace the others."""
     place: Draft = {"stat_prefix": STAT_SCOPE}
-    if counting == Counting.SCOPED:
+    if Counting.SCOPED in counting:
         limits = dict.fromkeys(("max_counters", "max_histograms"), wrap_value(_SERIES_MAX))
         shared = {"prefix": STAT_SCOPE, "sharing_name": f"{STAT_SCOPE}.{scope}", "enable_eviction": True}
         place = {"stats_scope": shared | limits}
@@ -173,6 +194,11 @@ def _stat(name: str, fields: str) -> Draft:
 def _status(operator: str, status: int) -> Draft:
     value = {"default_value": status, "runtime_key": f"{STAT_SCOPE}.{status}"}
     return {"status_code_filter": {"comparison": {"op": operator, "value": value}}}
+
+
+def _where(expression: str) -> Draft:
+    config = {"expression": expression}
+    return {"extension_filter": named_extension("envoy.access_loggers.extension_filters.cel", _CEL, config)}
 
 
 def _any(*filters: Draft) -> Draft:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 from dataclasses import dataclass
-from enum import IntEnum
+from enum import IntEnum, IntFlag
 from typing import NamedTuple
 
 from mesh.proxies.types import PROBE_FEATURE
@@ -15,15 +15,23 @@ from xds.demand_requests import OnDemandRequest
 SOCKET_STEM_CHARS_MAX = 98
 READINESS_SOCKET = "kuma-readiness-reporter.sock"
 STATS_FEATURE, SCOPED_STATS_FEATURE = "feature-traffic-stats", "feature-traffic-stats-scopes"
+CLIENT_STATS_FEATURE = "feature-traffic-stats-clients"
 LEAN_FEATURE = "feature-lean-stats"
 
 
-class Counting(IntEnum):
-    """How a proxy counts its traffic (ADR 94). PLAIN: as Envoy 1.38 can. SCOPED: also with limits, since 1.39."""
+class Counting(IntFlag):
+    """How a proxy counts its traffic (ADR 94).
+
+    Attributes:
+        PLAIN: As Envoy 1.38 can.
+        SCOPED: With limits, since Envoy 1.39.
+        CLIENTS: In addition to either, TLS handshakes at gateways and connections without a request (ADR 211).
+    """
 
     NONE = 0
     PLAIN = 1
     SCOPED = 2
+    CLIENTS = 4
 
 
 class Stage(IntEnum):
@@ -178,7 +186,8 @@ class Client:
         """How its listeners count traffic. Only a bootstrap with the sink for these statistics has the features."""
         if STATS_FEATURE not in self.features:
             return Counting.NONE
-        return Counting.SCOPED if SCOPED_STATS_FEATURE in self.features else Counting.PLAIN
+        counting = Counting.SCOPED if SCOPED_STATS_FEATURE in self.features else Counting.PLAIN
+        return counting | Counting.CLIENTS if CLIENT_STATS_FEATURE in self.features else counting
 
     @property
     def lean_stats(self) -> bool:

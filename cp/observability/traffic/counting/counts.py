@@ -57,7 +57,7 @@ class Series:
         outcome = key.outcome
         self.failing = outcome.shares if outcome.shares in (FAILURES, ATTEMPTS) else ""
         is_unanswered = outcome.failure is not None and outcome.failure.reason == Reason.CANCELLED
-        self.notable = 1 if outcome.retried or is_unanswered else _SLOW
+        self.notable = 1 if outcome.retried or is_unanswered or outcome.is_empty else _SLOW
         self.total = None
         self.usual = None
         self.signal = None

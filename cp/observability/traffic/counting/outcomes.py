@@ -5,7 +5,14 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from cp.observability.traffic.failures import REDIRECTS, Failure, Reason, grpc_name
+from cp.observability.traffic.failures import (
+    DESTINATION,
+    GATEWAY_HANDSHAKES,
+    REDIRECTS,
+    Failure,
+    Reason,
+    grpc_name,
+)
 from cp.observability.traffic.history.episodes import RETRIED, Signal
 from xds.envoy.policies import revocation
 
@@ -25,6 +32,8 @@ _OF_CLIENTS = (
     Reason.CALLER_WITHOUT_MTLS,
     Reason.TLS_FAILED,
     Reason.TOKEN_REJECTED,
+    Reason.UNKNOWN_SIGNING_KEY,
+    *GATEWAY_HANDSHAKES,
     Reason.RATE_LIMITED,
 )
 
@@ -68,6 +77,13 @@ _AS_SERVER = (
     ("alert_unknown_ca", Reason.SERVER_NOT_TRUSTED),
     ("ssl_routines", Reason.TLS_FAILED),
 )
+_OF_TOKENS = (
+    ("jwks_remote_fetch", Reason.KEYS_UNAVAILABLE),
+    ("key_to_match_kid_or_alg", Reason.UNKNOWN_SIGNING_KEY),
+    ("jwt_verification_fails", Reason.UNKNOWN_SIGNING_KEY),
+)
+# With TLS 1.3, OpenSSL sends its alert about a certificate unencrypted, which BoringSSL takes for a bad record.
+_REFUSED_CERTIFICATE = re.compile(r"alert_\w*(certificate|unknown_ca)|bad_record_mac")
 _OF_APPLICATION = {
     Reason.CONNECTION_REFUSED: Reason.APPLICATION_REFUSED,
     Reason.CONNECTION_FAILED: Reason.APPLICATION_UNREACHABLE,
@@ -85,6 +101,7 @@ class Outcome(NamedTuple):
         grpc: The name of the gRPC status.
         shares: The list of Values to which `failure` belongs.
         retried: The failed attempts before its success.
+        is_empty: Whether it is a connection on which no byte was sent.
     """
 
     counts: bool = True
@@ -93,11 +110,12 @@ class Outcome(NamedTuple):
     failure: Failure | None = None
     shares: str = ""
     retried: int = 0
+    is_empty: bool = False
 
     def without_facts(self) -> Outcome:
         """Return it with only the reason of its failure, and at most one retry."""
         failure = self.failure and Failure(self.failure.reason, seen_by=self.failure.seen_by)
-        return Outcome(self.counts, self.status, self.grpc, failure, self.shares, min(self.retried, 1))
+        return self._replace(failure=failure, retried=min(self.retried, 1))
 
     def without_places(self) -> Outcome:
         """Return it without the instance and the addresses of its failure, which a deployment changes."""
@@ -198,6 +216,27 @@ def of_handshake(logged: Logged, details: str) -> Reason | None:
     return next((reason for text, reason in _AS_SERVER if text in details), None)
 
 
+def of_gateway_client(version: str, has_name: str, is_empty: str, flags: str, error: str) -> Outcome | None:
+    """Return the outcome of a connection to a gateway's TLS port, from the fields of `tls`; None for a port probe."""
+    if is_empty != "true":
+        return Outcome()
+    error = error.replace(" ", "_").lower()
+    if flags == "NR" and has_name == "true":
+        reason = Reason.UNKNOWN_SERVER_NAME
+    elif _REFUSED_CERTIFICATE.search(error):
+        reason = Reason.CERTIFICATE_REFUSED
+    elif flags == "NR" or "ssl_routines" in error:
+        reason = Reason.HANDSHAKE_FAILED
+    elif not version.startswith("TLS"):
+        return None
+    elif flags not in ("", "-"):
+        return Outcome()  # the backend of a TCP proxy has failed, which its own edge counts
+    else:
+        # Many clients refuse a certificate without an alert, which looks like a browser's unused connection.
+        return Outcome(failure=Failure(Reason.CANCELLED.value), shares=SUSPECTS, is_empty=True)
+    return Outcome(failure=Failure(reason.value, seen_by=DESTINATION), shares=FAILURES)
+
+
 def _of_proxy(logged: Logged) -> Reason | None:
     """The reason if this proxy responded by itself, or ended the call."""
     details = logged.details
@@ -206,7 +245,7 @@ def _of_proxy(logged: Logged) -> Reason | None:
     if "rbac_access_denied" in details:
         return Reason.TOKEN_DENIED if "matched_policy[meshjwt]" in details else Reason.DENIED
     if details.startswith("jwt_authn_access_denied"):
-        return Reason.KEYS_UNAVAILABLE if "jwks_remote_fetch" in details else Reason.TOKEN_REJECTED
+        return next((reason for text, reason in _OF_TOKENS if text in details), Reason.TOKEN_REJECTED)
     if details in ("ext_authz_denied", "ext_authz_error"):
         return Reason.OPA_DENIED if details == "ext_authz_denied" else Reason.OPA_FAILED
     if details == "direct_response" and logged.status >= 400:

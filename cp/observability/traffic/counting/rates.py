@@ -28,6 +28,8 @@ def add_rates(by_row: dict[int, Values], sums: Sums, factor: float) -> None:
         for values in wanted:
             if outcome.counts:
                 _count(values, outcome, rate)
+            if outcome.is_empty:
+                values.empty_rate += rate
             if outcome.failure is not None:
                 shares = getattr(values, outcome.shares)
                 shares.append((outcome.failure, rate))
@@ -51,6 +53,8 @@ def rates_of(counts: Mapping[Outcome, int], duration_s: float) -> Values:
         rate = (count & LANE) / duration_s
         if outcome.counts:
             _count(values, outcome, rate)
+        if outcome.is_empty:
+            values.empty_rate += rate
         if outcome.failure is not None:
             getattr(values, outcome.shares).append((outcome.failure, rate))
     _set_latencies(values, sum(counts.values()), 1 / duration_s)

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from cp.observability.traffic.counting import outcomes
 from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES, Logged, Outcome
-from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Source, Target
+from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Source, Target
 from cp.observability.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, Reason
 from cp.observability.traffic.names import inbound_at, version_of
 from mesh.resource import Resource
@@ -23,6 +23,7 @@ from xds.types import STAT_SCOPE
 
 _NAME = re.compile(rf"{STAT_SCOPE}\.(\w+)\.k\.(.*)", re.DOTALL)
 _FIELDS = 6
+_PORT = re.compile(r"\d{1,5}", re.ASCII)
 _HOLDING_CHAINS = (demand_requests.RANGE, demand_requests.LISTED)
 _ADDRESS = re.compile(r"[\w.-]{1,253}(:\d{1,5})?|\[[0-9a-f:.]{2,45}\]:\d{1,5}|[0-9a-f:.]{2,45}", re.ASCII)
 _IDENTITY = re.compile(r"spiffe://[!-~]{1,300}")
@@ -32,7 +33,7 @@ _OF_CALLERS = frozenset({
     Reason.OPA_DENIED, Reason.OPA_FAILED,
     Reason.DENIED, Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.CALLER_NOT_TRUSTED, Reason.CALLER_WITHOUT_MTLS,
     Reason.SERVER_NOT_TRUSTED, Reason.TOKEN_REJECTED, Reason.TOKEN_DENIED, Reason.KEYS_UNAVAILABLE,
-    Reason.RATE_LIMITER_FAILED, Reason.DRAINED,
+    Reason.RATE_LIMITER_FAILED, Reason.UNKNOWN_SIGNING_KEY, Reason.DRAINED,
 })  # fmt: skip
 # The caller's own host can cause these. Only they are counted by calling instance, so successes cost nothing more.
 _OF_HOSTS = frozenset({
@@ -84,8 +85,12 @@ class Reader(NamedTuple):
             return self._inbound(fields[0], Outcome(counts=False), None, "")
         if kind == "copy":
             return self._sent(sides.OUTBOUND, "", fields[0], "", Outcome(counts=False), "http")
+        if kind == "empty":
+            return self._empty(fields[0], fields[-1])
         if len(fields) < _FIELDS:
             return []
+        if kind == "tls":
+            return self._handshake(fields[0], outcomes.of_gateway_client(*fields[1:]))
         side, named, cluster, endpoint, peer, logged = ("" if each == "-" else each for each in fields)
         is_held = side == sides.PASSTHROUGH and (peer if kind == "dial" else named) in _HOLDING_CHAINS
         has_upstream = bool(endpoint if side == sides.INBOUND else cluster)
@@ -167,6 +172,20 @@ class Reader(NamedTuple):
         ):
             keys.append(Key(source, target, outcome.without_facts(), "", ("instances", self.proxy.name)))
         return keys
+
+    def _empty(self, side: str, named: str) -> list[Key] | None:
+        """Return the series of an HTTP connection without a request, given its inbound's port or its destination."""
+        outcome = Outcome(counts=False, is_empty=True)
+        if side == sides.INBOUND:
+            return self._inbound(named, outcome, None, "")
+        return self._sent(sides.OUTBOUND, "", named, "", outcome, "http")
+
+    def _handshake(self, port: str, outcome: Outcome | None) -> list[Key]:
+        source = self.service
+        if outcome is None or source is None or source.kind != "Gateway" or not _PORT.fullmatch(port):
+            return []
+        target = Target(INBOUND, source.mesh, source.name, "", int(port), self.zone, "tcp")
+        return [Key(source, target, outcome)]
 
     def _refined(self, failure: Failure, target: Target) -> Failure:
         blocked = (Reason.UNKNOWN_DESTINATION, Reason.NO_LISTENER, Reason.NO_ROUTE)

@@ -27,7 +27,7 @@ from tests.support.cp.worker import Api, ApiFactory
 from tests.support.paths import FIXTURES
 from xds import proto
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
-from xds.model.inputs.client import LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
+from xds.model.inputs.client import CLIENT_STATS_FEATURE, LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
 from xds.server.ads_server import DELTA_METHOD, HEALTH_METHOD, HEALTH_SERVICE, SERVICE
 from xds.types import LISTENER
 
@@ -35,7 +35,15 @@ RECORDINGS = sorted((FIXTURES / "runners").glob("*.json"))
 PEM = tokens.new_key()
 IMPLIED = {"feature-delta-grpc", "feature-unified-resource-naming", "feature-embedded-dns"}
 # Our bootstrap decides on these.
-ADDED = {STATS_FEATURE, SCOPED_STATS_FEATURE, LEAN_FEATURE, TCP_FEATURE, HTTP_FEATURE, "feature-delta-grpc"}
+ADDED = {
+    CLIENT_STATS_FEATURE,
+    STATS_FEATURE,
+    SCOPED_STATS_FEATURE,
+    LEAN_FEATURE,
+    TCP_FEATURE,
+    HTTP_FEATURE,
+    "feature-delta-grpc",
+}
 STORED = {
     "type": "Dataplane",
     "mesh": "default",

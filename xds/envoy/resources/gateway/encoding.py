@@ -164,6 +164,7 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
     transparency.complete_gateway(draft)
     transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.OUTBOUND)
+    traffic_stats.count_handshakes(draft, value.counting, value.port)
     # With HTTPS, each host name has a chain, and adding one must not drain the others.
     http = HttpDiscovery.MANAGER if value.has_one_chain else HttpDiscovery.FILTERS
     return encode_listener(value.name, serialized(hcm.LISTENER, draft), SplitOptions(http))

@@ -347,8 +347,8 @@ def leaf_certificate() -> str:
     ("envoy", "interval_s", "counting"),
     [
         ("1.36.4", 5, Counting.NONE),
-        ("1.38.2", 5, Counting.PLAIN),
-        ("1.40.2", 5, Counting.SCOPED),
+        ("1.38.2", 5, Counting.PLAIN | Counting.CLIENTS),
+        ("1.40.2", 5, Counting.SCOPED | Counting.CLIENTS),
         ("1.40.2", 0, Counting.NONE),
     ],
 )
