@@ -166,7 +166,8 @@ class Period:
         }
 
     def _watched(self) -> Iterator[tuple[Call, Edge, Values]]:
-        for (source, target), values in chain(self._summary.outbounds(), self._summary.inbounds()):
+        summary = self._summary
+        for (source, target), values in chain(summary.outbounds(), summary.inbounds(), summary.handshakes()):
             caller = ANY_CALLER if target.kind == INBOUND else source.name
             call = Call(source.mesh, caller, _NAMELESS.get(target.kind, self._name(target)))
             if self._canary and self._canary.service in map(self._name, values.serves):

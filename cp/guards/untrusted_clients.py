@@ -17,7 +17,7 @@ from cp.guards import limits
 from cp.guards.samples import gained_rate, reference_rate
 from cp.observability.traffic.comparison import Difference, Rate, Sample, compare_rates, worst
 from cp.observability.traffic.edges import INBOUND, Edge, Values
-from cp.observability.traffic.failures import Failure, Reason
+from cp.observability.traffic.failures import GATEWAY_HANDSHAKES, Failure, Reason
 from cp.observability.traffic.summary import Summary
 from mesh.records.guards import Call
 
@@ -26,6 +26,7 @@ _REFUSALS = frozenset({
     Reason.CALLER_NOT_TRUSTED, Reason.CALLER_WITHOUT_MTLS, Reason.CERTIFICATE_EXPIRED, Reason.SERVER_NOT_TRUSTED,
     Reason.TLS_FAILED, Reason.NO_LISTENER, Reason.NO_ROUTE, Reason.REQUEST_REJECTED, Reason.PROTOCOL_ERROR,
     Reason.CANCELLED, Reason.DENIED, Reason.TOKEN_REJECTED, Reason.TOKEN_DENIED, Reason.OPA_DENIED, Reason.RATE_LIMITED,
+    Reason.UNKNOWN_SIGNING_KEY, *GATEWAY_HANDSHAKES,
 })  # fmt: skip
 _ANONYMOUS = ""
 

@@ -91,6 +91,7 @@ CODES: dict[str, Code] = {
         "add this service to networking.transparentProxying.directAccessServices of the caller's Dataplane "
         "(raftmesh dp install --direct-access, or the annotation kuma.io/direct-access-services), or call it by name",
     ),
+    "no-ingress": Code("error", "start an ingress in that zone, or an instance in the zone of the callers"),
     "ingress-down": Code(
         "error", "start an ingress in that zone; the log of its runner shows why it stopped"
     ),
@@ -145,6 +146,10 @@ CODES: dict[str, Code] = {
         "error",
         "check the CAs with raftmesh mesh status, and the clocks of both hosts; of an external service, its `tls`",
     ),
+    "handshakes-failing": Code(
+        "error",
+        "check the listener's hostname, and the names, dates and whole chain of its certificate, such as with curl -v",
+    ),
     "tls-mismatch": Code(
         "error", "give both ends the same mode, a common version and a common cipher (MeshTLS)"
     ),
@@ -188,6 +193,11 @@ CODES: dict[str, Code] = {
     "tokens-refused": Code(
         "error",
         "compare the issuer, audience and claims of a token with the MeshJWT; callers must pass the token on",
+    ),
+    "unknown-signing-key": Code(
+        "error",
+        "add the issuer's present keys to the MeshJWT's jwks; "
+        "with jwks.url, publish a new key one cacheDuration before using it",
     ),
     "keys-unavailable": Code(
         "error",

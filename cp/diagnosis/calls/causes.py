@@ -24,6 +24,7 @@ from cp.diagnosis.calls.evidence import (
     of_service,
 )
 from cp.diagnosis.calls.latency import overdue
+from cp.diagnosis.calls.missing_ingress import missing_ingress
 from cp.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
 from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason, describe
@@ -115,6 +116,8 @@ def _no_endpoints(symptom: Symptom) -> ProbableCause | None:
     service = symptom.service
     if symptom.is_external:
         return _egress_down(symptom) or _taken_out(symptom) or _unresolved_name(symptom)
+    if cause := missing_ingress(symptom):
+        return cause
     if service is None or (service.status == "empty" and not symptom.is_remote):
         cause = destinations.broken_route(
             symptom.evidence, symptom.source, symptom.target, of_all_requests=False
@@ -385,6 +388,8 @@ def _without_mtls(symptom: Symptom) -> ProbableCause:
         if proxying is not None and {"*", symptom.name} & set(proxying.direct_access_services):
             continue  # it has the setting, so this call has bypassed its proxy
         detail = f"{symptom.failure.peer} is the address of Dataplane {caller.display_name}"
+        if symptom.host_name:
+            detail += f", which should call {symptom.host_name} instead of an address or an old host name"
         problem = symptom.problem("called-by-address", "is called by IP address, and so without mTLS", detail)
         return ProbableCause(problem, any_of(of_resources(caller.key), _of_tls(symptom)))
     return _tls("clients-turned-away", "is rejecting clients without a mesh certificate")(symptom)
@@ -502,6 +507,9 @@ _RULES: Mapping[str, Callable[[Symptom], ProbableCause | None]] = {
     Reason.TLS_FAILED: _MISMATCH,
     Reason.DENIED: _denied,
     Reason.TOKEN_REJECTED: _TOKENS_REFUSED,
+    Reason.UNKNOWN_SIGNING_KEY: _policy(
+        "unknown-signing-key", "refuses tokens whose signing key {} does not know", "MeshJWT"
+    ),
     Reason.TOKEN_DENIED: _TOKENS_REFUSED,
     Reason.KEYS_UNAVAILABLE: _policy(
         "keys-unavailable", "cannot verify the tokens that {} requires", "MeshJWT"

@@ -12,6 +12,7 @@ from mesh.analysis.proxies import rejections_of
 from mesh.documents.codec import rfc3339
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.redaction import redact_resource, secret_references
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -57,7 +58,11 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
     """
     for event in entry.commit.events:
         key = ResourceKey(*event.key)
-        if key.kind not in _KINDS and key.kind not in _PROXY_OF_INSIGHT:
+        if (
+            key.kind not in _KINDS
+            and key.kind not in _PROXY_OF_INSIGHT
+            and not _is_tls_secret(entry.view, key)
+        ):
             continue
         old, new = before.get(*key), entry.view.get(*key)
         mark: Mark = ""
@@ -87,6 +92,8 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
             can_undo = is_by_user and is_undoable and not is_copy and event.actor != GUARD_ACTOR
             facts = entry.commit.index, rfc3339(entry.time_ms), action, *key, event.actor
             change = Change(*facts, can_undo, versions[-1].display_name)
+            if key.kind == "Secret":
+                versions = tuple(map(redact_resource, versions))
             yield Noted(change, entry.time_ms / 1000, versions, mark)
 
 
@@ -94,6 +101,12 @@ def _is_renamed(view: View, old: Resource, new: Resource) -> bool:
     """Return whether an update has only put the zone's new name into a resource, which affects no call."""
     renamed = in_named_zone(view, old)
     return (renamed.spec, renamed.labels) == (new.spec, new.labels)
+
+
+def _is_tls_secret(view: View, key: ResourceKey) -> bool:
+    """Return whether a key is that of a gateway's Secret. Readers of the mesh may not know the names of others."""
+    gateways = view.list("MeshGateway", key.mesh) if key.kind == "Secret" else ()
+    return any(name == key.name for gateway in gateways for _, name in secret_references(gateway))
 
 
 def _action(kind: str, old: Resource | None, new: Resource | None) -> Action | None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from cp.diagnosis.calls.empty_connections import empty_connections
 from cp.diagnosis.calls.evidence import (
     Evidence,
     ProbableCause,
 )
 from cp.diagnosis.calls.failed_calls import failed_calls
+from cp.diagnosis.calls.handshakes import failed_handshakes
 from cp.diagnosis.calls.latency import slow_calls
 from cp.diagnosis.calls.regressions import redirected_calls, refused_calls, unanswered_calls
 
@@ -18,6 +20,8 @@ RULES = (
     refused_calls,
     redirected_calls,
     unanswered_calls,
+    failed_handshakes,
+    empty_connections,
 )
 
 

@@ -16,7 +16,15 @@ from mesh.registry import ROUTE_KINDS
 from raftmesh.api.problems import Severity
 
 # Anybody who can reach a gateway can cause these, in any number.
-_OF_CLIENTS = frozenset({Reason.NO_ROUTE, Reason.TOKEN_REJECTED, Reason.TOKEN_DENIED, Reason.OPA_DENIED})
+_OF_CLIENTS = frozenset(
+    {
+        Reason.NO_ROUTE,
+        Reason.TOKEN_REJECTED,
+        Reason.UNKNOWN_SIGNING_KEY,
+        Reason.TOKEN_DENIED,
+        Reason.OPA_DENIED,
+    }
+)
 # These also hit legitimate calls, so even a few are worth a note.
 _DELIBERATE = frozenset({Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.DENIED})
 # With fewer calls in an average window, more than 1 % of the windows have none.

@@ -31,7 +31,8 @@ from mesh.analysis.services import service_name
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.proxies.serving import has_deregistered
 from mesh.registry import POLICY_KINDS
-from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, ResourceKey, is_proxyless
+from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, Resource, ResourceKey, is_proxyless
+from raftmesh.api.topology import ServiceSummary
 
 # A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
 FIRST_REPORT_S = 30.0
@@ -82,7 +83,7 @@ _EFFECTS: Mapping[str, Sequence[str]] = {
     "opa-broken": ("opa-failed", "opa-denied"),
     "response-cut": ("timeout-too-short",),
     "timeout-too-short": ("slow-application",),
-    "wrong-protocol": ("application-resets",),
+    "wrong-protocol": ("application-resets", "no-response"),
     "no-response": ("calls-failing",),
     "slow-application": ("circuit-breaker-open",),
 }
@@ -385,14 +386,23 @@ def _direct_cause(
 def _members(evidence: Evidence, problem: Diagnostic) -> Iterator[str]:
     """If a problem concerns a MeshMultiZoneService, yield the names of its member services, except its own name."""
     for service in evidence.services(problem.mesh, problem.service):
-        if service.role == "multizone" and (
-            whole := evidence.view.get(service.type, service.mesh, service.resource)
-        ):
-            wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()
-            for candidate in evidence.view.list("MeshService", problem.mesh):
-                is_selected = wanted <= {**candidate.labels, DISPLAY_NAME: candidate.display_name}.items()
-                if is_selected and service_name(candidate) != service.name:
-                    yield service_name(candidate)
+        names = map(service_name, member_services(evidence, service))
+        yield from (name for name in names if name != service.name)
+
+
+def member_services(evidence: Evidence, service: ServiceSummary) -> Iterator[Resource]:
+    """Yield the MeshServices that a MeshMultiZoneService selects; none for another kind of service."""
+    whole = (
+        evidence.view.get(service.type, service.mesh, service.resource)
+        if service.role == "multizone"
+        else None
+    )
+    if whole is None:
+        return
+    wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()
+    for candidate in evidence.view.list("MeshService", service.mesh):
+        if wanted <= {**candidate.labels, DISPLAY_NAME: candidate.display_name}.items():
+            yield candidate
 
 
 def _is_side_effect(effect: ProbableCause, cause: ProbableCause) -> bool:

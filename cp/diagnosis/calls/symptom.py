@@ -53,6 +53,18 @@ class Symptom:
         return self.source.name if self.target.kind in (PASSTHROUGH, UNROUTED) else service_name(self.target)
 
     @cached_property
+    def host_name(self) -> str:
+        """A host name of the called service in the mesh's DNS; "" if it is not known."""
+        service = self.service
+        if service is None:
+            return ""
+        if not service.type:
+            return f"{service.name}.mesh"
+        resource = self.evidence.view.get(service.type, service.mesh, service.resource)
+        addresses = resource.status.addresses if resource and resource.status else ()
+        return addresses[0].hostname if addresses else ""
+
+    @cached_property
     def servers(self) -> Sequence[Resource]:
         """The Dataplane of the instance that failed, or all the destination's Dataplanes if that is unknown."""
         dataplanes = self.evidence.dataplanes(self.service)
