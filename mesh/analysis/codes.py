@@ -58,6 +58,7 @@ CODES: dict[str, Code] = {
         "error", f"run raftmesh readmit expired-tokens if its runner renews; or {_REPLACE}"
     ),
     "certificate-expired": Code("error", _RENEW),
+    "certificate-not-yet-valid": Code("error", "use the former certificate until then, or correct the clock"),
     "traffic-denied": Code(
         "error",
         "apply MeshTrafficPermissions for the calls that you need; raftmesh suggest permissions writes them",
@@ -433,6 +434,7 @@ CODES: dict[str, Code] = {
     "ineffective-role": Code("info", "correct the rule, and set access.type to rbac"),
     # Notices in the response to a write.
     "deprecated": Code("warning", "use the replacement that the warning names"),
+    "invalid-certificate": Code("warning", "replace it with one whose whole chain is valid"),
     "unknown-field": Code("warning", "check the field's name and its indentation"),
     "identity-change": Code("warning", "use raftmesh mesh migrate-identity"),
     "binding-side-effect": Code("warning", "review the selector, and the policies that the warning names"),

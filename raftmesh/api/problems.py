@@ -193,9 +193,10 @@ class ExpiringCredential(Model, frozen=True):
     """A certificate, CA or token, with the resource or replica that has it.
 
     Attributes:
-        source: The file of a certificate, the backend of a CA, or the join token of a Mesh.
+        source: The file or field of a certificate, the backend of a CA, or the join token of a Mesh.
         renews: Whether it is renewed automatically.
         announced: Whether it expires so soon that an operator has to act.
+        service: The gateway or external service whose calls need the certificate.
     """
 
     credential: Literal["certificate", "ca", "token"]
@@ -207,6 +208,7 @@ class ExpiringCredential(Model, frozen=True):
     expires: str
     announced: bool
     message: str
+    service: str = ""
 
 
 class ExpiringCredentials(Model, frozen=True):

@@ -39,6 +39,7 @@ async def list_expirations(request: web.Request, context: Context) -> ExpiringCr
             expires=rfc3339(int(item.expires_s * 1000)),
             announced=item.is_announced(now_s),
             message=item.describe(now_s),
+            service=item.service,
         )
         for item in sorted_items[:DIAGNOSTICS_MAX]
     ]

@@ -93,11 +93,13 @@ def check_proxy_admission(state: ClusterState) -> Iterator[Diagnostic]:
     "authority-expired",
     "authority-expiring",
     "admin-ca-expiring",
+    *_CERTIFICATE_CODES,
+    "certificate-not-yet-valid",
     "token-expired",
     "token-expiring",
     "join-token-ending",
     needs=Needs.CLUSTER,
 )
 def check_expirations(state: ClusterState) -> Iterator[Diagnostic]:
-    """Report the CAs and tokens that have expired, or will expire soon."""
+    """Report the certificates, CAs and tokens that have expired, or will expire soon."""
     return diagnose_expirations(state.expirations, state.now_s)

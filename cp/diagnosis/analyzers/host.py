@@ -10,7 +10,8 @@ from pathlib import Path
 from cryptography import x509
 
 from cp.auth.open_access import grants, is_loopback, summary
-from cp.diagnosis.expirations import certificate_files, of_file
+from cp.diagnosis.certificate_files import certificate_files
+from cp.diagnosis.expirations import of_file
 from cp.diagnosis.inputs import Host, replica_check
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import host_names
@@ -81,15 +82,17 @@ def certificate_check(path: Path, setting: str, now: datetime.datetime) -> Diagn
     Args:
         setting: The name of the setting that configures the file, for the message.
     """
+    now_s = now.timestamp()
     try:
         pem = path.read_bytes()
         certificate = x509.load_pem_x509_certificate(pem)
+        expiration = of_file("", path, pem, now_s)
     except (OSError, ValueError) as error:
         return replica_check("certificates", "error", f"{setting}: cannot read {path}: {error}")
-    expiration, end, now_s = of_file("", path, pem), certificate.not_valid_after_utc, now.timestamp()
+    end = datetime.datetime.fromtimestamp(expiration.expires_s, datetime.UTC)
     hosts = ", ".join(host_names(certificate))
     text = f"{path} is valid until {end:%Y-%m-%d}" + (f", for {hosts}" if hosts else "")
-    if now < certificate.not_valid_before_utc:
+    if now_s < expiration.begins_s:
         return replica_check("certificates", "error", f"{setting}: {path} is not valid yet; check the clock")
     if not expiration.is_announced(now_s):
         return replica_check("certificates", "info", text)

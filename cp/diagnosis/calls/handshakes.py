@@ -7,11 +7,20 @@ count if they have taken the place of those that carried requests. Callers with 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 
 from msgspec.structs import replace
 
 from cp.diagnosis.calls.displacement import Split, harm_since, splits_of
-from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, Suspects, call_of, of_resources
+from cp.diagnosis.calls.evidence import (
+    Evidence,
+    ProbableCause,
+    Rates,
+    Suspects,
+    call_of,
+    nothing,
+    of_resources,
+)
 from cp.diagnosis.calls.flows import failing_for, flow_of
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.edges import Edge, Source, Values
@@ -36,14 +45,13 @@ def failed_handshakes(evidence: Evidence) -> Iterator[ProbableCause]:
         detail = _WITHOUT_ALERT if failure.reason == Reason.CANCELLED else describe(failure)
         message = f"has clients that cannot establish TLS at port {edge[1].port}"
         problem = Symptom(evidence, *edge, values, failure).problem("handshakes-failing", message, detail)
-        cause = ProbableCause(
-            replace(problem, severity=severity), _of_listeners(evidence, edge[0]), is_configured=True
-        )
+        suspects = _of_certificates(_gateway_of(evidence, edge[0]))
+        cause = ProbableCause(replace(problem, severity=severity), suspects, is_configured=True)
         cause.calls[call_of(edge)] = Rates(values.rate, _unused_rate(values))
         yield cause
 
 
-def gateway_of(evidence: Evidence, source: Source) -> Resource | None:
+def _gateway_of(evidence: Evidence, source: Source) -> Resource | None:
     """Return the MeshGateway that configures the connected proxies of a service, or None."""
     for dataplane in evidence.callers(source)[:1]:
         if meta := proxy_in(evidence.view, dataplane).gateway_meta:
@@ -94,10 +102,20 @@ def _most_risen(values: Values, usual: Values | None) -> Failure:
     return max(failures, key=rise, default=Failure(Reason.UNKNOWN))
 
 
-def _of_listeners(evidence: Evidence, source: Source) -> Suspects:
-    """Return a filter for changes to a gateway's MeshGateway, and to the Secrets with its certificates."""
-    gateway = gateway_of(evidence, source)
-    if gateway is None:
-        return of_resources()
-    secrets = (ResourceKey("Secret", gateway.mesh, name) for _, name in secret_references(gateway))
-    return of_resources(gateway.key, *secrets)
+def of_invalid_certificate(holder: Resource | None, expired: str) -> Suspects:
+    """Return a filter for the changes that may have installed a certificate that was invalid at that time.
+
+    Args:
+        expired: Its expiry in RFC 3339, or "" if it is not valid yet.
+    """
+    expired_s = datetime.fromisoformat(expired).timestamp() if expired else 0.0
+    of_holder = _of_certificates(holder)
+    return lambda noted: noted.time_s >= expired_s and of_holder(noted)
+
+
+def _of_certificates(holder: Resource | None) -> Suspects:
+    """Return a filter for changes to a resource, and to the Secrets that it names."""
+    if holder is None:
+        return nothing
+    secrets = (ResourceKey("Secret", holder.mesh, name) for _, name in secret_references(holder))
+    return of_resources(holder.key, *secrets)

@@ -22,6 +22,7 @@ from cp.diagnosis.calls.evidence import (
     of_resources,
     of_service,
 )
+from cp.diagnosis.calls.handshakes import of_invalid_certificate
 from cp.observability.traffic.counting.collector import default_interval_s
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.limits import REPORT_LATE_S
@@ -42,7 +43,14 @@ STOPPED_S, MOVE_S = 30.0, 3.0
 REJECTION_S = 120.0  # from a change until the log shows that Envoy rejects it
 _DOWN = ("proxy-offline", "inbound-not-ready")
 _UNREACHED = ("instance-unreachable", "calls-failing", "application-unreachable", "no-response")
-_TLS = ("certificate-rejected", "tls-mismatch", "clients-turned-away", "called-by-address", "calls-failing")
+_TLS = (
+    "certificate-rejected",
+    "tls-mismatch",
+    "clients-turned-away",
+    "called-by-address",
+    "calls-failing",
+    "handshakes-failing",
+)
 _ERRORS = (
     "application-errors",
     "grpc-errors",
@@ -67,6 +75,7 @@ _EFFECTS: Mapping[str, Sequence[str]] = {
     "configuration-rejected": ("no-healthy-endpoint", "instance-unreachable", "calls-failing"),
     "proxy-not-starting": ("no-healthy-endpoint", "calls-failing"),
     "certificate-expired": _TLS,
+    "certificate-not-yet-valid": _TLS,
     "no-identity": _TLS,
     "no-healthy-endpoint": (
         *_DOWN,
@@ -111,6 +120,8 @@ def probable_causes(evidence: Evidence, problems: Iterable[Diagnostic]) -> Itera
         elif problem.type in ("Service", "MeshExternalService"):
             resource = evidence.view.get(*key) if problem.type != "Service" else None
             problem = replace(problem, service=resource.display_name if resource else problem.name)
+        if proxy is None and problem.code in ("certificate-expired", "certificate-not-yet-valid"):
+            suspects = of_invalid_certificate(evidence.view.get(*key), problem.since)
         if problem.code == "no-proxies" and evidence.zone not in ("", problem.zone):
             continue  # its own zone reports it; here it matters only if it is called
         if problem.code == "no-proxies" and _is_retired(evidence, problem):
@@ -367,7 +378,11 @@ def _direct_cause(
         callers = (
             each for call in effect.calls if call.caller for each in by_service[call.caller_mesh, call.caller]
         )
-        related += [each for each in callers if _EFFECTS.get(each.problem.code) is _TLS]
+        related += [
+            each
+            for each in callers
+            if _EFFECTS.get(each.problem.code) is _TLS and each.problem.type == "Dataplane"
+        ]
     members = [each for name in _members(evidence, problem) for each in by_service[problem.mesh, name]]
     direct = (each for each in (*general, *related, *members) if _is_effect(problem, each.problem))
     on_the_way = (

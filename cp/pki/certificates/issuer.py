@@ -46,6 +46,7 @@ class Issued(NamedTuple):
     backend: str
     at_s: float
     expires_s: float
+    intermediates_end_s: float = 0.0
 
 
 class Handle:
@@ -254,7 +255,9 @@ class Issuer:
         self._schedule.issued(entry, signer, leaf, self._now_s())
         handle = self._handles.get(entry)
         if handle is not None:
-            handle.issued = Issued(signer.backend.name, self._now_s(), leaf.not_after_s)
+            handle.issued = Issued(
+                signer.backend.name, self._now_s(), leaf.not_after_s, leaf.intermediates_end_s
+            )
             handle.update(self._rotating.get(entry.identity.issuer, b""))
             handle.on_change()
         self._arm()

@@ -61,11 +61,12 @@ class Pair:
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """An issued pair, and when it expires (Unix seconds)."""
+    """An issued pair, and when it expires (Unix seconds). intermediates_end_s: of an external CA, or 0."""
 
     pair: Pair
     not_before_s: float
     not_after_s: float
+    intermediates_end_s: float = 0.0
 
 
 class Ca:

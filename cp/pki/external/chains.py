@@ -66,6 +66,7 @@ def verify_chain(response: bytes, key: PrivateKey, uris: Sequence[str], roots: b
         Pair(_pem(path[:-1]), private_pem(key)),
         max(each.not_valid_before_utc for each in path).timestamp(),
         min(each.not_valid_after_utc for each in path).timestamp(),
+        min((issuer.not_valid_after_utc.timestamp() for issuer in path[1:-1]), default=0.0),
     )
 
 

@@ -51,6 +51,12 @@ class Expirations(Collector):
         cas = GaugeMetricFamily(
             "certificate_authority_expiration_timestamp_seconds", "End of a CA.", labels=["mesh", "backend"]
         )
+        resources = GaugeMetricFamily(
+            "certificate_resource_expiration_timestamp_seconds",
+            "Earliest expiry time of the certificates that a resource contains or refers to.",
+            labels=["type", "mesh", "name"],
+        )
+        earliest: dict[tuple[str, str, str], float] = {}
         tokens = GaugeMetricFamily(
             "token_expiration_timestamp_seconds",
             "Earliest expiry time of a zone, proxy or join token that is not being renewed.",
@@ -59,8 +65,13 @@ class Expirations(Collector):
         first: dict[tuple[str, str], float] = {}
         now_s = time.time()
         for expiration in expirations(self._context, self._context.live.view):
-            if expiration.credential == "certificate":
+            if expiration.type == "Replica":
                 files.add_metric([expiration.source], expiration.expires_s)
+            elif expiration.credential == "certificate":
+                # An expired root beside a valid one would hide the next expiry.
+                if expiration.expires_s > now_s or not expiration.has_alternative:
+                    key = expiration.type, expiration.mesh, expiration.name
+                    earliest[key] = min(expiration.expires_s, earliest.get(key, math.inf))
             elif expiration.credential == "ca":
                 cas.add_metric([expiration.mesh, expiration.source], expiration.expires_s)
             elif expiration.type == "Mesh" and not expiration.is_announced(now_s):
@@ -73,7 +84,9 @@ class Expirations(Collector):
                 )
         for labels, end_s in first.items():
             tokens.add_metric(labels, end_s)
-        yield from (files, cas, tokens)
+        for key, end_s in earliest.items():
+            resources.add_metric(key, end_s)
+        yield from (files, cas, resources, tokens)
 
 
 class ProxyCertificates(Collector):

@@ -89,6 +89,9 @@ class Reporter:
             issued_backend=issued.backend,
             last_certificate_regeneration=rfc3339(int(issued.at_s * 1000)),
             certificate_expiration_time=rfc3339(int(issued.expires_s * 1000)),
+            issuer_expiration_time=rfc3339(int(issued.intermediates_end_s * 1000))
+            if issued.intermediates_end_s
+            else None,
         )
         status = stream_status(connection.stream.status, self._wall_time())
         return Report(

@@ -150,13 +150,14 @@ class DiscoverySubscription(Model):
 
 
 class MtlsInsight(Model):
-    """The current certificate of a proxy."""
+    """The current certificate of a proxy. issuerExpirationTime: when the first of its intermediate CAs expires."""
 
     certificate_expiration_time: str | None = None
     last_certificate_regeneration: str | None = None
     certificate_regenerations: UInt32 = 0
     issued_backend: str = ""
     supported_backends: tuple[str, ...] = ()
+    issuer_expiration_time: str | None = None
 
 
 class DataplaneInsight(Model):

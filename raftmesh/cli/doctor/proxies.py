@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from mesh.registry import KINDS
-from mesh.resource import PROXYLESS
+from mesh.resource import PROXYLESS, SERVICE_TAG
 from raftmesh.api.problems import LIST_EXPIRATIONS
 from raftmesh.api.topology import GET_TOPOLOGY, ProxyState
 from raftmesh.cli.doctor.problems import rows_of
@@ -47,7 +47,16 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
     results.append(CheckResult(where, "connection", "ok", f"connected since {proxy.since}; {versions}"))
     if proxy.certificate_expires and not any(each.name.startswith("certificate") for each in results):
         results.append(CheckResult(where, "certificate", "ok", f"valid until {proxy.certificate_expires}"))
+    if proxy.role == "gateway":
+        results += _listener_certificates(client, where, proxy)
     return results
+
+
+def _listener_certificates(client: Client, where: str, proxy: ProxyState) -> Iterator[CheckResult]:
+    """The time left of the certificates that a gateway presents to its clients, unless a problem announces it."""
+    for item in client.request(LIST_EXPIRATIONS, params={"type": "MeshGateway", "mesh": proxy.mesh}).items:
+        if f"{SERVICE_TAG}={item.service}" in proxy.tags and not item.announced:
+            yield CheckResult(where, "listener certificate", "ok", f"{item.source} {item.message}")
 
 
 def _is_starting(client: Client, path: str) -> bool:

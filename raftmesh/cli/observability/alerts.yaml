@@ -142,6 +142,14 @@ groups:
     annotations:
       summary: CA {{ $labels.backend }} of mesh {{ $labels.mesh }} expires in {{ $value | humanizeDuration }}
       description: Rotate the CA. All mTLS traffic in the mesh will fail when it expires.
+  - alert: RaftmeshCertificateExpiresSoon
+    expr: |
+      min by (control_plane, type, mesh, name) (certificate_resource_expiration_timestamp_seconds{job="raftmesh"})
+      - time() < 14 * 86400
+    labels: {severity: warning}
+    annotations:
+      summary: A certificate of {{ $labels.type }} {{ $labels.name }} expires in {{ $value | humanizeDuration }}
+      description: Replace it. `raftmesh doctor` names its field or Secret.
   - alert: RaftmeshReplicaCertificateExpiresSoon
     expr: |
       min by (control_plane, instance, file) (certificate_file_expiration_timestamp_seconds{job="raftmesh"})
