@@ -24,6 +24,7 @@ Node, Request, Response, DeltaRequest, DeltaResponse, LoadReport, Listener, Secr
 )
 Cluster = _MESSAGES["raftmesh.proxyless.Cluster"]
 ClusterLoadAssignment = _MESSAGES["raftmesh.proxyless.ClusterLoadAssignment"]
+ClusterStats = _MESSAGES["raftmesh.proxyless.ClusterStats"]
 UpstreamTlsContext = _MESSAGES["raftmesh.proxyless.UpstreamTlsContext"]
 
 _PREFIX: Final = "type.googleapis.com/envoy."

@@ -19,6 +19,7 @@ from dp.errors import Unwritable
 from dp.proxyless import files
 from dp.proxyless.cache import Cache, Client
 from dp.proxyless.messages import LISTENER, SECRET, DeltaResponse, LoadReport, Request
+from dp.proxyless.probes import Prober
 from dp.proxyless.server_names import omitted_server_names
 from dp.rpc import Method, RpcError, Stream
 from mesh.tasks.backoff import Backoff
@@ -55,6 +56,7 @@ class Relay:
         self._changed = asyncio.Event()
         self._interval = b""
         self._reports: list[bytes] = []
+        self._prober = Prober(self._cache, directory, self._queue_report)
 
     @property
     def methods(self) -> dict[str, Method]:
@@ -63,11 +65,16 @@ class Relay:
 
     async def run(self) -> None:
         """Keep the streams to the control planes open, until cancelled."""
-        await race(self._keep(ADS, self._follow), self._keep(LOADS, self._report))
+        await race(self._keep(ADS, self._follow), self._keep(LOADS, self._report), self._prober.run())
 
     def omitted_sni(self) -> dict[str, str]:
         """Return, by zone, one server name that an application omits for endpoints there."""
         return omitted_server_names(self._cache)
+
+    def _queue_report(self, cluster_stats: bytes) -> None:
+        self._reports.append(cluster_stats)
+        del self._reports[:-REPORTS_MAX]
+        self._notify()
 
     def _notify(self) -> None:
         self._changed.set()
@@ -120,9 +127,9 @@ class Relay:
         async def receive() -> None:
             while (message := await stream.recv_message()) is not None:
                 with contextlib.suppress(DecodeError):
-                    self._reports += LoadReport.FromString(message).cluster_stats
-                del self._reports[:-REPORTS_MAX]
-                self._notify()
+                    for stats in LoadReport.FromString(message).cluster_stats:
+                        self._prober.observe(stats, asyncio.get_running_loop().time())
+                        self._queue_report(stats)
 
         async def send() -> None:
             nonlocal told

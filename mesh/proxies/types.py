@@ -29,6 +29,8 @@ CACHED_EPOCHS = "cachedEpochs"
 
 # Announced by a runner without an Envoy, and repeated in the response of a control plane that serves such runners.
 PROXYLESS_FEATURE = "feature-proxyless"
+# In the load report of a proxyless workload, the drop category "raftmesh.probe;REASON;ADDRESS;ZONE" is a failed probe.
+PROBE_CATEGORY = "raftmesh.probe"
 # Ends the name under which such a runner asks for routes on behalf of gRPC's C core (xds/grpc/client.py).
 FOR_CORE = "#c-core"
 # In the bootstrap of gRPC: the certificate provider, and the name of the listener of a server at an address.

@@ -9,9 +9,10 @@ does not keep its last message.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
-from typing import Any, Protocol
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NamedTuple, Protocol
 
+from mesh.proxies.types import PROBE_CATEGORY
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 from xds.limits import LOAD_REPORT_BYTES_MAX, LOAD_REPORT_PAUSE_S, LOAD_UNWANTED_INTERVAL_S
 from xds.proto import duration, msg, parse, serialize
@@ -29,6 +30,15 @@ Load = tuple[str, str, int, int, int, int]
 succeeded, that failed, and that are open now."""
 
 
+class FailedProbe(NamedTuple):
+    """An endpoint to which the runner of a proxyless workload could not connect (ADR 213). Not validated."""
+
+    cluster: str
+    reason: str
+    address: str
+    zone: str
+
+
 class LoadHandle(Protocol):
     """One reporting proxy, as its sink sees it."""
 
@@ -38,7 +48,7 @@ class LoadHandle(Protocol):
     def has_changed(self) -> bool:
         """Whether the proxy stands for another service than at its last report: its token has to cover that, too."""
 
-    def report(self, seconds: float, loads: Iterator[Load]) -> None:
+    def report(self, seconds: float, loads: Iterator[Load], probes: Iterable[FailedProbe] = ()) -> None:
         """Process a report that covers `seconds`, as the proxy says. Idle clusters are left out."""
 
     def close(self) -> None:
@@ -137,7 +147,9 @@ def _deliver(stream: _Stream, request: Any) -> None:
     clusters = request.cluster_stats
     if stream.handle is not None and clusters:
         interval = clusters[0].load_report_interval
-        stream.handle.report(interval.seconds + interval.nanos / 1e9, _loads(clusters))
+        stream.handle.report(
+            interval.seconds + interval.nanos / 1e9, _loads(clusters), _failed_probes(clusters)
+        )
     stream.update()
 
 
@@ -171,3 +183,11 @@ def _loads(clusters: Any) -> Iterator[Load]:
                 stats.total_error_requests,
                 stats.total_requests_in_progress,
             )
+
+
+def _failed_probes(clusters: Any) -> Iterator[FailedProbe]:
+    for cluster in clusters:
+        for dropped in cluster.dropped_requests[:]:
+            category, *facts = dropped.category.split(";", 3)
+            if category == PROBE_CATEGORY and len(facts) == 3:
+                yield FailedProbe(cluster.cluster_name, *facts)

@@ -6,6 +6,7 @@ and the stored state tells them apart. There is no I/O.
 
 from __future__ import annotations
 
+import dataclasses
 import ipaddress
 from collections.abc import Callable, Iterator, Mapping
 from http import HTTPStatus
@@ -271,6 +272,10 @@ def _endpoints(symptom: Symptom) -> list[tuple[str, int]]:
 def _unreachable_outside(symptom: Symptom) -> ProbableCause | None:
     if not symptom.is_external:
         return None
+    if symptom.failure.reason == Reason.UNKNOWN and symptom.failure.status and not _has_egress_hop(symptom):
+        # No other proxy is on the way, so a 502, 503 or 504 is the server's own.
+        reason = Reason.APPLICATION_ERROR if symptom.failure.status >= 500 else Reason.GRPC_ERROR
+        return cause_of(dataclasses.replace(symptom, failure=symptom.failure._replace(reason=reason)))
     if symptom.target.kind == PASSTHROUGH:
         return ProbableCause(
             symptom.problem("external-unreachable", "cannot reach an address outside the mesh")
@@ -279,6 +284,15 @@ def _unreachable_outside(symptom: Symptom) -> ProbableCause | None:
     return ProbableCause(
         symptom.problem("external-unreachable", f"cannot be reached at {where}"), symptom.of_servers
     )
+
+
+def _has_egress_hop(symptom: Symptom) -> bool:
+    """Return whether an egress has reported calls to the destination."""
+    evidence = symptom.evidence
+    passed_on = evidence.once(
+        "hops", lambda: {target.addressed() for (_, target), _ in evidence.traffic.hops()}
+    )
+    return symptom.target.addressed() in passed_on
 
 
 def _unresolved_name(symptom: Symptom) -> ProbableCause | None:

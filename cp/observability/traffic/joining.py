@@ -24,6 +24,8 @@ _HANDSHAKES = (
 # Requests that had not ended at the other end when it reported, or ended there because the caller gave up.
 _NO_CAUSE = (Reason.CANCELLED, Reason.UNKNOWN)
 _DRAIN = Failure(Reason.DRAINED.value, seen_by=DESTINATION)
+# A load report has neither reasons nor statuses, and gRPC counts every status but OK as an error.
+_OF_LOAD_REPORT = Failure(Reason.UNKNOWN.value)
 _ROUNDING = 1e-9
 _KEPT = 10_000  # many callers have the same failures
 
@@ -76,7 +78,8 @@ def _ends(edges: Mapping[Edge, Values], kinds: Sequence[str]) -> dict[Target, li
     """By addressed destination, the ends at which something failed."""
     ends: dict[Target, list[_End]] = defaultdict(list)
     for (source, target), values in edges.items():
-        if not values.failures and not values.last_drained:
+        has_grpc_statuses = bool(values.grpc and values.suspects)  # see _OF_LOAD_REPORT
+        if not values.failures and not values.last_drained and not has_grpc_statuses:
             continue
         if target.kind == INBOUND:
             for served in values.serves:
@@ -186,6 +189,8 @@ class _Join:
         Args:
             is_burst: The failures coincide with a drain at the other end.
         """
+        if not is_tcp and not values.statuses:
+            self._complete_load_report(values)
         failures = list(self._explained(self._with_drains(values.failures, is_burst)))
         values.retried = added_up(self._explained(self._with_drains(values.retried, is_burst)))
         hidden = self._closed(values) if is_tcp else self._rejected(values)
@@ -198,6 +203,38 @@ class _Join:
             values.last_error = max(values.last_error, min(newest.last_error, values.last_seen))
             if not values.errors_since:
                 values.errors_since, values.errors_by = newest.errors_since, newest.errors_by
+
+    def _complete_load_report(self, values: Values) -> None:
+        """Give the errors of a load report the reasons and statuses that the other end has sent to this caller."""
+        errors = sum(rate for failure, rate in values.failures if failure == _OF_LOAD_REPORT)
+        if not errors:
+            return
+        rejections = {
+            response: rate
+            for end in self._ends
+            for response, rate in added_up(end.values.client_errors())
+            if response.grpc_status and self._may_concern(end, response)
+        }
+        # The other end sees an exceeded deadline as a cancellation.
+        deadlines = [
+            share
+            for end in self._ends
+            for share in end.values.failures
+            if share[0].reason == Reason.CANCELLED
+        ]
+        known = [*self._causes, *deadlines, *rejections.items()]
+        known_rate = sum(rate for _, rate in known)
+        # The ends report at different times, but a few NOT_FOUNDs must not explain an outage away.
+        explained = errors if 2 * known_rate >= errors else known_rate
+        values.failures = [share for share in values.failures if share[0] != _OF_LOAD_REPORT]
+        if explained < errors:
+            values.failures.append((_OF_LOAD_REPORT, errors - explained))
+        for response, rate in _spread(explained, known):
+            if response in rejections:
+                values.suspects.append((response._replace(peer="", version="", seen_by=CALLER), rate))
+            else:
+                values.failures.append((response, rate))
+        values.error_rate = sum(rate for _, rate in values.failures)
 
     def _may_concern(self, end: _End, cause: Failure) -> bool:
         if cause.reason in _NO_CAUSE:

@@ -41,7 +41,7 @@ from mesh.tasks.token_bucket import TokenBucket
 from mesh.view import View
 from xds.config_source import NodeInfo
 from xds.limits import STAT_SERIES_MAX
-from xds.server.load_reports import Load
+from xds.server.load_reports import FailedProbe, Load
 from xds.server.stat_reports import Report
 
 _GAUGE_START, _GAUGE_END = "cluster.", ".upstream_rq_active"
@@ -126,10 +126,10 @@ class _LoadStream:
     def has_changed(self) -> bool:
         return self._collector.source_of(self._key) != self._source
 
-    def report(self, seconds: float, loads: Iterator[Load]) -> None:
+    def report(self, seconds: float, loads: Iterator[Load], probes: Iterable[FailedProbe] = ()) -> None:
         self._reports += 1
         self._source = self._collector.source_of(self._key)
-        self._collector.count_loads(self._key, seconds, self.interval_s(), loads)
+        self._collector.count_loads(self._key, seconds, self.interval_s(), loads, probes)
 
     def close(self) -> None:
         self._collector.load_streams -= 1
@@ -251,7 +251,14 @@ class Collector:
         proxy = self._view().get(*key)
         return source_of(proxy) if proxy is not None and proxy.kind == "Dataplane" else None
 
-    def count_loads(self, key: ProxyKey, seconds: float, next_s: float, loads: Iterable[Load]) -> None:
+    def count_loads(
+        self,
+        key: ProxyKey,
+        seconds: float,
+        next_s: float,
+        loads: Iterable[Load],
+        probes: Iterable[FailedProbe],
+    ) -> None:
         """Count a load report. next_s: when the next one is due."""
         seconds = min(max(seconds, 0.1), limits.REPORT_COVERS_S_MAX)
         if self.source_of(key) is None or (begun := self._begin(key, seconds)) is None:
@@ -280,6 +287,10 @@ class Collector:
                 reporter.active += [
                     (each, active) for each in self._series(reporter, [seen] if active else (), start)
                 ]
+        for probe in islice(probes, limits.EDGES_PER_SOURCE_MAX):
+            counters = self._series(reporter, reader.probe_keys(probe), start)
+            series += counters
+            counts += [1] * len(counters)
         self._end(reporter, start, series, counts, is_capped=False)
 
     # --- both ------------------------------------------------------------------------------------

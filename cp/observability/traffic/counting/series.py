@@ -19,10 +19,12 @@ from cp.observability.traffic.names import inbound_at, version_of
 from mesh.resource import Resource
 from xds import demand_requests
 from xds.envoy.messages import traffic_stats as sides
+from xds.server.load_reports import FailedProbe
 from xds.types import STAT_SCOPE
 
 _NAME = re.compile(rf"{STAT_SCOPE}\.(\w+)\.k\.(.*)", re.DOTALL)
 _FIELDS = 6
+_REASONS = frozenset(Reason)
 _PORT = re.compile(r"\d{1,5}", re.ASCII)
 _HOLDING_CHAINS = (demand_requests.RANGE, demand_requests.LISTED)
 _ADDRESS = re.compile(r"[\w.-]{1,253}(:\d{1,5})?|\[[0-9a-f:.]{2,45}\]:\d{1,5}|[0-9a-f:.]{2,45}", re.ASCII)
@@ -109,6 +111,17 @@ class Reader(NamedTuple):
             address, peer = peer, ""
         protocol = "http" if kind in ("rq", "timed", "try") else "tcp"
         return self._sent(side, named, cluster, endpoint, outcome, protocol, (address, peer))
+
+    def probe_keys(self, probe: FailedProbe) -> list[Key]:
+        """Return the series of a failed probe, which counts like a failed call with one attempt."""
+        target = self.target(self.proxy.mesh, probe.cluster, probe.zone)
+        if target is None or probe.reason not in _REASONS:
+            return []
+        call = Outcome(failure=Failure(probe.reason), shares=FAILURES)
+        attempt = Outcome(
+            False, failure=Failure(probe.reason, address=_valid(_ADDRESS, probe.address)), shares=ATTEMPTS
+        )
+        return [Key(self.source(target), target, outcome) for outcome in (call, attempt)]
 
     def source(self, target: Target, *, passes_on: bool = False) -> Source:
         """Return the source of the proxy's calls to a destination. passes_on: they arrived at a zone listener."""
