@@ -53,6 +53,7 @@ FAULTS = {
     "DiagnosisMissing": ("ab", UNKNOWN, "_"),
     "ProxyCertificateNotRenewed": ("a", "certificate_proxy_remaining_ratio", "0.2+0"),
     "AuthorityExpiresSoon": ("ab", "certificate_authority_expiration_timestamp_seconds", "86400+0"),
+    "CertificateExpiresSoon": ("ab", "certificate_resource_expiration_timestamp_seconds", "86400+0"),
     "ReplicaCertificateExpiresSoon": ("a", "certificate_file_expiration_timestamp_seconds", "86400+0"),
     "TokenExpiresSoon": ("ab", "token_expiration_timestamp_seconds", "86400+0"),
     "DiskAlmostFull": ("a", "raft_disk_free_bytes", "1000000+0"),

@@ -389,6 +389,11 @@ EXAMPLES = {
         "1 of 10 uses left",
         stored=[records.JOIN_TOKEN_USES.resource(JoinTokenUses(NOW_S + 86_400, 9, 10, "default"), "t")],
     ),
+    "check_written_certificates": Example(
+        "invalid-certificate",
+        "has a certificate that expired",
+        trust("old", root(age_s=3 * 86_400).certificate),
+    ),
     "check_expirations": Example(
         "authority-expiring", "has a CA that expires", stored=[identity(bundled=inline(root()))]
     ),

@@ -8,12 +8,15 @@ from pathlib import Path
 
 import pytest
 
+from chaos import builders
 from cp.auth.tokens import sign
 from cp.pki.certificates.x509 import new_ca
 from raftmesh.demo.scenario import until
+from tests.generated_outages.certificates import Authority
 from tests.support.cli.running import Cli, cli
 from tests.support.cp.auth.endpoints import CLIENTS, DELTA, PEMS, grpc_call, started
 from tests.support.cp.worker import ApiFactory
+from tests.support.mesh.gateways import mesh_gateway
 
 __all__ = ["cli"]
 
@@ -69,3 +72,20 @@ async def test_a_ca_in_a_file_that_no_proxy_uses(make_api: ApiFactory, tmp_path:
     await until("the CA is announced", is_announced)
     name = 'certificate_authority_expiration_timestamp_seconds{backend="own",mesh="m"}'
     assert metric((await api.get("/metrics")).text, name) < time.time() + 21 * DAY_S
+
+
+async def test_the_expired_certificate_of_a_gateway(make_api: ApiFactory) -> None:
+    api = await make_api()
+    tls = {"mode": "TERMINATE", "certificates": [{"secret": "shop"}]}
+    gateway = mesh_gateway("default", "edge", [{"port": 443, "protocol": "HTTPS", "tls": tls}])
+    documents = [builders.mesh(), builders.secret("shop", Authority().issue(leaf_s=-60)), gateway]
+    results = (await api.call("POST", "/transactions", documents)).json["results"]
+    assert sum("has a certificate that expired" in str(result) for result in results) == 2
+
+    assert "certificate-expired" in (await api.get("/problems")).text
+    name = 'certificate_resource_expiration_timestamp_seconds{mesh="default",name="edge",type="MeshGateway"}'
+    assert metric((await api.get("/metrics")).text, name) < time.time()
+
+    await api.put("/meshes/default/secrets/shop", builders.secret("shop", Authority().issue()))
+    (item,) = (await api.get("/expirations?type=MeshGateway")).json["items"]
+    assert not item["announced"]

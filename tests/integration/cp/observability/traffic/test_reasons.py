@@ -4,18 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
 
 import grpc
+import msgspec
 import pytest
 import pytest_asyncio
 from aiohttp import web
 
 from chaos import traffic_reports
-from chaos.builders import MTLS
+from chaos.builders import MTLS, secret
 from dp.ports import free_ports
+from raftmesh.api.traffic import Traffic
+from raftmesh.cli.doctor.proxies import of_proxy
+from raftmesh.cli.inspection.top import lines_of
+from raftmesh.client.client import Client
+from tests.generated_outages.certificates import Authority
+from tests.support.identity.harness import apply
+from tests.support.mesh.gateways import mesh_gateway
 from tests.support.policies.harness import DEADLINE_S, HOST, Seen, World, until
 
 pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
@@ -359,3 +369,63 @@ async def test_a_guard_lasts_for_the_drain_time_and_three_reports(idle_shop: Sho
     written = await idle_shop.call("POST", "/guards?duration=3s", [denial])
     await idle_shop.call("DELETE", "/meshes/default/meshtrafficpermissions/guarded")
     assert written["guard"]["durationSeconds"] == idle_shop.drain_time_s + 3
+
+
+@pytest.mark.slow
+async def test_a_connection_that_waits_for_a_greeting_is_counted(shop: Shop) -> None:
+    async def wait() -> None:
+        _, writer = await asyncio.open_connection(HOST, shop.ports["api"])
+        await asyncio.sleep(0.7)
+        writer.close()
+
+    await shop.shows("api", wait, lambda shown: shown["emptyRate"] and not shown["rate"])
+
+
+@pytest.mark.slow
+async def test_the_clients_of_a_gateway(shop: Shop) -> None:
+    authority = Authority()
+    (port,) = free_ports(1)
+    tls = {"mode": "TERMINATE", "certificates": [{"secret": "shop"}]}
+    listener = {"port": port, "protocol": "HTTPS", "hostname": "shop.test", "tls": tls}
+    await apply(shop, secret("shop", authority.issue()), mesh_gateway("default", "edge", [listener]))
+    await shop.proxy("edge-1", {"gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "edge"}}})
+
+    def connect(context: ssl.SSLContext, name: str = "shop.test", request: bytes = b"") -> None:
+        with (
+            contextlib.suppress(OSError),
+            socket.create_connection((HOST, port), 10) as plain,
+            context.wrap_socket(plain, server_hostname=name) as secure,
+        ):
+            if request:
+                secure.sendall(request)
+                secure.recv(1000)
+
+    def visit() -> None:
+        trusting = authority.client_context()
+        connect(trusting, request=b"GET / HTTP/1.1\r\nhost: shop.test\r\n\r\n")
+        connect(trusting)
+        connect(trusting, "other.test")
+        connect(Authority().client_context())
+        socket.create_connection((HOST, port)).close()  # a port scan, which must not count
+
+    def has_each_once(shown: Json) -> bool:
+        rates = {failure["reason"]: failure["rate"] for failure in shown["failures"]} | {
+            "empty": shown["emptyRate"]
+        }
+        expected = dict.fromkeys(("certificate-refused", "unknown-server-name", "empty"), shown["rate"] / 4)
+        return rates == pytest.approx(expected, rel=0.1)
+
+    async def doctor() -> str:
+        return str(await asyncio.to_thread(of_proxy, Client(shop.api), "Dataplane", "default", "edge-1"))
+
+    await shop.shows("edge", partial(asyncio.to_thread, visit), has_each_once, "handshakes")
+    assert "(TLS clients)" in str(lines_of(msgspec.convert(await shop.call("GET", "/traffic"), Traffic)))
+    healthy = await doctor()
+    assert "listener certificate" in healthy
+    assert "handshakes-failing" not in healthy
+
+    async def is_expired() -> bool:
+        return "certificate-expired" in await doctor()
+
+    await apply(shop, secret("shop", authority.issue(intermediate_s=-60)))
+    await until("doctor reports the expired chain", is_expired, DEADLINE_S)

@@ -169,6 +169,34 @@ async def test_the_guide_for_vault(tmp_path: Path, monkeypatch: pytest.MonkeyPat
 
 
 @needs_vault
+async def test_an_intermediate_of_vault_is_announced_until_it_is_renewed(tmp_path: Path) -> None:
+    async def use_intermediate(ttl: str) -> None:
+        mount = authority["vault"].get("mount", "pki")
+        request = await vault.write(f"{mount}/intermediate/generate/internal", common_name=ttl, key_type="ec")
+        signed = await vault.write(
+            "pki-root/root/sign-intermediate", csr=request["csr"], common_name=ttl, ttl=ttl
+        )
+        imported = await vault.write(f"{mount}/intermediate/set-signed", certificate=signed["certificate"])
+        await vault.write(f"{mount}/config/issuers", default=imported["imported_issuers"][0])
+
+    async def is_announced() -> bool:
+        return "has an intermediate CA that expires in 25 hours" in str(await mesh.call("GET", "/problems"))
+
+    async def has_ended() -> bool:
+        return "authority-expiring" not in str(await mesh.call("GET", "/problems"))
+
+    async with real_vault(tmp_path) as vault:
+        authority = authority_of_guide(tmp_path)
+        await use_intermediate("26h")
+        async with under_load(
+            mesh_with("vault", dpCert={"rotation": {"expiration": "40s"}}), corp=authority
+        ) as mesh:
+            await until("the intermediate is announced", is_announced, DEADLINE_S)
+            await use_intermediate("8760h")
+            await until("the warning ends", has_ended, DEADLINE_S)
+
+
+@needs_vault
 @pytest.mark.parametrize("key_type", ["ecdsa", "rsa"])
 async def test_strict_readers_accept_the_leaves_of_the_guides_role(tmp_path: Path, key_type: KeyType) -> None:
     key = new_key(key_type)

@@ -1,0 +1,127 @@
+"""Calls that never become requests, from the reports of proxies to the list of problems (ADR 211, ADR 213)."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.traffic_reports import REFUSED, received, report_of, sent
+from cp.diagnosis.calls.evidence import Evidence
+from cp.diagnosis.calls.problems import diagnose
+from mesh.analysis.topology import topology_of
+from tests.support.cp.observability.traffic.zone import API, Zone, load
+from xds.server.load_reports import FailedProbe
+from xds.server.stat_reports import Report
+
+GATEWAY = {
+    "type": "Dataplane",
+    "mesh": "default",
+    "name": "edge",
+    "networking": {
+        "address": "10.0.0.9",
+        "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "edge"}},
+    },
+}
+CLIENTS = {
+    "served": "TLSv1.3;true;false;-;-",
+    "empty": "TLSv1.3;true;true;-;-",
+    "refusing": "TLSv1.2;true;true;-;SSL_routines:OPENSSL_internal:TLSV1_ALERT_UNKNOWN_CA",
+    "other_name": "-;true;true;NR;-",
+    "scanner": "-;false;true;NR;-",
+    "port_probe": "-;false;true;-;-",
+}
+USUAL = {"served": 30, "empty": 5, "scanner": 10, "port_probe": 15}
+WEB = "spiffe://default/web"
+
+
+def counter(name: str, count: int) -> Report:
+    return Report([(f"raftmesh.{name}".encode(), count)])
+
+
+def problems(zone: Zone) -> list[str]:
+    traffic = zone.summary(30, with_history=True)
+    usual = {edge: values.baseline for edge, values in traffic.edges.items() if values.baseline}
+    evidence = Evidence(zone.view, topology_of(zone.view, "default"), "default", traffic, 30, usual)
+    return [f"{problem.severity} {problem.code}" for problem in diagnose(evidence, [])]
+
+
+def port_of_api(zone: Zone) -> int:
+    dataplane = zone.view.get("Dataplane", "default", "api")
+    assert dataplane is not None
+    return int(dataplane.spec.networking.inbound[0].port)
+
+
+@pytest.mark.parametrize("reports", [3, 120])
+@pytest.mark.parametrize(
+    ("before", "now", "severity"),
+    [
+        (USUAL, USUAL | {"served": 0, "empty": 35}, "error"),
+        (USUAL, USUAL | {"served": 0, "refusing": 30}, "error"),
+        (USUAL, USUAL | {"served": 0, "other_name": 30}, "error"),
+        (USUAL, USUAL | {"scanner": 900, "other_name": 90, "refusing": 90}, ""),
+        (USUAL, USUAL | {"empty": 150}, ""),
+        (USUAL, {"scanner": 10, "port_probe": 900}, ""),
+        ({}, {"scanner": 900, "port_probe": 900}, ""),
+        ({}, {"refusing": 15}, "error"),
+        ({}, {"empty": 15}, "unknown"),
+    ],
+)
+def test_the_clients_of_a_gateway(
+    before: dict[str, int], now: dict[str, int], severity: str, reports: int
+) -> None:
+    zone = Zone(GATEWAY)
+    for counts in [before] * 8 + [now] * reports:
+        zone.count(edge=report_of(*(counter(f"tls.k.443;{CLIENTS[kind]}", counts[kind]) for kind in counts)))
+    assert problems(zone) == ([f"{severity} handshakes-failing"] if severity else [])
+
+
+@pytest.mark.parametrize(
+    ("empty", "earlier_requests", "requests", "is_listed"),
+    [(5, 0, 0, True), (1, 0, 0, False), (50, 0, 1, False), (50, 5, 0, False)],
+)
+def test_empty_connections(empty: int, earlier_requests: int, requests: int, is_listed: bool) -> None:
+    zone = Zone()
+    for count in [earlier_requests] * 4 + [requests] * 3:
+        zone.count(web=report_of(sent(API, count), counter(f"empty.k.out;{API}", empty)))
+    assert problems(zone) == ["error wrong-protocol"] * is_listed
+
+
+@pytest.mark.parametrize("has_caller", [True, False])
+def test_empty_connections_at_an_inbound_need_a_caller_that_waits(has_caller: bool) -> None:
+    zone = Zone()
+    waiting = counter(f"cx.k.out;{API};{API};,,default;;0;-;-;1;- unanswered:true", 15 * has_caller)
+    for _ in range(3):
+        zone.count(web=waiting, api=counter(f"empty.k.in;{port_of_api(zone)}", 15))
+    assert problems(zone) == ["error wrong-protocol"] * has_caller
+
+
+def test_a_failed_probe_is_a_failed_call_to_its_instance() -> None:
+    zone = Zone()
+    zone.report(web=[])
+    zone.now += 5
+    address = f"10.0.0.3:{port_of_api(zone)}"
+    probes = [FailedProbe(API, reason, address, "") for reason in ("connection-refused", "made-up")]
+    zone.reporters["web"].report(5, iter([]), probes)
+    ((_, values),) = zone.summary().calls()
+    assert [(failure.reason, failure.instance) for failure, _ in values.failures] == [
+        ("connection-refused", "api")
+    ]
+
+
+@pytest.mark.parametrize(
+    ("refused", "not_found", "expected"),
+    [(30, 0, {"application-refused": 30}), (0, 30, {}), (0, 3, {"unknown": 27})],
+)
+def test_the_destination_explains_the_errors_of_a_load_report(
+    refused: int, not_found: int, expected: dict[str, int]
+) -> None:
+    zone = Zone()
+    port = port_of_api(zone)
+    failed = received(port, refused, peer=WEB, status=503, flags="UF", details=REFUSED)
+    zone.count(
+        api=report_of(
+            failed, counter(f"rq.k.in;{port};;127.0.0.1:80;{WEB};200;5;-;1;via_upstream", not_found)
+        )
+    )
+    zone.collector.connect("default.web").report(15, iter([load(API, 30, 30)]))
+    ((_, values),) = zone.summary().calls()
+    assert {failure.reason: round(rate * 15) for failure, rate in values.failures} == expected
