@@ -19,6 +19,8 @@ from cp.observability.traffic.failures import Failure, Reason
 _MESSAGE = "is declared as HTTP, but its callers connect and send no request"
 _DETAIL = "they seem to wait for the server to speak first, as with MySQL or SMTP"
 _REMEDY = "declare the port as tcp (appProtocol or kuma.io/protocol)"
+# A connection is only counted when its client gives up.
+_CLIENT_TIMEOUT_S = 30.0
 _MAJORITY = Margin(0.5, 0.5)
 # It takes five connections. The test is not repeated on healthy calls, because a single request rules it out.
 _ALPHA = 0.05
@@ -39,9 +41,11 @@ def _at_caller(evidence: Evidence, edge: Edge, values: Values) -> Iterator[Proba
     # A connection pool may keep spare connections, but it also sends requests.
     if as_http.now.calls or as_http.before.calls or values.active:
         return
-    was_tcp = len(as_http.edges) < len(edges)
-    if was_tcp or _are_many(evidence, values):
-        yield _cause(evidence, edge, Rates(values.empty_rate, values.empty_rate))
+    as_tcp = [evidence.traffic.edges[other] for other in edges if other[1].protocol == "tcp"]
+    if any(other.rate and other.last_seen > values.last_seen + evidence.lag_s for other in as_tcp):
+        return  # the declaration has been corrected
+    if as_tcp or _are_many(evidence, values):
+        yield _cause(evidence, edge, values, Rates(values.empty_rate, values.empty_rate))
 
 
 def _at_instances(evidence: Evidence, edge: Edge, values: Values) -> Iterator[ProbableCause]:
@@ -51,7 +55,7 @@ def _at_instances(evidence: Evidence, edge: Edge, values: Values) -> Iterator[Pr
             continue
         for name, instance in received.instances.items():
             failed = values.unanswered_rate() * instance.empty_rate / received.empty_rate
-            yield _cause(evidence, edge, Rates(values.rate, failed), name)
+            yield _cause(evidence, edge, received, Rates(values.rate, failed), name)
 
 
 def _are_many(evidence: Evidence, values: Values) -> bool:
@@ -59,10 +63,16 @@ def _are_many(evidence: Evidence, values: Values) -> bool:
     return compare_with_limit(Proportion(count, count), _MAJORITY, _ALPHA).is_worse
 
 
-def _cause(evidence: Evidence, edge: Edge, rates: Rates, instance: str = "") -> ProbableCause:
+def _cause(
+    evidence: Evidence, edge: Edge, as_http: Values, rates: Rates, instance: str = ""
+) -> ProbableCause:
     failure = Failure(Reason.CANCELLED, instance=instance)
     symptom = Symptom(evidence, *edge, evidence.traffic.edges[edge], failure)
     problem = symptom.problem("wrong-protocol", _MESSAGE, _DETAIL, of_instance=True)
     cause = ProbableCause(replace(problem, remedy=_REMEDY), symptom.of_servers, is_configured=True)
     cause.calls[call_of(edge)] = rates
+    # The HTTP edge has never had a request, so it began with the problem.
+    cause.since = as_http.first_seen
+    cause.by = as_http.first_seen + evidence.lag_s
+    cause.delay_s = _CLIENT_TIMEOUT_S
     return cause

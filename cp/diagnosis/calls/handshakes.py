@@ -11,6 +11,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from cp.diagnosis.calls.continuity import date_cause
 from cp.diagnosis.calls.displacement import Split, harm_since, splits_of
 from cp.diagnosis.calls.evidence import (
     Evidence,
@@ -48,6 +49,7 @@ def failed_handshakes(evidence: Evidence) -> Iterator[ProbableCause]:
         suspects = _of_certificates(_gateway_of(evidence, edge[0]))
         cause = ProbableCause(replace(problem, severity=severity), suspects, is_configured=True)
         cause.calls[call_of(edge)] = Rates(values.rate, _unused_rate(values))
+        date_cause(evidence, cause, edge, failure)
         yield cause
 
 
