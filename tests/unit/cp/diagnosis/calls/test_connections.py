@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.builders import mesh_service, policy
 from chaos.traffic_reports import REFUSED, received, report_of, sent
 from cp.diagnosis.calls.evidence import Evidence
 from cp.diagnosis.calls.problems import diagnose
@@ -125,3 +126,37 @@ def test_the_destination_explains_the_errors_of_a_load_report(
     zone.collector.connect("default.web").report(15, iter([load(API, 30, 30)]))
     ((_, values),) = zone.summary().calls()
     assert {failure.reason: round(rate * 15) for failure, rate in values.failures} == expected
+
+
+@pytest.mark.parametrize("has_ingress", [False, True])
+def test_a_service_that_only_runs_in_another_zone(has_ingress: bool) -> None:
+    labels = {"kuma.io/zone": "west", "kuma.io/origin": "zone", "kuma.io/display-name": "far"}
+    remote = mesh_service("far") | {"name": "far-1", "labels": labels}
+    remote["spec"]["state"] = "Available"
+    selector = {"meshService": {"matchLabels": {"kuma.io/display-name": "far"}}}
+    everywhere = policy(
+        "MeshMultiZoneService", "all", selector=selector, ports=[{"port": 80, "appProtocol": "http"}]
+    )
+    ingress = {
+        "type": "ZoneIngress",
+        "name": "in",
+        "zone": "west",
+        "networking": {"address": "10.1.0.1", "port": 1},
+    }
+    zone = Zone(remote, everywhere, *[ingress] * has_ingress)
+    for _ in range(3):
+        zone.count(
+            web=sent("default_all___mzsvc_80", 30, status=503, flags="UH", details="no_healthy_upstream")
+        )
+    (problem,) = problems(zone)
+    assert (problem == "error no-ingress") != has_ingress
+
+
+def test_the_503_of_an_external_service_is_its_own() -> None:
+    endpoints = [{"address": "192.0.2.1", "port": 80}]
+    zone = Zone(
+        policy("MeshExternalService", "bank", match={"port": 80, "protocol": "http"}, endpoints=endpoints)
+    )
+    for _ in range(3):
+        zone.count(web=sent("default_bank___extsvc_80", 30, status=503))
+    assert problems(zone) == ["error application-errors"]
