@@ -159,7 +159,8 @@ class Reports:
                     self._unknown_name(),
                     self._opa_error(),
                 )
-                if news != told or problem:
+                # A report that seemed to fail may have been recorded, so `told` is uncertain after a failure.
+                if news != told or problem or failures:
                     async with asyncio.timeout(ASK_S):
                         recorded = await self._report(deregisters=False)
                     before, problem = problem, _problem(recorded) if news[0] else ""
