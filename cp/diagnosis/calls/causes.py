@@ -14,7 +14,7 @@ from http import HTTPStatus
 from msgspec.structs import replace
 
 from cp.diagnosis.calls import destinations, reached_limits
-from cp.diagnosis.calls.delivery import undelivered
+from cp.diagnosis.calls.delivery import undelivered, while_connecting
 from cp.diagnosis.calls.evidence import (
     ProbableCause,
     Suspects,
@@ -61,6 +61,7 @@ def cause_of(symptom: Symptom) -> ProbableCause:
         address, since = symptom.failure.address, symptom.values.errors_since
         if gone := destinations.former_destination(symptom.evidence, symptom.source, address, since):
             return destinations.without_instances(symptom.evidence, gone)
+    symptom = while_connecting(symptom) or symptom
     cause = proxyless_closed(symptom) or _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
     return cause or _unavailable_elsewhere(symptom) or _unexplained(symptom)
 

@@ -6,6 +6,7 @@ calls, they or their responses were lost on the way.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -16,7 +17,7 @@ from cp.diagnosis.calls.siblings import instances_of, starved_instances
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.comparison import Margin, Rate, compare_rates
 from cp.observability.traffic.edges import INBOUND, Values
-from cp.observability.traffic.failures import CALLER, Reason
+from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.resource import Resource
 
@@ -24,8 +25,30 @@ from mesh.resource import Resource
 _ALPHA = 0.05
 # The windows of the two ends differ by up to one report.
 _LOST = Margin(0.3, 0.5)
+# Failed connection attempts for each abandoned call. At first, calls still wait on the connections that were open.
+_CONNECTING = 0.25
 _CHECK_NETWORK = "check the firewalls and the network between the callers and these instances"
 _CHECK_PROXY = "check whether the proxy is frozen or overloaded, and whether its host has lost the network"
+
+
+def while_connecting(symptom: Symptom) -> Symptom | None:
+    """Return the failed connection attempts during which callers gave up or timed out; None if there are too few.
+
+    This needs no report from the destination, so it also works for external services and other zones.
+    """
+    failure, values = symptom.failure, symptom.values
+    if failure.seen_by != CALLER or (failure.reason != Reason.CANCELLED and failure.reason not in TIMEOUTS):
+        return None
+    abandoned = dict(values.failures).get(failure, 0.0)
+    for attempt, rate in (*values.retried, *values.failures):
+        is_same_server = failure.address in ("", attempt.address)
+        if (
+            attempt.reason == Reason.CONNECTION_FAILED
+            and is_same_server
+            and rate >= _CONNECTING * abandoned > 0
+        ):
+            return dataclasses.replace(symptom, failure=attempt)
+    return None
 
 
 def undelivered(symptom: Symptom) -> ProbableCause | None:

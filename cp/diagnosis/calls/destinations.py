@@ -31,6 +31,7 @@ from mesh.kinds.proxies.pods import name_in_zone, parse_service_tag
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
+from mesh.policy.matching.targetref import matched
 from mesh.policy.metadata import Role
 from mesh.policy.values import target_of
 from mesh.proxies.external_access import stand_in
@@ -83,6 +84,7 @@ def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
         if _is_looked_up(evidence, source, target):
             yield _uncounted(without_instances(evidence, target), source, target)
     yield from _closed_gateways(evidence, seen)
+    yield from _unrouted_listeners(evidence, seen)
     yield from _removed_outbounds(evidence, seen)
     suspected = _routes_with_missing_backends(evidence)
     for source, target in dict.fromkeys(_edges(seen.items())) | declared if suspected else ():
@@ -138,6 +140,46 @@ def _closed_gateways(
                 is_counted=False,
                 covers={each.key for each in routes if target_of(item_of(each))["kind"] == "MeshGateway"},
             )
+
+
+def _unrouted_listeners(
+    evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]
+) -> Iterator[ProbableCause]:
+    """Yield a cause for each gateway whose TCP calls ceased when a listener lost its route, which closes its port."""
+    now = evidence.traffic.now
+    ceased = {
+        source: (target, last_seen)
+        for target, callers in seen.items()
+        for source, last_seen in callers.items()
+        if source.kind == "Gateway"
+        and target.protocol == "tcp"
+        and evidence.lag_s < now - last_seen < WANTED_S
+    }
+    for source, (target, last_seen) in ceased.items():
+        dataplanes = evidence.callers(source)
+        ports = _unrouted_ports(evidence.view, dataplanes[0]) if dataplanes else ()
+        suspects = evidence.of_policies(["MeshTCPRoute"], dataplanes)
+        # A listener that is still waiting for its first route has no clients.
+        changes = filter(suspects, evidence.newest_changes(last_seen - DRAINED_S))
+        if not ports or all(noted.change.action == "created" for noted in changes):
+            continue
+        subject = "Service", source.mesh, source.name, evidence.zone or dataplanes[0].zone
+        message = f"refuses connections at port {min(ports)}, whose listener has no route"
+        problem = diagnostic("no-route", subject, message, "", source.name)
+        problem = replace(
+            problem, remedy="apply a MeshTCPRoute for this listener, or remove it from the MeshGateway"
+        )
+        yield _uncounted(ProbableCause(problem, suspects, is_configured=True), source, target)
+
+
+def _unrouted_ports(view: Reader, dataplane: Resource) -> set[int]:
+    """Return the ports of a gateway's TCP and TLS listeners that no MeshTCPRoute selects."""
+    meta = proxy_in(view, dataplane).gateway_meta
+    gateway = view.get(*meta.key) if meta else None
+    if gateway is None:
+        return set()
+    ports = {listener.port for listener in gateway.spec.conf.listeners if listener.protocol in ("TCP", "TLS")}
+    return ports - {port for _, port in matched(view, dataplane, "MeshTCPRoute").by_socket()}
 
 
 def _removed_outbounds(

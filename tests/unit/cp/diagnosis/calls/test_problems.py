@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from chaos import builders
 from chaos.stored_resources import view_of
 from cp.diagnosis.calls.changes import Noted, causes_among, changes_in
 from cp.diagnosis.calls.evidence import Evidence
@@ -39,6 +40,7 @@ from tests.support.mesh.analysis.documents import (
 from tests.support.mesh.analysis.running import (
     diagnostics_of,
 )
+from tests.support.mesh.gateways import mesh_gateway
 from tests.support.paths import ROOT
 
 NOW, BEGAN = 2e9, 2e9 - 100
@@ -414,6 +416,33 @@ def test_a_proxy_has_not_frozen_because_it_once_joined(others: tuple[Json, ...])
     )
     (problem,) = problems(edges, gone, *others, changes=((BEGAN - 600, "Dataplane", "b-1"),), action="joined")
     assert problem.change is None
+
+
+@pytest.mark.parametrize(("attempts", "is_slow"), [(10, False), (0.1, True)])
+def test_calls_that_are_abandoned_while_connecting_are_not_slow(attempts: float, is_slow: bool) -> None:
+    edges = call("ab", Failure(Reason.CANCELLED, address="10.0.0.1:80"))
+    (values,) = edges.values()
+    values.retried = [(Failure(Reason.CONNECTION_FAILED, address="10.0.0.1:80"), attempts)]
+    expected = "slow-application" if is_slow else "instance-unreachable"
+    assert [problem.code for problem in problems(edges) if problem.severity == "error"] == [expected]
+
+
+def test_a_tcp_listener_that_loses_its_route_while_it_is_used_is_an_error() -> None:
+    networking = {"address": "10.0.0.9", "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "e"}}}
+    gateway = mesh_gateway("default", "e", [{"port": 5432, "protocol": "TCP"}])
+    stored = (proxy("e-1") | {"networking": networking}, insight("e-1"), gateway)
+    rule = {"default": {"backendRefs": [{"kind": "MeshService", "name": "b"}]}}
+    to = [{"targetRef": {"kind": "Mesh"}, "rules": [rule]}]
+    route = builders.policy("MeshTCPRoute", "db", targetRef={"kind": "MeshGateway", "name": "e"}, to=to)
+    ((source, target),) = call("eb")
+    used = {(source._replace(kind="Gateway"), target._replace(protocol="tcp")): Values(0, BEGAN)}
+    changes = ((BEGAN, "MeshTCPRoute", "db"),)
+
+    (problem,) = problems(used, *stored, changes=changes, action="deleted", deleted=(route,))
+    assert brief([problem]) == ["error no-route e"]
+    assert problem.change is not None and problem.change.name == "db"
+    assert problems(used, *stored, route, changes=changes) == []
+    assert problems(used, *stored) == []
 
 
 def test_a_gateway_that_loses_its_listeners_while_it_is_used_is_an_error() -> None:
