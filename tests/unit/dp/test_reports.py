@@ -1,0 +1,42 @@
+"""A runner keeps the control plane's copy of its faults up to date."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Any
+
+from chaos.virtual_time import run
+from dp.options import Options
+from dp.reports import Recorded, Reports
+
+
+class _HealthyEnvoy:
+    async def is_initialized(self) -> bool:
+        return True
+
+    async def request(self, method: str, path: str) -> tuple[int, str]:
+        return 200, ""
+
+
+def test_a_fault_is_withdrawn_although_the_response_to_its_report_was_lost() -> None:
+    unknown_names = ["api.mesh"]
+    recorded = []
+
+    class LossyReports(Reports):
+        async def _report(self, *, deregisters: bool) -> Recorded:
+            recorded.append(self._unknown_name())
+            if unknown_names:
+                unknown_names.clear()
+                raise TimeoutError
+            return Recorded()
+
+    async def watch() -> None:
+        options = Options(("https://cp.test:5678",), "web", "default", skip_verify=True)
+        reports = LossyReports(options, unknown_name=lambda: "".join(unknown_names))
+        envoy: Any = _HealthyEnvoy()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(reports.watch(envoy, lambda problem: None), 120)
+
+    run(watch())
+    assert recorded == ["api.mesh", ""]
