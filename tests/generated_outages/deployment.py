@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import os
+import signal
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -50,6 +52,7 @@ class Deployment:
         cluster: The caller's cluster, to which resources are written.
         kind: The kind of the resource that describes the service.
         request: The call that `client` repeats; changes apply to its next call. A proxyless caller ignores it.
+        drain_s: The drain time of the proxies that are added from now on.
         gateway_chain: The key and certificates with which a gateway starts.
     """
 
@@ -69,6 +72,7 @@ class Deployment:
         self.instances: list[Instance] = []
         self.request = Request(site.internet, "127.0.0.1", FIRST_OUTBOUND_PORT, protocol)
         self.gateway_chain = site.authority.issue()
+        self.drain_s = 3
         self.exits = contextlib.AsyncExitStack()
         self.written: dict[str, Json] = {}
         self._numbers = itertools.count(1)
@@ -114,7 +118,13 @@ class Deployment:
     async def retire(self, instance: Instance) -> None:
         """Stop an instance gracefully, as a deployment does."""
         self.instances.remove(instance)
-        await instance.proxy.stop()
+        process = instance.proxy.process
+        os.kill(process.pid, signal.SIGTERM)
+
+        async def has_drained() -> bool:
+            return not process.running
+
+        await until(f"{instance.name} has drained", has_drained, START_S, 0.5)
         instance.application.stop()
 
     async def add_external_server(self) -> tuple[Machine, Application]:
@@ -136,7 +146,7 @@ class Deployment:
 
     async def _new_proxy(self, cluster: Cluster, name: str, networking: Json) -> Proxy:
         proxy = await self.site.harness.proxy_machine(cluster, name)
-        proxy.options.append(f"--work-dir={proxy.work_dir}")
+        proxy.options += [f"--work-dir={proxy.work_dir}", f"--drain-time={self.drain_s}s"]
         if self.workload.is_redirected:
             loading = "OnDemand" if self.workload is Workload.ON_DEMAND else "All"
             networking = networking | merged(

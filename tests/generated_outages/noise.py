@@ -128,6 +128,7 @@ class Noise(Visitors):
 
     async def start(self) -> None:
         self.front.request.token = self._issuer.token()
+        self.front.drain_s = 30  # the default, which lets long polls end
         await asyncio.gather(self.front.start(2, 5), self.catalog.start(2, 2), self.database.start(1, 1))
         await self.front.put(self.front.inbound_policy("MeshJWT", {"providers": [self._issuer.provider()]}))
 
