@@ -29,7 +29,7 @@ def test_a_fault_is_withdrawn_although_the_response_to_its_report_was_lost() -> 
             if unknown_names:
                 unknown_names.clear()
                 raise TimeoutError
-            return Recorded()
+            return Recorded("", [])
 
     async def watch() -> None:
         options = Options(("https://cp.test:5678",), "web", "default", skip_verify=True)
