@@ -27,6 +27,7 @@ _OF_GLOBAL = frozenset(
 _NOT_SHARED = frozenset(
     {"Dataplane", "DataplaneInsight", "ZoneEgress", "Workload", "HostnameGenerator", "MeshGateway"}
     | {"MeshIdentity", "MeshTrust", "MeshExternalService", "MeshOpenTelemetryBackend"}
+    | {"MeshServiceProfile", "MeshSilence", "GlobalSilence"}
 )
 _LABEL_CHARS_MAX = 1_000
 _LOG_FIELDS = ("access_log", "event_log_path", "event_logger")

@@ -65,7 +65,14 @@ async def test_every_kind_is_listed_everywhere(api: Api) -> None:
         if kind.path and kind.name != "ServiceInsight":
             assert (await api.get(f"/{kind.path}")).json["total"] >= (kind in WRITTEN), kind.name
     listed = (await api.get("/_resources")).json
-    own = {"AccessRole", "AccessRoleBinding", "MeshGlobalRateLimit", "MeshJWT", "MeshOPA"}
+    own = {
+        "AccessRole",
+        "AccessRoleBinding",
+        "MeshGlobalRateLimit",
+        "MeshJWT",
+        "MeshOPA",
+        "MeshServiceProfile",
+    }
     assert {each["name"] for each in listed["raftmesh"]["resources"]} == own
     assert {each["name"] for each in listed["resources"]} == {
         name for name in KINDS if KINDS[name].path

@@ -5,7 +5,7 @@ from __future__ import annotations
 from chaos.outages.trial import declared
 from chaos.workloads.dimensions import Workload
 from chaos.workloads.features import BINDING_POLICY, FEATURES, POLICIES, REVOKED_INSTANCE
-from mesh.features import Feature
+from mesh.features import FEATURE_OF_KIND, Feature
 from mesh.registry import KINDS, POLICY_KINDS
 from tests.fault_matrix.operations import OPERATIONS
 
@@ -59,5 +59,6 @@ def test_each_kind_of_policy_has_a_row() -> None:
 
 def test_each_kind_and_feature_meets_faults() -> None:
     rows = {EVERY_CASE, *FEATURES, *OPERATIONS, *Workload, *declared()}
-    subjects: list[str | Feature] = [*(KINDS.keys() - NOT_IN_PROXIES), *Feature]
+    features = set(Feature) - {FEATURE_OF_KIND.get(kind) for kind in NOT_IN_PROXIES}
+    subjects: list[str | Feature] = [*(KINDS.keys() - NOT_IN_PROXIES), *features]
     assert [subject for subject in subjects if COVERED_BY.get(subject, subject) not in rows] == [], REMEDY
