@@ -17,7 +17,7 @@ from cp.guards.samples import Counted, choose_baseline, choose_rate, to_stored
 from cp.guards.scope import is_within
 from cp.guards.untrusted_clients import Refusal, UntrustedClients, is_refusal, served_rates, without_failures
 from cp.guards.verdict import ANY_CALLER, HARM, Verdict, compare_calls, in_order
-from cp.guards.versions import version_of
+from cp.guards.versions import may_be_health_checked, version_of
 from cp.observability.drains.counts import count_drained
 from cp.observability.traffic import comparison
 from cp.observability.traffic.comparison import Rate
@@ -251,7 +251,18 @@ class Period:
         if self._canary is None:
             return whole, gap
         harm = (each for each in whole.evidence if each.verdict in HARM)
-        return in_order((*self._compare_versions(self._canary), *harm)), gap
+        versions = list(self._compare_versions(self._canary))
+        if self._may_be_health_checks(self._canary):
+            versions = [found for found in versions if found.verdict != "ok"]
+        return in_order((*versions, *harm)), gap
+
+    def _may_be_health_checks(self, canary: Canary) -> bool:
+        """Return whether the new version may get nothing but health checks, which inbounds count and callers do not."""
+        # Callers only tell instances apart by the key `version`.
+        calls = self.new if canary.to.rpartition("=")[0] in ("", "version") else self.calls
+        sent = sum(counted.sample.calls for call, counted in calls.items() if call.caller != ANY_CALLER)
+        mesh = self._plan.scope[0].mesh
+        return sent < limits.RARE_CALLS and may_be_health_checked(self._view, mesh, self._plan.new_service)
 
     def _compare_versions(self, canary: Canary) -> Iterator[Evidence]:
         """Compare the new version with the stable one: at the same time while that has calls, else before."""

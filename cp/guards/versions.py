@@ -46,6 +46,13 @@ def instances_of(view: View, mesh: str, service: str) -> list[Resource]:
     return list(filter(None, (view.get(*key) for key in view.lookup("dataplane_by_service", mesh, service))))
 
 
+def may_be_health_checked(view: View, mesh: str, service: str) -> bool:
+    """Return whether a MeshHealthCheck names a service, or selects its destinations without a name."""
+    names = (None, "", service, service.rpartition(".")[0])
+    entries = (entry for policy in view.list("MeshHealthCheck", mesh) for entry in policy.spec.to or ())
+    return any(entry.target_ref.name in names for entry in entries)
+
+
 def _refusal(field: str, reason: str) -> Problem:
     return not_valid(TITLE, [FieldError(field, reason)])
 

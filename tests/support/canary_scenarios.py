@@ -44,6 +44,7 @@ async def exclusive_mesh(harness: MeshHarness, cluster: Cluster) -> Proxy:
         {"port": HTTP, "backendRef": CATALOG | {"port": INBOUND_PORTS[0]}}
     ]
     web.token = await harness.token_for(cluster, web.document)
+    web.options.append(f"--work-dir={web.work_dir}")
     await web.start()
     return web
 
@@ -135,7 +136,9 @@ async def other_zones(harness: MeshHarness) -> None:
     global_ = await harness.cluster("global", 1, {"mode": "global"})
     await harness.mesh(global_)
     east, west = await harness.zone("east", global_), await harness.zone("west", global_)
-    ingress = await harness.proxy(west, "ingress-1")
+    ingress = await harness.proxy(west, "ingress-1", start=False)
+    ingress.options.append(f"--work-dir={ingress.work_dir}")
+    await ingress.start()
     v1, v2 = await instances(harness, west, "v1", "v2")
     web = await harness.proxy(east, "web-1", calls=["catalog"])
     traffic = await harness.traffic(web, "catalog", ports=[HTTP])
@@ -184,7 +187,7 @@ async def gateway(harness: MeshHarness) -> None:
     v1, v2 = await instances(harness, cluster, "v1", "v2")
     edge = await harness.proxy(cluster, "edge-1", start=False)
     builtin = {"type": "BUILTIN", "tags": {"kuma.io/service": "edge"}}
-    edge.document["networking"] = {"address": "127.0.0.1", "gateway": builtin}
+    edge.document["networking"] = {"address": edge.address, "gateway": builtin}
     edge.token = await harness.token_for(cluster, edge.document)
     pinned = {"kind": "MeshServiceSubset", "name": "catalog", "tags": {"version": "v1"}}
     rule = {"matches": [{"path": {"type": "PathPrefix", "value": "/"}}], "default": {"backendRefs": [pinned]}}
@@ -197,6 +200,9 @@ async def gateway(harness: MeshHarness) -> None:
         policy("MeshLoadBalancingStrategy", "random", to=[everything | random]),
     )
     await edge.start()
+    # The harness sends its requests to the caller's loopback address.
+    to_listener = ("-p", "tcp", "--dport", str(HTTP), "-j", "DNAT", "--to-destination", edge.address)
+    await edge.run("iptables", "-t", "nat", "-A", "OUTPUT", *to_listener)
     traffic = await harness.traffic(edge, "catalog", v1, ports=[HTTP])
     await hold_at(cluster, 10)
     await shares_become(edge, v1=90, v2=10)

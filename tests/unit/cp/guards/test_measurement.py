@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from chaos.builders import dataplane, mesh
+from chaos.builders import dataplane, mesh, policy
 from cp.guards.measurement import Period, exact_window_s
 from cp.guards.verdict import Verdict
 from cp.observability.traffic.edges import INBOUND, TAGGED, Reporting, Source, Target, Values
@@ -24,6 +24,7 @@ PROXIES = {"web": "web", "v1": "backend", "v2": "backend", "db": "db"}
 VIEW = view_of(
     [
         mesh(),
+        policy("MeshHealthCheck", "all", to=[{"targetRef": {"kind": "Mesh"}, "default": {"http": {}}}]),
         *(dataplane(name, service=service, tags={"track": name}) for name, service in PROXIES.items()),
         *(
             {"type": "DataplaneInsight", "mesh": "default", "name": name}
@@ -100,6 +101,12 @@ def test_a_version_with_other_statuses_is_not_promoted(response: tuple[int, int]
     instances = {"v1": Values(1, NOW, rate=2), "v2": Values(1, NOW, rate=2, suspects=rejected)}
     edges = {OUTBOUND: Values(1, NOW, rate=4), RECEIVED: Values(1, NOW, rate=4, instances=instances)}
     assert judged(edges, Canary("backend", "track=v2", (50,)))[0].is_harmful
+
+
+def test_health_checks_alone_do_not_verify_a_version() -> None:
+    instances = {"v1": Values(1, NOW, rate=2), "v2": Values(1, NOW, rate=2)}
+    edges = {RECEIVED: Values(1, NOW, rate=4, instances=instances)}
+    assert not judged(edges, Canary("backend", "track=v2", (50,)), web=None)[0].evidence
 
 
 def test_a_long_window_begins_at_a_whole_minute_after_the_change() -> None:
