@@ -29,6 +29,8 @@ _OF_CLIENTS = frozenset(
 _DELIBERATE = frozenset({Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.DENIED})
 # With fewer calls in an average window, more than 1 % of the windows have none.
 _QUIET_CALLS = 4.6
+# Up to this share, the successes of a gateway are only a remnant, such as health checks.
+_REMNANT = 0.15
 EXPECTED = _OF_CLIENTS | _DELIBERATE | {Reason.CANCELLED}
 
 
@@ -55,7 +57,9 @@ def _of_rejections(evidence: Evidence, edge: Edge, reason: str) -> Severity | No
         # A scanner can outnumber the users of such a site, and their absence from one window means nothing.
         return "unknown" if now.is_mostly_bad and not now.good else None
     if harm := harm_of(evidence, edge, failing_for(reason)):
-        return harm
+        # No route has changed, so a scanner may have come just as some users left.
+        is_doubtful = edge[1].kind == UNROUTED and now.good > _REMNANT * now.calls
+        return "warning" if is_doubtful else harm
     if now.proportion.share <= 0.5:
         return "info" if reason in _DELIBERATE else None
     if reason == Reason.DENIED:

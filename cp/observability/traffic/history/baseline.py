@@ -16,6 +16,8 @@ _DURATION_S_MAX, _CALLS_MIN = 3_600.0, 200
 _OUTCOMES_MAX = 32
 # A request is slow if it takes this many times as long as the usual median, and at least this much longer.
 _SLOW_FACTOR, _SLOW_ADDED_MS = 2.0, 140.0
+ROUTED = Outcome(counts=False, status="routed")
+"""In the history of a source's unrouted requests: its other calls, without which their share would always be 1."""
 _NEVER = len(LATENCY_BOUNDS_MS) + 1
 
 
@@ -50,7 +52,9 @@ class Baseline:
 
     def calls(self) -> int:
         """Return the number of calls."""
-        return sum(count & LANE for outcome, count in self.counts.items() if outcome.counts)
+        return sum(
+            count & LANE for outcome, count in self.counts.items() if outcome.counts or outcome == ROUTED
+        )
 
     def affected(self, signal: Signal) -> int:
         """Return the number of calls that have a signal."""

@@ -14,7 +14,7 @@ from cp.observability.traffic.counting.counts import LANE, Series, lowest_count_
 from cp.observability.traffic.counting.outcomes import FAILURES
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from cp.observability.traffic.failures import DESTINATION, Failure
-from cp.observability.traffic.history.baseline import Baseline
+from cp.observability.traffic.history.baseline import ROUTED, Baseline
 from cp.observability.traffic.history.episodes import SLOW, Episode, Signal
 
 _K = TypeVar("_K")
@@ -79,22 +79,22 @@ class EdgeHistory:
         self.last_failures: dict[Failure, float] = {}
         self._undecided: Baseline | None = None
 
-    def add(self, start: float, end: float, counted: Counted, *, is_noise: bool = False) -> None:
-        """Count the report between `start` and `end`. With `is_noise`, its calls are normal whatever their outcome."""
+    def add(self, start: float, end: float, counted: Counted, routed: int = 0) -> None:
+        """Count the report between `start` and `end`. `routed` is the number of its ROUTED calls."""
         elapsed_s = max(end - (self.last_call or start), 0.0)
         self.gap_s = elapsed_s if elapsed_s > self.gap_s else (self.gap_s + elapsed_s) / 2
         self.last_call = end
         self.is_copy = False
-        calls = 0
+        calls = routed
         affected: dict[Signal, int] = {}
-        outcomes = []
+        outcomes = [(ROUTED, routed)] if routed else []
         for series, count in counted:
             if (outcome := series.usual) is None:
                 continue
             outcomes.append((outcome, count))
             if outcome.counts:
                 calls += count & LANE
-            if series.signal is not None and not is_noise:
+            if series.signal is not None:
                 affected[series.signal] = affected.get(series.signal, 0) + (count & LANE)
                 self._note_failure(series)
             if count >= self.baseline.slow_count and not self._is_first_long_poll(count):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -12,13 +12,23 @@ from cp.observability.traffic.counting.counts import LANE, Sample, Series, Sums
 from cp.observability.traffic.counting.outcomes import Outcome
 from cp.observability.traffic.counting.rates import add_rates, rates_of
 from cp.observability.traffic.counting.series import Key
-from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Edge, History, Values
+from cp.observability.traffic.edges import (
+    INBOUND,
+    PASSTHROUGH,
+    UNROUTED,
+    Edge,
+    History,
+    Source,
+    Target,
+    Values,
+)
 from cp.observability.traffic.failures import Failure
+from cp.observability.traffic.history.baseline import ROUTED
 from cp.observability.traffic.history.edge_history import Counted, EdgeHistory
 from cp.observability.traffic.history.episodes import Episode
 
-# Requests without a route always fail. They are noise unless they are this many, and this share of a report.
-_UNROUTED_MIN, _UNROUTED_SHARE = 3, 0.25
+# Of the calls before a gateway's first unrouted request, this many enter the baseline of such requests.
+_EARLIER_ROUTED_MAX = 200
 
 
 class SavedHistory(msgspec.Struct):
@@ -46,6 +56,8 @@ class Histories:
         self._by_row: dict[int, EdgeHistory] = {}
         self._abnormal: dict[int, Edge] = {}
         self._unshared: dict[int, Edge] = {}
+        self._unrouted: dict[Source, dict[int, Target]] = {}
+        self._routed: dict[Source, int] = {}
 
     def add(self, sample: Sample) -> None:
         """Count the report of one proxy."""
@@ -53,18 +65,46 @@ class Histories:
         for entry in zip(sample.series, sample.counts, strict=True):
             by_row[entry[0].row].append(entry)
         for row, counted in by_row.items():
-            history = self._by_row.get(row) or self._by_row.setdefault(row, EdgeHistory(sample.end))
             key = counted[0][0].key
-            is_noise = key.target.kind == UNROUTED and _is_stray(counted, sample)
-            history.add(sample.start, sample.end, counted, is_noise=is_noise)
-            if history.last_reports and history.is_unresolved(sample.end):
-                self._abnormal[row] = self._unshared[row] = key.source, key.target
-            elif row in self._abnormal:
-                self._unshared[row] = self._abnormal.pop(row)
+            if key.target.kind == UNROUTED:
+                self._unrouted.setdefault(key.source, {})[row] = key.target
+            else:
+                self._count(row, (key.source, key.target), sample, counted)
+        for source in {counted[0][0].key.source for counted in by_row.values()}:
+            if source.kind == "Gateway" or source in self._unrouted:
+                self._count_unrouted(source, sample, by_row)
+
+    def _count_unrouted(self, source: Source, sample: Sample, by_row: Mapping[int, Counted]) -> None:
+        """Count a source's unrouted requests among all its calls, so that routed ones show a recovery."""
+        routed = 0
+        for counted in by_row.values():
+            if counted[0][0].key.target.kind not in (UNROUTED, INBOUND):
+                routed += _calls_in(counted)
+        for row, target in self._unrouted.get(source, {}).items():
+            if row not in self._by_row:
+                self._by_row[row] = EdgeHistory(sample.end)
+                if earlier := self._routed.get(source):
+                    self._by_row[row].baseline.add([(ROUTED, earlier)], 0.0)
+            if routed or row in by_row:
+                self._count(row, (source, target), sample, by_row.get(row, ()), routed)
+        if source in self._routed or len(self._routed) < limits.SOURCES_MAX:
+            self._routed[source] = min(self._routed.get(source, 0) + routed, _EARLIER_ROUTED_MAX)
+
+    def _count(self, row: int, edge: Edge, sample: Sample, counted: Counted, routed: int = 0) -> None:
+        history = self._by_row.get(row) or self._by_row.setdefault(row, EdgeHistory(sample.end))
+        history.add(sample.start, sample.end, counted, routed)
+        if history.last_reports and history.is_unresolved(sample.end):
+            self._abnormal[row] = self._unshared[row] = edge
+        elif row in self._abnormal:
+            self._unshared[row] = self._abnormal.pop(row)
 
     def remove(self, row: int) -> None:
         """Forget the history of a row that is free again."""
-        self._by_row.pop(row, None)
+        if self._by_row.pop(row, None) is not None:
+            for source in list(self._unrouted):
+                self._unrouted[source].pop(row, None)
+                if not self._unrouted[source]:
+                    del self._unrouted[source]
         self._abnormal.pop(row, None)
         self._unshared.pop(row, None)
 
@@ -75,8 +115,10 @@ class Histories:
     def _is_unresolved(self, row: int, now: float) -> bool:
         history, edge = self._by_row.get(row), self._abnormal.get(row)
         # After a repair, these calls count for another edge, so this one would never show a recovery.
-        if history is None or edge is None or edge[1].kind in (UNROUTED, PASSTHROUGH):
+        if history is None or edge is None or edge[1].kind == PASSTHROUGH:
             return False
+        if edge[1].kind == UNROUTED and history.is_copy:
+            return False  # only the worker that has counted them follows the routed calls
         return history.is_unresolved(now)
 
     def respond(self, row: int, values: Values, window_s: float, now: float) -> None:
@@ -167,12 +209,6 @@ def _is_better(saved: SavedHistory, own: EdgeHistory) -> bool:
         return True
     # No proxy reports this edge here any more.
     return saved.last_call - own.last_call > limits.MISSED_CALLS * max(own.gap_s, limits.INTERVAL_S)
-
-
-def _is_stray(unrouted: Counted, sample: Sample) -> bool:
-    """Return whether the requests without a route are only a small part of a report."""
-    total = _calls_in(zip(sample.series, sample.counts, strict=True))
-    return _calls_in(unrouted) < max(_UNROUTED_MIN, _UNROUTED_SHARE * total)
 
 
 def _calls_in(counted: Iterable[tuple[Series, int]]) -> int:

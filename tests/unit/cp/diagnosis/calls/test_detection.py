@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from chaos.builders import policy
+from chaos.builders import dataplane, policy
 from chaos.traffic_reports import DENIED, REFUSED
-from tests.support.diagnosis.simulated_site import SERVERS, Behavior, Call, Logged, Site, responds
+from tests.support.diagnosis.simulated_site import CALLERS, SERVERS, Behavior, Call, Logged, Site, responds
+from tests.support.mesh.gateways import mesh_gateway
 
 pytestmark = pytest.mark.slow
 
@@ -99,6 +100,25 @@ def test_noise_is_no_problem_even_if_it_outnumbers_the_users(burst: Call) -> Non
         for _ in range(12):
             site.run(5, (users, always(OK)), (others, always(burst)), *NOISE)
             assert brief(site) == []
+
+
+def test_stray_requests_do_not_make_the_loss_of_all_routes_usual() -> None:
+    site = Site(1)
+    site.run(100, (3, always(OK)), *NOISE)
+    site.run(400, (3, always(UNROUTED)), *NOISE)
+    assert brief(site) == ["error no-route"]
+
+
+def test_the_first_redirects_of_a_quiet_gateway_are_compared_with_its_routed_calls() -> None:
+    networking = {"address": "10.1.0.1", "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "web"}}}
+    gateways = [dataplane(name) | {"networking": networking} for name in CALLERS]
+    site = Site(1, *gateways, mesh_gateway("default", "web", [{"port": 80, "protocol": "HTTP"}]))
+    fault, expected = FAULTS["gateway redirects"]
+    site.run(1000, (0.02, always(OK)))
+    site.run(400, (0.02, fault))
+    assert brief(site) == [expected]
+    site.run(400, (0.02, always(OK)))
+    assert brief(site) == []
 
 
 def test_not_modified_is_a_success() -> None:
