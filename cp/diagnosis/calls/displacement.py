@@ -91,7 +91,8 @@ def harm_by_share(observed: Split, reference: Split, alpha: float = ALPHA) -> Ha
 
 def harm_since(now: Split, before: Split) -> Harm:
     """Return how much a symptom has displaced the successes of a baseline, like `harm_by_share`."""
-    if has_ceased(now, before):
+    # Without siblings to confirm it, two such calls may be a visitor who reloads a dead link.
+    if has_ceased(now, before) and now.bad > SINGLE_CALL + 1:
         return "error"
     harm = harm_by_share(now, before)
     if harm is None or not has_displaced(now, before):

@@ -778,3 +778,38 @@ def test_a_drain_is_no_error_and_names_the_change_of_one_drain_time_earlier(
 def test_no_permission_is_advised_for_a_revoked_caller() -> None:
     refused = Failure(Reason.DENIED, 403, seen_by=DESTINATION, policy="revoked-instance")
     assert [problem.code for problem in problems(call("ab", refused))] == ["revoked-caller"]
+
+
+@pytest.mark.parametrize(
+    ("label", "is_down"),
+    [("example.com/redirects", True), ("direct.raftmesh.io/b", True), ("direct.raftmesh.io/a", False)],
+)
+def test_only_the_callers_own_direct_access_makes_the_egress_needless(label: str, is_down: bool) -> None:
+    spec = {
+        "match": {"type": "HostnameGenerator", "port": 80},
+        "endpoints": [{"address": "192.0.2.1", "port": 80}],
+    }
+    external = {"type": "MeshExternalService", "mesh": "default", "name": "x", "spec": spec}
+    egress = {"type": "ZoneEgress", "name": "exit", "networking": {"address": "10.0.0.9", "port": 1}}
+    (failing,) = call("ax", Failure(Reason.NO_ENDPOINTS)).values()
+    edges = {(Source("default", "a"), Target("MeshExternalService", "default", "x")): failing}
+    listed = problems(edges, egress, external | {"labels": {label: "true"}})
+    assert ("error egress-down east" in brief(listed)) == is_down
+
+
+@pytest.mark.parametrize(("first_seen", "severity"), [(BEGAN, "warning"), (0, "error")])
+def test_a_denial_is_no_outage_if_the_caller_has_never_succeeded(first_seen: float, severity: str) -> None:
+    edges = call("ab", Failure(Reason.DENIED, 403, seen_by=DESTINATION))
+    next(iter(edges.values())).first_seen = first_seen
+    assert brief(with_second_instance(edges, Values(0, NOW, 10))) == [f"{severity} permission-denied b"]
+
+
+@pytest.mark.parametrize(("rate", "expected"), [(0, ("error", ("b-2",))), (10, ("info", ()))])
+def test_retried_connections_are_put_down_to_the_instance_that_gets_none(
+    rate: float, expected: object
+) -> None:
+    (((source, target), values),) = call("ab", Failure(Reason.UNKNOWN), 0, 5).items()
+    (problem,) = with_second_instance(
+        {(source, target._replace(protocol="tcp")): values}, Values(0, NOW, rate)
+    )
+    assert (problem.severity, problem.instances) == expected
