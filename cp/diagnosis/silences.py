@@ -19,6 +19,7 @@ from raftmesh.api.problems import Severity, Silence
 
 # These have the destination as their subject, but each refused caller is a problem of its own.
 _CODES_PER_CALLER = frozenset({"permission-denied", "traffic-denied", "opa-denied", "tokens-refused"})
+_UNNAMED_CALLER = "/"
 _SEVERITIES = get_args(Severity)  # the gravest first
 
 
@@ -50,6 +51,7 @@ def spec_for(problems: Sequence[Diagnostic], reader: Reader) -> SilenceSpec:
         severity=first.severity,
         instances=tuple(sorted({name for problem in problems for name in problem.instances})),
         callers=tuple(sorted({name for problem in problems for name in _callers(problem)})),
+        detail=first.detail if first.code in _CODES_PER_CALLER else "",
     )
 
 
@@ -109,7 +111,12 @@ def _covers(spec: SilenceSpec, problem: Diagnostic) -> bool:
     # A problem that names no instance concerns the whole service.
     if spec.instances and not (problem.instances and set(problem.instances).issubset(spec.instances)):
         return False
-    return _callers(problem).issubset(spec.callers)
+    callers = _callers(problem)
+    if callers.issubset(spec.callers):
+        return True
+    # Global names a caller from another zone, but the destination's zone only knows its identity.
+    is_unnamed_in_one = _UNNAMED_CALLER in callers.symmetric_difference(spec.callers)
+    return is_unnamed_in_one and len(callers) <= len(spec.callers) and problem.detail == spec.detail
 
 
 def _callers(problem: Diagnostic) -> set[str]:

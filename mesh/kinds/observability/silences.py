@@ -17,6 +17,7 @@ class SilenceSpec(Model):
 
     code, type, subject, subjectZone: identify the problem. service: to which it belongs, if any.
     severity, instances, callers: its extent; a problem that exceeds it is not muted.
+    detail: of a denial, which names the refused identity.
     createdBy, comment: the author and the reason. startsAt, endsAt: in Unix seconds.
     """
 
@@ -28,6 +29,7 @@ class SilenceSpec(Model):
     severity: Literal["error", "warning", "unknown", "info"] = "info"
     instances: tuple[str, ...] = ()
     callers: tuple[str, ...] = ()
+    detail: str = ""
     created_by: str = ""
     comment: str = ""
     starts_at: UnixSeconds = 0

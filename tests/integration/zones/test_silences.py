@@ -26,7 +26,6 @@ async def test_a_silence_of_global_or_of_a_zone_applies_in_both() -> None:
                     await west.request(west.ports.elsewhere)
                 for position, cluster in enumerate(clusters):
                     listed = (await cluster.call("GET", "/problems"))["items"]
-                    print(position, listed)
                     denials = [problem for problem in listed if problem["code"] == "permission-denied"]
                     if [problem["severity"] for problem in denials] != [severity]:
                         return False

@@ -56,3 +56,9 @@ def test_another_or_a_larger_problem_is_not_muted(difference: dict[str, Any]) ->
 def test_on_global_a_zone_only_mutes_its_own_problems() -> None:
     assert is_muted(SEEN, from_zone="east")
     assert not is_muted(SEEN, from_zone="west")
+
+
+def test_a_caller_from_another_zone_is_recognized_by_its_identity() -> None:
+    in_zone = replace(SEEN, calls=(replace(CALL, caller="", caller_mesh=""),))
+    assert is_muted(in_zone)
+    assert not is_muted(replace(in_zone, detail="denied spiffe://default/web"))
