@@ -245,6 +245,10 @@ fault-matrix: setup opa ## as root, cross outages with workloads, credentials an
 generated-outages: setup ## as root, grade the diagnosis of outages drawn from a seed: [ARGS="--seed 7 network/"]
 	$(BIN)/python -m tests.generated_outages $(ARGS)
 
+.PHONY: guarded-changes
+guarded-changes: setup ## as root, grade the verdicts on 20 harmful and 20 harmless changes: [ARGS="--seed 7 canary"]
+	$(BIN)/python -m tests.guarded_changes $(ARGS)
+
 .PHONY: noise
 noise: setup ## as root, check that a healthy public site raises no error and no alert: [MINUTES=30] [ARGS="--seed 7"]
 	$(BIN)/python -m tests.generated_outages --noise $(MINUTES) $(ARGS)
