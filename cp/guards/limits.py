@@ -53,8 +53,10 @@ MOVED_STATUS_MARGIN = Margin(0.1, 0.3)
 # Calls have vanished if at most this part of their rate is left. A pause may be this long.
 VANISHED_SHARE = 0.1
 PAUSE_S = 45.0
-# Provoked refusals count once this part of the successes is lost. They must also have risen, so the level is laxer.
-LOCKOUT_MARGIN = Margin(0.1, 0.5)
+# A rate has only changed if it differs by more than this part.
+RATE_DRIFT = Margin(0.1, 0.5)
+# Provoked refusals count once successes are missing. The refusals must also have risen, so this test is laxer.
+LOCKOUT_MARGIN = Margin(0.0, 0.5)
 ALPHA_LOCKOUT = 0.01
 # And they must be numerous enough to explain this part of the loss.
 REPLACED_SHARE = 0.5

@@ -398,7 +398,7 @@ def _sum(parts: Sequence[Part], duration_s: float) -> Counted:
     for part in parts:
         for failure, rate, loss in part.refusals:
             refused += rate * part.seconds
-            if loss.is_worse or loss.is_suspicious:
+            if loss.observed < loss.reference:
                 locked_out += rate * part.seconds
                 losses.append(loss)
                 failures.append((failure, rate * part.seconds))

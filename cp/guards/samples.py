@@ -52,6 +52,7 @@ def to_stored(counts: comparison.Sample, refused: float = 0.0) -> Sample:
         statuses=statuses,
         buckets=tuple(map(round, counts.buckets)),
         refused=round(refused),
+        seconds=round(counts.duration_s, 1),
     )
 
 
@@ -60,10 +61,10 @@ def to_counts(sample: Sample) -> comparison.Sample:
     return comparison.Sample(
         calls=sample.calls,
         failures=sample.failures,
-        # A guard that an earlier release has started has neither statuses nor buckets.
+        # A guard that an earlier release has started lacks the statuses, the buckets and the seconds.
         statuses=sample.statuses or {REJECTED: sample.client_errors},
         buckets=sample.buckets or _estimate_buckets(sample),
-        duration_s=sample.calls / sample.rate if sample.rate else 0.0,
+        duration_s=sample.seconds or (sample.calls / sample.rate if sample.rate else 0.0),
     )
 
 
@@ -122,7 +123,7 @@ def choose_rate(windows: Sequence[Rate]) -> float:
     latest = windows[0]
     for shorter in windows[1:]:
         lower, higher = sorted((latest, shorter), key=lambda rate: rate.per_second)
-        if comparison.compare_rates(lower, higher, limits.LOCKOUT_MARGIN, limits.ALPHA_BASELINE).is_worse:
+        if comparison.compare_rates(lower, higher, limits.RATE_DRIFT, limits.ALPHA_BASELINE).is_worse:
             latest = shorter
     return latest.per_second
 
@@ -135,5 +136,5 @@ def reference_rate(per_second: float) -> Rate:
 def gained_rate(now: Rate, usual_per_second: float) -> float:
     """Return by how many events per second a rate has risen; 0 if that may be chance."""
     usual = reference_rate(usual_per_second)
-    has_risen = comparison.compare_rates(usual, now, limits.LOCKOUT_MARGIN, limits.ALPHA_BASELINE).is_worse
+    has_risen = comparison.compare_rates(usual, now, limits.RATE_DRIFT, limits.ALPHA_BASELINE).is_worse
     return now.per_second - usual_per_second if has_risen else 0.0

@@ -77,6 +77,7 @@ class UntrustedClients:
     ) -> None:
         self._served = before.keys() | after.keys()
         self._served_callers = {(call.mesh, call.caller) for call in self._served}
+        self._succeeded_before = {call for call, rate in before.items() if rate}
         self._losses = dict(_losses(before, after, observed_s))
         self._caller_losses: dict[tuple[str, str], list[Difference]] = defaultdict(list)
         self._handshake_losses: dict[tuple[str, str], list[Difference]] = defaultdict(list)
@@ -119,8 +120,8 @@ class UntrustedClients:
     def _loss(self, call: Call, edge: Edge, peer: str) -> Difference:
         _, target = edge
         if target.kind != INBOUND:
-            if call in self._losses:
-                return self._losses[call]
+            if call in self._succeeded_before:
+                return self._losses.get(call, Difference())
             # Requests without a route, and failed handshakes, may have been meant for any destination.
             return worst(self._caller_losses.get((call.mesh, call.caller), ()))
         if peer == _ANONYMOUS or _is_identity(peer):
@@ -136,7 +137,7 @@ def _is_identity(peer: str) -> bool:
 def _losses(
     before: Mapping[Call, float], after: Mapping[Call, Rate], observed_s: float
 ) -> Iterator[tuple[Call, Difference]]:
-    """Compare the rate of each caller's successes with that before."""
+    """Yield the callers whose successes have become rarer, each with the evidence that this is not chance."""
     # A route or a canary may have moved a caller's requests to another service.
     moved: dict[tuple[str, str], float] = defaultdict(float)
     for call, successes in after.items():
@@ -145,6 +146,8 @@ def _losses(
     for call, usual_rate in before.items():
         events, duration_s = after.get(call, Rate(0.0, observed_s))
         now = Rate(events + moved[call.mesh, call.caller] * duration_s, duration_s)
+        if now.per_second >= usual_rate * (1 - limits.RATE_DRIFT.harmful):
+            continue
         yield (
             call,
             compare_rates(now, reference_rate(usual_rate), limits.LOCKOUT_MARGIN, limits.ALPHA_LOCKOUT),

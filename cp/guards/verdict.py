@@ -179,7 +179,7 @@ def _without_added_statuses(before: Sample, after: Sample) -> Sample:
     added_rate = gained_rate(Rate(now.calls, now.duration_s), before.rate)
     is_steady = abs(_success_rate(after) - _success_rate(before)) < added_rate * limits.REPLACED_SHARE
     # However many requests are added, an endless redirect leaves no successes.
-    has_successes = _success_rate(after) > _success_rate(before) * (1 - limits.LOCKOUT_MARGIN.harmful) > 0
+    has_successes = _success_rate(after) > _success_rate(before) * (1 - limits.RATE_DRIFT.harmful) > 0
     if not (is_steady and has_successes):
         return after
     added = sum(now.statuses.values())
@@ -307,18 +307,23 @@ def _test_outcomes(before: Sample, after: Counted, status_margin: Margin, alpha:
 
 def _test_lockout(before: Sample, after: Counted, alpha: float) -> _Test:
     """Test whether refusals have taken the place of successes: the former have risen, and the latter are missing."""
-    missing_rate = after.loss.reference - after.loss.observed
-    if after.locked_out.per_second < missing_rate * limits.REPLACED_SHARE and not _has_stopped(after.loss):
-        # Fewer users have come, so the usual refusals are a larger share.
+    loss = after.loss
+    now = Rate(after.sample.refused, after.sample.seconds)
+    usual = reference_rate(Rate(before.refused, before.seconds).per_second)
+    added_rate = min(now.per_second - usual.per_second, after.locked_out.per_second)
+    explains_loss = added_rate >= (loss.reference - loss.observed) * limits.REPLACED_SHARE
+    # Clients that are locked out altogether may try less often than they called.
+    if added_rate <= 0 or not (explains_loss or _has_stopped(loss)):
         return comparison.NOT_APPLICABLE, Assessment("ok")
-    now = Proportion(after.locked_out.events, after.sample.calls + after.locked_out.events)
-    usual = Proportion(before.refused, before.calls + before.refused)
-    rise = comparison.compare_proportions(now, usual, limits.STATUS_MARGIN, alpha)
+    rise = comparison.compare_rates(usual, now, limits.RATE_DRIFT, alpha)
+    if not loss.is_worse:
+        # Only more calls can tell whether the refusals have replaced successes, or were added to them.
+        rise = rise._replace(result=comparison.Result.INCONCLUSIVE)
     detail = (
-        f"{_format(now)} were turned away, against {_format(usual)}{_format_reason(after)}, and "
-        f"{after.loss.observed:.1f} per second succeeded, against {after.loss.reference:.1f}"
+        f"{now.per_second:.1f} per second were turned away, against {usual.per_second:.1f}{_format_reason(after)}, "
+        f"and {loss.observed:.1f} succeeded, against {loss.reference:.1f}"
     )
-    return comparison.mildest((rise, after.loss)), Assessment("errors", detail)
+    return rise, Assessment("errors", detail)
 
 
 def _test_latency(before: Sample, after: Sample, alpha: float) -> _Test:

@@ -28,6 +28,7 @@ class Sample(Model, frozen=True):
         statuses: The calls that neither failed nor succeeded: "3xx", "4xx", "unanswered", or a gRPC status.
         buckets: The latency histogram, with the bucket bounds of the traffic metrics.
         refused: The refusals that clients can provoke, such as a crawler's 404s. They are not in `calls`.
+        seconds: The time during which the calls were counted.
     """
 
     calls: int = 0
@@ -40,6 +41,7 @@ class Sample(Model, frozen=True):
     statuses: dict[str, int] = {}
     buckets: tuple[int, ...] = ()
     refused: int = 0
+    seconds: float = 0.0
 
 
 class Evidence(Model, frozen=True):

@@ -9,7 +9,7 @@ import pytest
 from chaos.builders import dataplane, mesh, policy
 from cp.guards.measurement import Period, exact_window_s
 from cp.guards.verdict import Verdict
-from cp.observability.traffic.edges import INBOUND, TAGGED, Reporting, Source, Target, Values
+from cp.observability.traffic.edges import INBOUND, TAGGED, UNROUTED, Reporting, Source, Target, Values
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.summary import Summary
 from mesh.records.guards import Call, GuardPlan
@@ -166,6 +166,8 @@ def through_gateway(served: float, *failures: Failure) -> dict[Any, Values]:
 
 NO_TOKEN = Failure(Reason.TOKEN_REJECTED, 401, peer=EDGE)
 DENIED = Failure(Reason.DENIED, 403, peer=GUEST)
+WITHOUT_ROUTE = GATEWAY[0], Target(UNROUTED, "default", "unrouted")
+NO_ROUTE = Failure(Reason.NO_ROUTE, 404)
 LIMITED = Failure(Reason.RATE_LIMITED, 429, peer=WEB)
 BROKEN = Failure(Reason.APPLICATION_ERROR, 500)
 FROM_WEB = received({WEB: calls(10)})
@@ -201,6 +203,11 @@ STRANGERS = {
         False,
     ),
     "errors hidden by the usual refusals": (through_gateway(50, NO_TOKEN), through_gateway(50, BROKEN), True),
+    "one route lost beside a crawler": (
+        {GATEWAY: calls(20), WITHOUT_ROUTE: calls(0, NO_ROUTE)},
+        {GATEWAY: calls(15), WITHOUT_ROUTE: calls(0, NO_ROUTE, NO_ROUTE)},
+        True,
+    ),
     "users let in again": (through_gateway(0, NO_TOKEN), through_gateway(5), False),
     "rate limit that rejects a surge": ({OUTBOUND: calls(10)}, {OUTBOUND: calls(10, LIMITED)}, False),
     "rate limit below the usual rate": ({OUTBOUND: calls(10)}, {OUTBOUND: calls(5, LIMITED)}, True),
