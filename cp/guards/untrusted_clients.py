@@ -29,6 +29,7 @@ _REFUSALS = frozenset({
     Reason.UNKNOWN_SIGNING_KEY, *GATEWAY_HANDSHAKES,
 })  # fmt: skip
 _ANONYMOUS = ""
+_NO_REQUEST = Failure(Reason.CANCELLED)
 
 
 class Refusal(NamedTuple):
@@ -107,6 +108,10 @@ class UntrustedClients:
             rate=_remainder(kept.rate, sum(rate for suspect, rate in values.suspects if suspect in removed)),
             suspects=[(suspect, rate) for suspect, rate in values.suspects if suspect not in removed],
         )
+        _, target = edge
+        if values.empty_rate and target.protocol != "tcp":
+            # Pools and probes open connections without a request, but so does a client that speaks another protocol.
+            refusals.append(Refusal(_NO_REQUEST, values.empty_rate, self._loss(call, edge, _ANONYMOUS)))
         return kept, refusals
 
     def _is_untrusted(self, call: Call, edge: Edge, peer: str) -> bool:

@@ -7,7 +7,7 @@ The statistics are those of cp/observability/traffic/comparison.py.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, get_args
 
 from msgspec.structs import replace
@@ -100,6 +100,8 @@ class Verdict(NamedTuple):
         others = [
             found for found in self.evidence if found.verdict == "too-few" and found.caller != ANY_CALLER
         ]
+        # Calls of which none is ever served, such as those without a route, need no verification.
+        others = [found for found in others if found.before.calls or found.after.calls]
         if others:
             message += f"; not verified: {_named(others[0])}"
         if len(others) > 1:
@@ -150,16 +152,18 @@ def compare_calls(
     calls = sorted(before.keys() | after.keys())
     substitutes = _substitute_baselines(before)
     gained = _gained_rates(before, after)
+    crawled = set() if is_concurrent else set(_calls_with_added_statuses(before, after))
     evidence = []
     for call in calls:
         counted = after.get(call, Counted())
         caller = call.mesh, call.caller
         baseline = before.get(call) or substitutes.get(caller, Sample())
+        if call in crawled:
+            counted = counted._replace(sample=_without_statuses(counted.sample))
         if is_concurrent:
             margin = limits.VERSION_STATUS_MARGIN
         elif call in before:
             margin = limits.STATUS_MARGIN
-            counted = counted._replace(sample=_without_added_statuses(baseline, counted.sample))
         else:
             margin = limits.MOVED_STATUS_MARGIN
         found = [assess(baseline, counted, len(calls), margin)]
@@ -173,15 +177,39 @@ def compare_calls(
     return in_order(evidence)
 
 
-def _without_added_statuses(before: Sample, after: Sample) -> Sample:
-    """Remove statuses that came on top of the usual successes, as when a service passes on a crawler's requests."""
+def _calls_with_added_statuses(
+    before: Mapping[Call, Sample], after: Mapping[Call, Counted]
+) -> Iterator[Call]:
+    """Yield the calls whose statuses came on top of the usual successes, as when a service passes on a crawler's."""
+    # If a caller has a new destination, a route may have moved its successes, so only their sum can be compared.
+    rerouted = {(call.mesh, call.caller) for call in after if call not in before}
+    groups: dict[Call, list[Call]] = defaultdict(list)
+    for call in before.keys() | after.keys():
+        groups[call._replace(service="") if (call.mesh, call.caller) in rerouted else call].append(call)
+    for calls in groups.values():
+        earlier = [before[call] for call in calls if call in before]
+        later = {call: after[call].sample for call in calls if call in after}
+        if later and _has_only_added_calls(earlier, list(later.values())):
+            yield from (call for call, sample in later.items() if _success_rate(sample))
+
+
+def _has_only_added_calls(before: Sequence[Sample], after: Sequence[Sample]) -> bool:
+    """Return whether there are more calls than before, and about as many successes."""
+    usual = sum(map(_success_rate, before))
+    successes = sum(map(_success_rate, after))
+    added = sum(sample.rate for sample in after) - sum(sample.rate for sample in before)
+    if added < usual * limits.RATE_DRIFT.harmful or abs(successes - usual) >= added * limits.REPLACED_SHARE:
+        return False
+    # An endless redirect adds so many requests that any loss of successes would seem small.
+    duration_s = max(to_counts(sample).duration_s for sample in after)
+    loss = comparison.compare_rates(
+        Rate(successes * duration_s, duration_s), reference_rate(usual), limits.RATE_DRIFT
+    )
+    return not _is_doubtful(loss, 1)
+
+
+def _without_statuses(after: Sample) -> Sample:
     now = to_counts(after)
-    added_rate = gained_rate(Rate(now.calls, now.duration_s), before.rate)
-    is_steady = abs(_success_rate(after) - _success_rate(before)) < added_rate * limits.REPLACED_SHARE
-    # However many requests are added, an endless redirect leaves no successes.
-    has_successes = _success_rate(after) > _success_rate(before) * (1 - limits.RATE_DRIFT.harmful) > 0
-    if not (is_steady and has_successes):
-        return after
     added = sum(now.statuses.values())
     return to_stored(now._replace(calls=now.calls - added, statuses={}), after.refused + added)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
 import random
 import resource
 import sys
@@ -17,7 +16,6 @@ import msgspec
 
 from chaos.guarantees import Violation
 from chaos.harness import kit
-from chaos.harness.isolation import isolated
 from chaos.trials import RigFailed, conduct
 from cp.guards.limits import RUNNING_PER_AUTHOR_MAX
 from raftmesh.demo.launcher import THIS_BUILD
@@ -100,10 +98,7 @@ def main(arguments: Sequence[str]) -> int:
     if not can_redirect():
         print("this needs root, and a kernel and iptables that can redirect traffic", file=sys.stderr)
         return 2
-    command = isolated(
-        [sys.executable, "-m", "tests.guarded_changes", "--inside", *arguments], all_users=True
-    )
-    os.execvp(command[0], command)
+    return site.run_isolated([sys.executable, "-m", "tests.guarded_changes", "--inside", *arguments])
 
 
 if __name__ == "__main__":

@@ -208,6 +208,8 @@ STRANGERS = {
         {GATEWAY: calls(15), WITHOUT_ROUTE: calls(0, NO_ROUTE, NO_ROUTE)},
         True,
     ),
+    "spare connections": ({OUTBOUND: calls(10)}, {OUTBOUND: calls(10, empty_rate=5)}, False),
+    "empty connections in place of calls": ({OUTBOUND: calls(10)}, {OUTBOUND: calls(5, empty_rate=5)}, True),
     "users let in again": (through_gateway(0, NO_TOKEN), through_gateway(5), False),
     "rate limit that rejects a surge": ({OUTBOUND: calls(10)}, {OUTBOUND: calls(10, LIMITED)}, False),
     "rate limit below the usual rate": ({OUTBOUND: calls(10)}, {OUTBOUND: calls(5, LIMITED)}, True),

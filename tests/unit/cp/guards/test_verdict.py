@@ -167,6 +167,12 @@ def test_statuses_on_top_of_the_usual_successes_are_no_harm(
     assert compare_calls({BACKEND: Sample(600, rate=10)}, {BACKEND: after}, {}).is_harmful == is_harmful
 
 
+def test_a_crawler_does_not_undo_a_traffic_split() -> None:
+    half = Counted(Sample(450, rate=7.5, statuses={"4xx": 150}))
+    assert compare_calls({BACKEND: Sample(600, rate=10)}, {BACKEND: half, V2: half}, {}).is_harmless
+    assert compare_calls({BACKEND: Sample(900, rate=15)}, {BACKEND: half, V2: half}, {}).is_harmful
+
+
 def test_the_baseline_of_an_earlier_release_has_only_percentiles() -> None:
     before = replace(counted(900).sample, buckets=())
     assert compare(before, counted(300)) == "ok"
