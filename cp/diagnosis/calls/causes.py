@@ -27,6 +27,7 @@ from cp.diagnosis.calls.evidence import (
 from cp.diagnosis.calls.latency import overdue
 from cp.diagnosis.calls.missing_ingress import missing_ingress
 from cp.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
+from cp.diagnosis.calls.tls_causes import tls_rule, without_mtls
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
 from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason, describe
 from mesh.analysis.analyzers.denied_traffic import denies_everything
@@ -36,14 +37,12 @@ from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.proxyless import unfollowed
 from mesh.proxies.external_access import DIRECT, DIRECT_FROM
-from mesh.proxies.selection import is_redirected
 from mesh.registry import ROUTE_KINDS, policies_with
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey, is_proxyless
 from xds.envoy.policies import revocation
 
 PERMISSION = "MeshTrafficPermission"
 _GLOBAL_LIMIT = "MeshGlobalRateLimit"
-_IDENTITY_KINDS = ("MeshIdentity", "MeshTrust")
 _PERMISSION_DENIED = 7  # of gRPC
 HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
 DNS_LOOKUP_S = 60.0  # Envoy keeps the former cluster until the first lookup of a new host name has ended
@@ -326,7 +325,7 @@ def _no_route(symptom: Symptom) -> ProbableCause:
     return ProbableCause(symptom.problem("no-route", "receives requests that match no route", ""), suspects)
 
 
-# --- TLS and permissions ---------------------------------------------------------------------------
+# --- permissions -----------------------------------------------------------------------------------
 
 
 def _denied(symptom: Symptom) -> ProbableCause:
@@ -370,44 +369,6 @@ def _strings(value: object) -> Iterator[str]:
     elif isinstance(value, Mapping | list):
         for item in value.values() if isinstance(value, Mapping) else value:
             yield from _strings(item)
-
-
-def _of_tls(symptom: Symptom) -> Suspects:
-    mesh = symptom.target.mesh
-    return any_of(
-        of_resources(ResourceKey("Mesh", "", mesh)),
-        lambda noted: noted.change.mesh == mesh and noted.change.type in _IDENTITY_KINDS,
-        symptom.evidence.of_policies(["MeshTLS"], [*symptom.callers[:1], *symptom.servers[:1]]),
-    )
-
-
-def _tls(code: str, message: str) -> Callable[[Symptom], ProbableCause]:
-    def rule(symptom: Symptom) -> ProbableCause:
-        suspects = symptom.of_servers if symptom.is_external else _of_tls(symptom)
-        return ProbableCause(
-            symptom.problem(code, message, of_instance=True), suspects, code != "clients-turned-away"
-        )
-
-    return rule
-
-
-def _without_mtls(symptom: Symptom) -> ProbableCause:
-    """Explain a rejected plaintext call: the client has no proxy, or dialled an address unknown to its proxy."""
-    evidence = symptom.evidence
-    # Another zone may use the same addresses.
-    zones = {server.zone for server in symptom.servers}
-    for caller in evidence.dataplanes_at(symptom.target.mesh, symptom.failure.peer):
-        if caller.zone not in zones or not is_redirected(evidence.view, caller):
-            continue
-        proxying = caller.spec.networking.transparent_proxying
-        if proxying is not None and {"*", symptom.name} & set(proxying.direct_access_services):
-            continue  # it has the setting, so this call has bypassed its proxy
-        detail = f"{symptom.failure.peer} is the address of Dataplane {caller.display_name}"
-        if symptom.host_name:
-            detail += f", which should call {symptom.host_name} instead of an address or an old host name"
-        problem = symptom.problem("called-by-address", "is called by IP address, and so without mTLS", detail)
-        return ProbableCause(problem, any_of(of_resources(caller.key), _of_tls(symptom)))
-    return _tls("clients-turned-away", "is rejecting clients without a mesh certificate")(symptom)
 
 
 # --- the instance, or a policy, failed the call ----------------------------------------------------
@@ -492,8 +453,8 @@ def _not_loaded(symptom: Symptom) -> ProbableCause:
 _UNREACHABLE = _of_instance(
     "application-unreachable", "has instances whose application does not accept connections"
 )
-_UNTRUSTED = _tls("certificate-rejected", "cannot be called, because a certificate is rejected")
-_MISMATCH = _tls("tls-mismatch", "cannot be called, because the two ends do not agree on TLS")
+_UNTRUSTED = tls_rule("certificate-rejected", "cannot be called, because a certificate is rejected")
+_MISMATCH = tls_rule("tls-mismatch", "cannot be called, because the two ends do not agree on TLS")
 _TOKENS_REFUSED = _policy("tokens-refused", "refuses requests that {} does not allow", "MeshJWT")
 _RULES: Mapping[str, Callable[[Symptom], ProbableCause | None]] = {
     Reason.NO_ENDPOINTS: _no_endpoints,
@@ -517,7 +478,7 @@ _RULES: Mapping[str, Callable[[Symptom], ProbableCause | None]] = {
     Reason.SERVER_NOT_TRUSTED: _UNTRUSTED,
     Reason.WRONG_IDENTITY: _UNTRUSTED,
     Reason.CERTIFICATE_EXPIRED: _UNTRUSTED,
-    Reason.CALLER_WITHOUT_MTLS: _without_mtls,
+    Reason.CALLER_WITHOUT_MTLS: without_mtls,
     Reason.SERVER_WITHOUT_TLS: _MISMATCH,
     Reason.TLS_FAILED: _MISMATCH,
     Reason.DENIED: _denied,

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, any_of, of_service
-from cp.diagnosis.calls.state import member_services
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.coverage import format_names
 from mesh.analysis.services import service_name
+from mesh.resource import DISPLAY_NAME, Resource
+from raftmesh.api.topology import ServiceSummary
 
 _ENTRANCES = ("ZoneIngress", "MeshZoneAddress")
 
@@ -26,6 +29,21 @@ def missing_ingress(symptom: Symptom) -> ProbableCause | None:
         lambda noted: noted.change.type in _ENTRANCES and noted.versions[-1].zone in zones,
     )
     return ProbableCause(symptom.problem("no-ingress", message, ""), suspects, is_configured=True)
+
+
+def member_services(evidence: Evidence, service: ServiceSummary) -> Iterator[Resource]:
+    """Yield the MeshServices that a MeshMultiZoneService selects; none for another kind of service."""
+    whole = (
+        evidence.view.get(service.type, service.mesh, service.resource)
+        if service.role == "multizone"
+        else None
+    )
+    if whole is None:
+        return
+    wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()
+    for candidate in evidence.view.list("MeshService", service.mesh):
+        if wanted <= {**candidate.labels, DISPLAY_NAME: candidate.display_name}.items():
+            yield candidate
 
 
 def _serving_zones(symptom: Symptom) -> set[str]:

@@ -23,6 +23,7 @@ from cp.diagnosis.calls.evidence import (
     of_service,
 )
 from cp.diagnosis.calls.handshakes import of_invalid_certificate
+from cp.diagnosis.calls.missing_ingress import member_services
 from cp.observability.traffic.counting.collector import default_interval_s
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.limits import REPORT_LATE_S
@@ -32,8 +33,7 @@ from mesh.analysis.services import service_name
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.proxies.serving import has_deregistered
 from mesh.registry import POLICY_KINDS
-from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, Resource, ResourceKey, is_proxyless
-from raftmesh.api.topology import ServiceSummary
+from mesh.resource import CANARY, LEAVING, ResourceKey, is_proxyless
 
 # A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
 FIRST_REPORT_S = 30.0
@@ -403,21 +403,6 @@ def _members(evidence: Evidence, problem: Diagnostic) -> Iterator[str]:
     for service in evidence.services(problem.mesh, problem.service):
         names = map(service_name, member_services(evidence, service))
         yield from (name for name in names if name != service.name)
-
-
-def member_services(evidence: Evidence, service: ServiceSummary) -> Iterator[Resource]:
-    """Yield the MeshServices that a MeshMultiZoneService selects; none for another kind of service."""
-    whole = (
-        evidence.view.get(service.type, service.mesh, service.resource)
-        if service.role == "multizone"
-        else None
-    )
-    if whole is None:
-        return
-    wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()
-    for candidate in evidence.view.list("MeshService", service.mesh):
-        if wanted <= {**candidate.labels, DISPLAY_NAME: candidate.display_name}.items():
-            yield candidate
 
 
 def _is_side_effect(effect: ProbableCause, cause: ProbableCause) -> bool:

@@ -174,4 +174,9 @@ async def calls_old_host_name(scene: Scene) -> list[Expected]:
     """The old name resolves to the instance's own address."""
     await scene.run_healthy()
     scene.alter_request(address=scene.instances[0].proxy.address)
-    return [Expected(Cause(("called-by-address",), scene.caller_name), (scene.service, scene.caller_name))]
+    return [
+        Expected(
+            Cause(("called-by-address",), f"{scene.caller_name}.*{scene.service}.svc.mesh.local"),
+            (scene.service, scene.caller_name),
+        )
+    ]

@@ -23,6 +23,7 @@ from raftmesh.api.traffic import Traffic
 from raftmesh.cli.doctor.proxies import of_proxy
 from raftmesh.cli.inspection.top import lines_of
 from raftmesh.client.client import Client
+from raftmesh.client.contexts import ControlPlane
 from tests.generated_outages.certificates import Authority
 from tests.support.identity.harness import apply
 from tests.support.mesh.gateways import mesh_gateway
@@ -416,7 +417,11 @@ async def test_the_clients_of_a_gateway(shop: Shop) -> None:
         return rates == pytest.approx(expected, rel=0.1)
 
     async def doctor() -> str:
-        return str(await asyncio.to_thread(of_proxy, Client(shop.api), "Dataplane", "default", "edge-1"))
+        return str(
+            await asyncio.to_thread(
+                of_proxy, Client(ControlPlane(addresses=(shop.api,))), "Dataplane", "default", "edge-1"
+            )
+        )
 
     await shop.shows("edge", partial(asyncio.to_thread, visit), has_each_once, "handshakes")
     assert "(TLS clients)" in str(lines_of(msgspec.convert(await shop.call("GET", "/traffic"), Traffic)))
