@@ -85,6 +85,7 @@ _EFFECTS: Mapping[str, Sequence[str]] = {
         "empty-subset",
         "slow-application",
     ),
+    "no-ingress": ("no-proxies", "calls-failing"),
     "no-egress": ("external-unreachable", "name-not-resolved", "calls-failing"),
     "instances-ejected": _ERRORS,
     "health-checks-failing": _ERRORS,
