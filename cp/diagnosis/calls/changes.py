@@ -7,11 +7,11 @@ from typing import Literal, NamedTuple
 
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
-from mesh.admission.zone_naming import in_named_zone
 from mesh.analysis.proxies import rejections_of
 from mesh.documents.codec import rfc3339
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.records import ZONE_NAME
 from mesh.redaction import redact_resource, secret_references
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -56,6 +56,8 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
         before: The stored resources before the commit.
         is_undoable: Whether a rollback can revert the commit.
     """
+    if ZONE_NAME.get(before) is None and ZONE_NAME.get(entry.view) is not None:
+        return  # naming the zone rewrites most resources, but affects no call (ADR 191)
     for event in entry.commit.events:
         key = ResourceKey(*event.key)
         if (
@@ -81,8 +83,6 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
             key.kind == "MeshService" or (key.kind == "ZoneIngress" and old and new)
         ):
             continue  # it follows from a change of proxies
-        elif old and new and _is_renamed(entry.view, old, new):
-            continue
         else:
             action = _action(key.kind, old, new)
         if action is not None and (versions := tuple(each for each in (old, new) if each is not None)):
@@ -95,12 +95,6 @@ def changes_in(before: View, entry: Entry, *, is_undoable: bool = True) -> Itera
             if key.kind == "Secret":
                 versions = tuple(map(redact_resource, versions))
             yield Noted(change, entry.time_ms / 1000, versions, mark)
-
-
-def _is_renamed(view: View, old: Resource, new: Resource) -> bool:
-    """Return whether an update has only put the zone's new name into a resource, which affects no call."""
-    renamed = in_named_zone(view, old)
-    return (renamed.spec, renamed.labels) == (new.spec, new.labels)
 
 
 def _is_tls_secret(view: View, key: ResourceKey) -> bool:

@@ -10,8 +10,8 @@ from typing import TypeVar
 
 from cp.observability.traffic import limits
 from cp.observability.traffic.comparison import Margin, Proportion, compare_proportions
-from cp.observability.traffic.counting.counts import LANE, Series, lowest_count_in
-from cp.observability.traffic.counting.outcomes import FAILURES
+from cp.observability.traffic.counting.counts import LANE, Series, unpack_latencies
+from cp.observability.traffic.counting.outcomes import FAILURES, Outcome
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from cp.observability.traffic.failures import DESTINATION, Failure
 from cp.observability.traffic.history.baseline import ROUTED, Baseline
@@ -86,6 +86,7 @@ class EdgeHistory:
         self.last_call = end
         self.is_copy = False
         calls = routed
+        total = 0
         affected: dict[Signal, int] = {}
         outcomes = [(ROUTED, routed)] if routed else []
         for series, count in counted:
@@ -97,28 +98,54 @@ class EdgeHistory:
             if series.signal is not None:
                 affected[series.signal] = affected.get(series.signal, 0) + (count & LANE)
                 self._note_failure(series)
-            if count >= self.baseline.slow_count and not self._is_first_long_poll(count):
-                affected[SLOW] = affected.get(SLOW, 0) + self.baseline.slow_in(count)
+            total += count
+        if total >= self.baseline.slow_count and (slow := self._slow_in(total, calls)):
+            affected[SLOW] = slow
         if affected or self.episodes:
+            if self._repeats_total_outage(start, affected, calls):
+                return
             # A rejected handshake is a failure without a call.
-            calls = max(calls, max(affected.values(), default=0))
+            calls = max((calls, *affected.values()))
             if calls:
                 self._follow(start, end, elapsed_s, affected, calls)
-            if abnormal := [episode for episode in self.episodes.values() if self._is_abnormal(episode)]:
+            if abnormal := list(filter(self._is_abnormal, self.episodes.values())):
                 self._keep_report(calls, elapsed_s, counted)
-                if any(episode.is_confirmed for episode in abnormal):
-                    self._undecided = None
-                else:
-                    self._undecided = self._undecided or Baseline()
-                    self._undecided.add(outcomes, elapsed_s)
+                self._withhold(outcomes, elapsed_s, abnormal)
                 return
             self.last_reports = ()
+        self._learn(outcomes, elapsed_s)
+
+    def _repeats_total_outage(self, start: float, affected: dict[Signal, int], calls: int) -> bool:
+        """Return whether a report only repeats what a sibling proxy has reported for the same time: all calls are bad.
+
+        In an outage of a whole zone, this saves most of the work.
+        """
+        if not self.last_reports or sum(affected.values()) < calls or affected.keys() != self.episodes.keys():
+            return False
+        share = 0.0
+        for episode in self.episodes.values():
+            if not episode.is_confirmed or episode.later_calls or episode.last_affected <= start:
+                return False
+            share += episode.share
+        return share >= _NEARLY_ALL
+
+    def _withhold(
+        self, outcomes: list[tuple[Outcome, int]], elapsed_s: float, abnormal: list[Episode]
+    ) -> None:
+        """Keep calls out of the baseline: for good if an episode is confirmed, or else until that is decided."""
+        if any(episode.is_confirmed for episode in abnormal):
+            self._undecided = None
+        else:
+            self._undecided = self._undecided or Baseline()
+            self._undecided.add(outcomes, elapsed_s)
+
+    def _learn(self, outcomes: list[tuple[Outcome, int]], elapsed_s: float) -> None:
         if self._undecided is not None:
             # It was chance. Without these reports, the baseline would look better than the calls usually are.
             self.baseline.add(self._undecided.counts.items(), self._undecided.duration_s)
             self._undecided = None
         self.baseline.add(outcomes, elapsed_s)
-        self.last_normal = end
+        self.last_normal = self.last_call
 
     def is_unresolved(self, now: float) -> bool:
         """Return whether its last calls were bad, and further calls are still expected."""
@@ -133,11 +160,15 @@ class EdgeHistory:
         ]
         return [copy.copy(episode) for episode in (*self.episodes.values(), *ended)]
 
-    def _is_first_long_poll(self, count: int) -> bool:
-        """Return whether a count has a request that took so long that the baseline cannot have any like it yet."""
+    def _slow_in(self, count: int, calls: int) -> int:
+        """Return the number of slow requests among the calls of a report, whose counts add up to `count`."""
+        slow = self.baseline.slow_in(count)
+        if slow >= calls:
+            return slow
+        # Beside fast requests, some may take so long that a young baseline cannot have any like them yet.
         age_ms = 1000 * (self.last_call - self.origin)
         bucket = bisect_left(LATENCY_BOUNDS_MS, max(age_ms / 4, _LONG_POLL_MS)) + 1
-        return count >= lowest_count_in(bucket)
+        return max(slow - sum(unpack_latencies(count)[1][bucket:]), 0)
 
     def _patience_s(self, least_s: float) -> float:
         return min(max(least_s, limits.MISSED_CALLS * self.gap_s), limits.UNRESOLVED_S_MAX)

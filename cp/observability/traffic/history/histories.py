@@ -93,7 +93,7 @@ class Histories:
     def _count(self, row: int, edge: Edge, sample: Sample, counted: Counted, routed: int = 0) -> None:
         history = self._by_row.get(row) or self._by_row.setdefault(row, EdgeHistory(sample.end))
         history.add(sample.start, sample.end, counted, routed)
-        if history.last_reports and history.is_unresolved(sample.end):
+        if history.last_reports and (row in self._abnormal or history.is_unresolved(sample.end)):
             self._abnormal[row] = self._unshared[row] = edge
         elif row in self._abnormal:
             self._unshared[row] = self._abnormal.pop(row)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,6 +11,7 @@ from chaos.builders import dataplane, mesh, mesh_service, policy
 from chaos.stored_resources import resource, view_of
 from chaos.workloads.features import POLICIES, PORT, RESOURCES, REVOKED_INSTANCE, other_resources
 from cp.auth.proxy_claims import with_given_zone
+from cp.diagnosis.calls.changes import changes_in
 from cp.http_errors import Problem
 from cp.proxies.server.bootstrap_config import NAMING_FEATURE
 from cp.rollouts.initial_steps import between_identities
@@ -17,6 +19,7 @@ from cp.rollouts.steps import MeshState
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config
+from cp.runtime.view.history import Entry
 from cp.write.checks import control_plane_of
 from cp.zone_naming.identities import pending_moves
 from cp.zone_naming.proposal import propose
@@ -237,3 +240,10 @@ def test_clients_accept_both_trust_domains_while_certificates_change() -> None:
     issuing = state.at(between_identities(state, move.identity, move.successor), "issue")
     (proxy,) = issuing.all("Dataplane")
     assert announced_ids(issuing.view, proxy, "east") == (OLD_ID, OLD_ID.replace(".default.", ".east."))
+
+
+def test_no_problem_can_be_blamed_on_the_naming() -> None:
+    view = unnamed(denial_of("default"))
+    events = [SimpleNamespace(key=key, actor="ada") for key, _ in naming_changes(view, "east", NAMED_S)]
+    commit: Any = SimpleNamespace(index=2, events=events)
+    assert [noted.key for noted in changes_in(view, Entry(commit, named(view), 0, 0))] == []
