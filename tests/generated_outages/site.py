@@ -115,6 +115,7 @@ async def running(
     directory: Path,
     *,
     is_federated: bool = False,
+    replicas: int = 1,
     environ: Mapping[str, str] | None = None,
     build: Sequence[str] = THIS_BUILD,
 ) -> AsyncIterator[Site]:
@@ -133,7 +134,7 @@ async def running(
             if is_federated:
                 home = await harness.zone("home", await harness.cluster("global", 1, {"mode": "global"}))
             else:
-                home = await harness.cluster("home", 1)
+                home = await harness.cluster("home", replicas)
             for cluster in (home, home.issuer):
                 _prioritize_session(cluster.replicas[0].process.pid)
             harness.build = lowered

@@ -17,6 +17,7 @@ _SKEW_S = limits.LARGE_ZONE_INTERVAL_S + limits.SPAN_GAP_S
 _OUTDATED_S = 3_600.0
 # Any caller's success disproves these.
 _OF_ALL_CALLERS = (Reason.NO_ENDPOINTS, Reason.CONNECTION_REFUSED)
+_OF_APPLICATION = (Reason.APPLICATION_REFUSED, Reason.APPLICATION_UNREACHABLE, Reason.APPLICATION_ERROR)
 # A rate that lets a past failure explain a caller's, but is too low to be a problem itself.
 _TRACE = 1e-9
 _OUTAGE_SHARE = 0.25
@@ -38,7 +39,12 @@ def merge_histories(edges: dict[Edge, Values]) -> None:
         for target in values.serves:
             inbounds[target].append(edge)
     for edge, histories in current.items():
-        if edge[1].kind == INBOUND or (last_calls := _last_calls(edges[edge], histories)) is None:
+        if (last_calls := _last_calls(edges[edge], histories)) is None:
+            continue
+        if edge[1].kind == INBOUND:
+            # Its callers may have no proxy, or see only a closed TCP connection.
+            if any(failure.reason in _OF_APPLICATION for failure, _ in last_calls.failures):
+                edges[edge] = last_calls
             continue
         ends = inbounds[edge[1].addressed()]
         if _has_recovered(last_calls, [history for end in ends for history in current[end]]):
