@@ -174,6 +174,7 @@ def _doubt(edge: TrafficEdge, window_s: float) -> str:
         succeeded = edge.grpc_statuses.get("OK", 0.0)
     elif edge.statuses:
         succeeded = min(succeeded, edge.statuses.get("1xx", 0.0) + edge.statuses.get("2xx", 0.0))
-    if succeeded <= edge.rate / 2:
+    # Failures that no problem lists have ended, but stay in the window for a while.
+    if succeeded <= (edge.rate - edge.error_rate) / 2:
         return f"only {succeeded / edge.rate:.0%} are known to succeed"
-    return "there were too few calls" if edge.rate * window_s < CALLS_MIN else ""
+    return "too few calls have succeeded" if succeeded * window_s < CALLS_MIN else ""
