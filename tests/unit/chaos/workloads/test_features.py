@@ -48,6 +48,7 @@ COVERED_BY: dict[str | Feature, str] = {
     Feature.NAMED_QUERIES: "rolling-upgrade-and-back",
     Feature.REVOKED_INSTANCES: REVOKED_INSTANCE,
     Feature.ROLLOUTS: "rotation-outlives-command-and-leader",
+    Feature.VERSION_SPLITS: "standby-outlives-a-restart",
     Feature.ZONE_NAMING: "zone-is-named",
 }
 REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
