@@ -22,7 +22,7 @@ from cp.diagnosis.calls.evidence import (
 )
 from cp.diagnosis.calls.expected_failures import EXPECTED, severity_limit
 from cp.diagnosis.calls.flows import duration_s, failing_for, flow_of, inbounds_of
-from cp.diagnosis.calls.siblings import bystanders, fails_alone, outliers_by, starved_instances
+from cp.diagnosis.calls.siblings import bystanders, fails_alone, instances_of, outliers_by, starved_instances
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Target, Values
 from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason
@@ -112,11 +112,19 @@ def _of_edge(
             cause.problem = replace(cause.problem, severity=mildest(cause.problem.severity, limit))
         if failure.reason in EXPECTED and not cause.problem.instances:
             outliers_by(evidence, edge, failing_for(failure.reason)).name_in(cause)
-        cause.is_outlier = is_outlier
+        cause.is_outlier = is_outlier or _is_down(evidence, edge, failure)
         cause.calls[call_of(edge)] = rates
         cause.since, cause.by = values.errors_since, values.errors_by or values.last_error
         date_cause(evidence, cause, edge, signal)
         yield cause
+
+
+def _is_down(evidence: Evidence, edge: Edge, failure: Failure) -> bool:
+    """Return whether an application has refused at least half of its calls. No client can cause that by chance."""
+    if failure.reason != Reason.APPLICATION_REFUSED:
+        return False
+    instance = instances_of(evidence, edge).get(failure.instance)
+    return instance is not None and instance.sample.failed.share >= 0.5
 
 
 def _placed(failure: Failure, inbound: Values) -> Failure:

@@ -25,7 +25,7 @@ from cp.observability.traffic.comparison import (
     compare_rates,
     slower_than,
 )
-from cp.observability.traffic.edges import Edge
+from cp.observability.traffic.edges import Edge, Values
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.history.episodes import SLOW
 from cp.observability.traffic.limits import SLOW_MS
@@ -47,7 +47,7 @@ _INJECTION = "MeshFaultInjection"
 
 def slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
     """Yield a cause for each edge whose calls are much slower than before, or at some instances than at others."""
-    for edge, values in evidence.traffic.calls():
+    for edge, values in _timed_edges(evidence):
         if edge[1].protocol != "http" or not slower_than(values.buckets, SLOW_MS).events:
             continue
         if evidence.profiles.for_edge(edge, values).is_fast_enough(values.buckets):
@@ -75,6 +75,18 @@ def slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
         date_cause(evidence, cause, edge, SLOW)
         cause.calls[call_of(edge)] = Rates(values.rate)
         yield cause
+
+
+def _timed_edges(evidence: Evidence) -> Iterator[tuple[Edge, Values]]:
+    """Yield the calls with latencies, and the inbounds whose callers report none, such as proxyless ones."""
+    timed = set()
+    for edge, values in evidence.traffic.calls():
+        if values.buckets:
+            timed.add(edge[1].addressed())
+            yield edge, values
+    for edge, values in evidence.traffic.inbounds():
+        if timed.isdisjoint(values.serves):
+            yield edge, values
 
 
 def overdue(symptom: Symptom, code: str, message: str) -> ProbableCause:

@@ -121,6 +121,13 @@ def test_the_first_redirects_of_a_quiet_gateway_are_compared_with_its_routed_cal
     assert brief(site) == []
 
 
+def test_a_slow_service_is_named_although_its_callers_report_no_latency() -> None:
+    site = Site(1)
+    site.frozen.update(CALLERS)
+    fault, expected = FAULTS["all are slow"]
+    assert after_fault(site, fault) == [expected]
+
+
 def test_not_modified_is_a_success() -> None:
     assert after_fault(Site(1), always(responds(304))) == []
 

@@ -813,3 +813,12 @@ def test_retried_connections_are_put_down_to_the_instance_that_gets_none(
         {(source, target._replace(protocol="tcp")): values}, Values(0, NOW, rate)
     )
     assert (problem.severity, problem.instances) == expected
+
+
+def test_an_application_that_is_down_is_named_after_one_retried_call() -> None:
+    once = 1 / 30
+    edges = call("ab", REFUSED._replace(instance="b-2"), 0, once)
+    assert brief(with_second_instance(edges, Values(0, NOW, once, once))) == [
+        "warning application-unreachable b"
+    ]
+    assert not with_second_instance(edges, Values(0, NOW, 10, once))
