@@ -14,11 +14,13 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 
+from chaos.harness.clusters import START_S
+from chaos.trials import until
 from chaos.workloads.dimensions import Workload
 from tests.generated_outages.applications import LONG_POLL_PATH, SEARCH_PATH
 from tests.generated_outages.clients import Outcome
 from tests.generated_outages.deployment import Deployment
-from tests.generated_outages.site import Site, until_exists
+from tests.generated_outages.site import Site
 from tests.support.policies.tokens import Issuer
 from tests.support.protocols.protocol import Protocol
 
@@ -181,8 +183,13 @@ class Noise(Visitors):
         """Start a service under a new name, call it a few times, and stop it."""
         preview = Deployment(self._site, f"{NAME}-pr{next(self._versions)}", Protocol.HTTP, Workload.SIDECAR)
         instance = await preview.add_instance()
-        await until_exists(preview.cluster, f"/meshes/{preview.mesh}/meshservices/{preview.service}")
-        await asyncio.sleep(5)
+
+        async def is_known_to_caller() -> bool:
+            return f"::{instance.proxy.address}:" in await self.catalog.caller.admin("/clusters")
+
+        # An earlier call would really fail. The listener and the host name follow the endpoint.
+        await until(f"the caller knows {preview.service}", is_known_to_caller, START_S, 3)
+        await asyncio.sleep(15)
         address = await self.catalog.resolve(preview.service)
         for _ in range(chance.randint(1, 10)):
             await replace(self.catalog.request, address=address, protocol=Protocol.HTTP).send()
