@@ -483,6 +483,7 @@ _RULES: Mapping[str, Callable[[Symptom], ProbableCause | None]] = {
     Reason.TLS_FAILED: _MISMATCH,
     Reason.DENIED: _denied,
     Reason.TOKEN_REJECTED: _TOKENS_REFUSED,
+    Reason.TOKEN_MISMATCH: _TOKENS_REFUSED,
     Reason.UNKNOWN_SIGNING_KEY: _policy(
         "unknown-signing-key", "refuses tokens whose signing key {} does not know", "MeshJWT"
     ),

@@ -20,6 +20,7 @@ _OF_CLIENTS = frozenset(
     {
         Reason.NO_ROUTE,
         Reason.TOKEN_REJECTED,
+        Reason.TOKEN_MISMATCH,
         Reason.UNKNOWN_SIGNING_KEY,
         Reason.TOKEN_DENIED,
         Reason.OPA_DENIED,

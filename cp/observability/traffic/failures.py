@@ -42,6 +42,7 @@ class Reason(StrEnum):
     # A policy.
     DENIED = "denied"
     TOKEN_REJECTED = "token-rejected"
+    TOKEN_MISMATCH = "token-mismatch"
     UNKNOWN_SIGNING_KEY = "unknown-signing-key"
     TOKEN_DENIED = "token-denied"
     KEYS_UNAVAILABLE = "keys-unavailable"
@@ -131,7 +132,8 @@ _WORDING: dict[str, str] = {
     Reason.UNKNOWN_SERVER_NAME: "the client asked for a host name (SNI) that no listener has",
     Reason.HANDSHAKE_FAILED: "the client sent no TLS or no host name (SNI), or has no version or cipher in common",
     Reason.DENIED: "denied, because no permission allows the caller{peer}",
-    Reason.TOKEN_REJECTED: "the token of the end user is missing, expired or not trusted",
+    Reason.TOKEN_REJECTED: "the token of the end user is missing, expired or malformed",
+    Reason.TOKEN_MISMATCH: "the token has another issuer or audience than the policy requires",
     Reason.UNKNOWN_SIGNING_KEY: "the token is signed with a key that is not in its issuer's key set",
     Reason.TOKEN_DENIED: "no entry of `allow` matches the request, or the port does not have HTTP",
     Reason.KEYS_UNAVAILABLE: "the proxy could not fetch the keys of the token's issuer",

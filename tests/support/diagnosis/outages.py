@@ -481,7 +481,7 @@ async def _tokens(scene: Scene, service: str, code: str, says: str, **config: An
 
 @outage
 def tokens_have_another_audience(scene: Scene) -> Steps:
-    return _tokens(scene, "wishes", "tokens-refused", "not trusted", provider={"audiences": ["bank"]})
+    return _tokens(scene, "wishes", "tokens-refused", "issuer or audience", provider={"audiences": ["bank"]})
 
 
 @outage

@@ -32,6 +32,7 @@ _OF_CLIENTS = (
     Reason.CALLER_WITHOUT_MTLS,
     Reason.TLS_FAILED,
     Reason.TOKEN_REJECTED,
+    Reason.TOKEN_MISMATCH,
     Reason.UNKNOWN_SIGNING_KEY,
     *GATEWAY_HANDSHAKES,
     Reason.RATE_LIMITED,
@@ -80,6 +81,8 @@ _AS_SERVER = (
 _OF_TOKENS = (
     ("jwks_remote_fetch", Reason.KEYS_UNAVAILABLE),
     ("key_to_match_kid_or_alg", Reason.UNKNOWN_SIGNING_KEY),
+    ("audiences_in_jwt_are_not_allowed", Reason.TOKEN_MISMATCH),
+    ("jwt_issuer_is_not_configured", Reason.TOKEN_MISMATCH),
     ("jwt_verification_fails", Reason.UNKNOWN_SIGNING_KEY),
 )
 # With TLS 1.3, OpenSSL sends its alert about a certificate unencrypted, which BoringSSL takes for a bad record.

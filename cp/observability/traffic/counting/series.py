@@ -35,7 +35,7 @@ _OF_CALLERS = frozenset({
     Reason.OPA_DENIED, Reason.OPA_FAILED,
     Reason.DENIED, Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.CALLER_NOT_TRUSTED, Reason.CALLER_WITHOUT_MTLS,
     Reason.SERVER_NOT_TRUSTED, Reason.TOKEN_REJECTED, Reason.TOKEN_DENIED, Reason.KEYS_UNAVAILABLE,
-    Reason.RATE_LIMITER_FAILED, Reason.UNKNOWN_SIGNING_KEY, Reason.DRAINED,
+    Reason.RATE_LIMITER_FAILED, Reason.UNKNOWN_SIGNING_KEY, Reason.TOKEN_MISMATCH, Reason.DRAINED,
 })  # fmt: skip
 # The caller's own host can cause these. Only they are counted by calling instance, so successes cost nothing more.
 _OF_HOSTS = frozenset({
