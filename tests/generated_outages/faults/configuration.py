@@ -141,7 +141,8 @@ async def wrong_token_audience(scene: Scene) -> list[Expected]:
 async def typo_in_backend(scene: Scene) -> list[Expected]:
     await scene.run_healthy()
     typo = f"{scene.name}-aip"
-    route = scene.route({"backendRefs": [scene.backend(name=typo)]})
+    # A narrower rule would be left out, and its requests would take the default route.
+    route = scene.route({"backendRefs": [scene.backend(name=typo)]}, prefix="/")
     cause = Cause(("route-without-backend", "unresolved-reference"))
     return await scene.misconfigure(route, cause, scene.caller_name, typo)
 
