@@ -30,11 +30,12 @@ class Fleet:
         self.reached: dict[int, float] = {}
         self.bytes = 0
 
-    async def connect(self, number: int) -> None:
+    async def connect(self, number: int, node_id: str = "", token: str = "") -> None:
         """Open the stream of one proxy, from an address of its own. Raises OSError."""
+        envoy = Envoy(node_id or f"{MESH}.dp-{number}", False, set(), token, self.features)
         address = f"127.1.{number >> 8 & 255}.{number & 255}"
         self._open[number] = await asyncio.get_running_loop().create_connection(
-            lambda: _Connection(self, number), HOST, self._port, ssl=self._tls, local_addr=(address, 0)
+            lambda: _Connection(self, number, envoy), HOST, self._port, ssl=self._tls, local_addr=(address, 0)
         )
 
     def subscribe(self, number: int, type_url: str, names: Sequence[str]) -> None:
@@ -67,8 +68,8 @@ class Fleet:
 
 
 class _Connection(asyncio.Protocol):
-    def __init__(self, fleet: Fleet, number: int) -> None:
-        self.envoy = Envoy(f"{MESH}.dp-{number}", ack_only=False, secrets=set(), features=fleet.features)
+    def __init__(self, fleet: Fleet, number: int, envoy: Envoy) -> None:
+        self.envoy = envoy
         self._fleet, self._number = fleet, number
         self.envoy.on_response = self._note
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from bench.harness import Report
-from bench.xds.traffic_envoy import Pair, call, microseconds, start_application, start_pair
+from bench.traffic.traffic_envoy import Pair, call, microseconds, start_application, start_pair
 from raftmesh.demo.client import Api
 from raftmesh.demo.scenario import until
 from tests.support.policies.opa import OPA, modules

@@ -1,0 +1,1 @@
+"""The cost of counting traffic, and of diagnosing it."""
