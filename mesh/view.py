@@ -237,6 +237,29 @@ class View:
         kinds = ((KIND, *bucket) for bucket in self._kinds)
         return Changes(frozenset(self._records), frozenset((*kinds, *self._entries)))
 
+    def changed_keys(self, other: View, kind: str) -> set[ResourceKey]:
+        """Return the keys of a kind whose resources are not the same objects in another view, earlier or later.
+
+        It takes constant time if no resource of that kind was written in between.
+        """
+        ours = self._kinds.get((kind, None), _EMPTY_BUCKET).members
+        theirs = other._kinds.get((kind, None), _EMPTY_BUCKET).members
+        if ours is theirs:
+            return set()
+        names = [name for name, resource in ours.items() if theirs.get(name) is not resource]
+        added = sum(name not in theirs for name in names)
+        if len(theirs) + added > len(ours):
+            names += [name for name in theirs if name not in ours]
+        return {ResourceKey(kind, *name) for name in names}
+
+    def changes_since(self, other: View) -> Changes:
+        """Return the differences from another view, for readers that do not follow every commit."""
+        if not other._records:
+            return self.everything()
+        kinds = {kind for kind, _ in (*self._kinds, *other._kinds)}
+        keys = (key for kind in kinds for key in self.changed_keys(other, kind))
+        return other.with_changes(self.index, ((key, self._records.get(key)) for key in keys))[1]
+
     def release_order(self, lists: Iterable[tuple[str, str]]) -> None:
         """Free the sorted form of these lists, given as (kind, mesh), which a newer view does not share. It is as long
         as the list, however little has changed. The next read sorts again."""

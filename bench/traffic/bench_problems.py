@@ -28,10 +28,12 @@ from bench.xds.envoys import open_many_files
 from chaos.tagged_demo import Cluster
 from cp.observability.traffic.counting.collector import default_interval_s
 from dp.ports import free_ports
+from raftmesh.api.transport.local_token import find_token
 from raftmesh.demo.client import Api
 from tests.support.peers.documents import access_log
 
 ROUNDS = 3
+STARTING_AT_ONCE = 10
 # In report intervals: the pause between two rounds of requests, which outlasts every cache.
 PAUSE = 0.6
 PROPAGATION_S_MAX = 60.0
@@ -49,7 +51,7 @@ class _Side:
         self.cluster = Cluster(directory, ["n1", "n2", "n3"], iter(free_ports(15)))
         for replica in self.cluster.replicas:
             replica.process.command[:0] = ["env", f"PYTHONPATH={checkout}"]
-        self.proxies: list[zone.Proxy] = []
+        self.proxies: dict[int, zone.Proxy] = {}
         self.samples: dict[tuple[str, str], list[float]] = defaultdict(list)
         self._api = api
         self._count = count
@@ -61,19 +63,30 @@ class _Side:
         await zone.start_zone(stack, self._api, self.cluster, self._count)
         for fleet in self._fleets:
             stack.callback(fleet.close)
-        for number in range(self._count):
-            token = await self._api.dataplane_token(self.cluster.replicas[0].api, "default", f"p{number}")
+        services = range(self._count // zone.PER_SERVICE)
+        for first in services[::STARTING_AT_ONCE]:
+            await asyncio.gather(
+                *(self._connect(stack, service) for service in services[first:][:STARTING_AT_ONCE])
+            )
+
+    async def _connect(self, stack: contextlib.AsyncExitStack, service: int) -> None:
+        claims = {"tags": {"kuma.io/service": [f"s{service}"]}, "validFor": "8760h"}
+        token = await self._api.dataplane_token(self.cluster.replicas[0].api, "default", "", **claims)
+        for number in range(service * zone.PER_SERVICE, (service + 1) * zone.PER_SERVICE):
             await self._fleets[number % 3].connect(number, f"default.p{number}", token)
             proxy = zone.Proxy(number, self._count // zone.PER_SERVICE, self.cluster, token)
             stack.push_async_callback(proxy.channel.close)
             await proxy.connect()
-            self.proxies.append(proxy)
+            self.proxies[number] = proxy
 
     async def ask(self, replica: int, when: str) -> list[dict[str, Any]]:
         """Time one request until its last byte, and return the problems."""
-        async with aiohttp.ClientSession(raise_for_status=True) as session:
+        address = self.cluster.replicas[replica].api
+        access = await asyncio.to_thread(find_token, address, None, LISTED_S_MAX, LISTED_S_MAX)
+        headers = {"Authorization": f"Bearer {access.token}"}
+        async with aiohttp.ClientSession(raise_for_status=True, headers=headers) as session:
             started = time.perf_counter()
-            async with session.get(f"{self.cluster.replicas[replica].api}/problems") as response:
+            async with session.get(f"{address}/problems") as response:
                 body = await response.read()
             self.samples[f"/problems {when}", "ms"].append((time.perf_counter() - started) * 1e3)
         return list(msgspec.json.decode(body)["items"])
@@ -107,8 +120,8 @@ class _Side:
 
     def send(self, variants: Sequence[Sequence[bytes]]) -> None:
         """Let each proxy send its report of any of these variants from now on."""
-        for proxy, *reports in zip(self.proxies, *variants, strict=True):
-            proxy.reports = reports
+        for number, proxy in self.proxies.items():
+            proxy.reports = [reports[number] for reports in variants]
 
     async def await_outage(self) -> None:
         """Ask every two seconds, until each service is listed with the right cause."""
@@ -180,7 +193,7 @@ async def _measure(report: Report, sides: Sequence[_Side], count: int) -> None:
         tasks = []
         for side in sides:
             side.send(healthy)
-            tasks += [group.create_task(proxy.keep_reporting(interval_s)) for proxy in side.proxies]
+            tasks += [group.create_task(proxy.keep_reporting(interval_s)) for proxy in side.proxies.values()]
             if os.environ.get("RAFTMESH_BENCH_SCRAPED"):
                 await zone.read_metrics(side.cluster)
         await asyncio.sleep(1.5 * interval_s)
@@ -198,7 +211,7 @@ async def _measure(report: Report, sides: Sequence[_Side], count: int) -> None:
         _report(report, sides, "total outage")
         for task in tasks:
             task.cancel()
-    failed = sum(proxy.failed for side in sides for proxy in side.proxies)
+    failed = sum(proxy.failed for side in sides for proxy in side.proxies.values())
     report.note(f"{failed} reports have failed; the load average is {os.getloadavg()[0]:.1f}")
 
 

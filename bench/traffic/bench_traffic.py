@@ -34,7 +34,6 @@ from bench.traffic.zone import (
 from bench.xds.envoys import open_many_files
 from chaos.tagged_demo import Cluster
 from cp.observability.traffic.counting.collector import default_interval_s
-from cp.process.telemetry.problems import OUTAGE_PAUSE_S
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
@@ -119,7 +118,7 @@ async def _measure(report: Report, cluster: Cluster, api: Api, proxies: Sequence
         # In an outage the leader repeats its diagnosis until all proxies have reported it, and then rests.
         for name, sent, first_s, steady_s in (
             ("normal traffic", normal, interval_s + 2, 2 * interval_s),
-            ("a total outage", outage, 2.5 * interval_s, OUTAGE_PAUSE_S + 5),
+            ("a total outage", outage, 2.5 * interval_s, 3.5 * interval_s),
         ):
             for proxy, data in zip(proxies, sent, strict=True):
                 proxy.reports = [data]

@@ -1,26 +1,38 @@
 """Computes the list of problems from the analyzers' diagnostics and the reported traffic (ADR 96).
 
-The list depends only on the log and on the reports of all workers, so any worker can compute it.
+The list depends only on the log and on the reports of all workers, so any worker can compute it. In a large zone,
+one worker observes the traffic in the background, and the others ask it for the list (ADR 210).
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
-from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 from cp.diagnosis.calls.changes import Noted, changes_in
 from cp.diagnosis.calls.evidence import Evidence
 from cp.diagnosis.calls.problems import diagnose
-from cp.diagnosis.expirations import of_resources
+from cp.diagnosis.calls.state import STOPPED_S
+from cp.diagnosis.expirations import expiring_tokens, of_resources
+from cp.diagnosis.incremental.change_log import ChangeLog
+from cp.diagnosis.incremental.dataplanes import DataplaneAnalysis
+from cp.diagnosis.incremental.observer import Observation, Observer
+from cp.diagnosis.incremental.sharing import (
+    NOT_KEPT,
+    PENDING,
+    Problems,
+    ProblemsRequest,
+    encode_problems,
+    fetch_problems,
+)
 from cp.diagnosis.inputs import ClusterState
 from cp.diagnosis.runner import ClusterAnalysis
 from cp.diagnosis.worker import Worker, own_zone
-from cp.observability.drains.counts import Drained, count_drained, last_drained
-from cp.observability.traffic.edges import Query
-from cp.observability.traffic.limits import DRAINS_LISTED_S
+from cp.observability.traffic.limits import LARGE_ZONE_PROXIES
 from cp.observability.traffic.summary import Summary
 from cp.runtime.reconciliation.stalls import Stalls
 from cp.runtime.view.history import Entry
@@ -31,30 +43,24 @@ from mesh.analysis.topology import Topology, topology_of
 from mesh.view import View
 from raftstore.types import Commit
 
-HOUR_S = 3600.0
 # The rates are those of two reports, or of WINDOW_S if their interval is automatic.
 WINDOW_S, WINDOW_MIN_S = 30.0, 6.0
-# How long the counts of all workers serve all who ask.
-FRESH_S = 1.0
-FRESH_S_MAX = 15.0
-LARGE_FRESH_S = 5.0  # in a large zone, where they take seconds
-CHANGES_MAX = 10_000
+# How long the counts of all workers serve all who ask: in a small zone, in a large one, and at most.
+FRESH_S, LARGE_FRESH_S, FRESH_S_MAX = 1.0, 5.0, 10.0
+# If the background has not observed the traffic for this long, requests wait for it.
+STALE_S = 20.0
+# Certificates expire and grace periods end without a write. The background renews a list before it is too old.
+RESULT_AGE_S_MAX, RENEWED_AFTER_S = 15.0, 9.0
+_CATCH_UP_S = 1.0
 
 
-class Problems(NamedTuple):
-    """The result of one diagnosis.
+class _Result(NamedTuple):
+    """A list of problems and its inputs. `computed_at` is a time of the monotonic clock."""
 
-    Attributes:
-        listed: All problems, one for each root cause.
-        of_state: The analyzers' diagnostics, before they were merged with the evidence from traffic.
-        failing: The number of edges of the service graph that have errors.
-        calls: The number of edges that have calls.
-    """
-
-    listed: Sequence[Diagnostic] = ()
-    of_state: Sequence[Diagnostic] = ()
-    failing: int = 0
-    calls: int = 0
+    problems: Problems = Problems()
+    view: View = View.empty()
+    observation: Observation | None = None
+    computed_at: float = -math.inf
 
 
 class Diagnostician:
@@ -67,143 +73,228 @@ class Diagnostician:
     def __init__(self, worker: Worker, is_undoable: Callable[[Commit], bool]) -> None:
         self._worker = worker
         self._is_undoable = is_undoable
-        self._analysis = ClusterAnalysis()
-        self._advice = ClusterAnalysis(Category.ADVICE)
-        self._advising = asyncio.Lock()
         interval_s = worker.config.traffic.report_interval
         self._window_s = max(2 * interval_s, WINDOW_MIN_S) if interval_s else WINDOW_S
-        self._computing = asyncio.Lock()
-        self._changes: deque[Noted] = deque(maxlen=CHANGES_MAX)
-        self._changes_index = 0
-        self._traffic = Summary(0.0, 0.0)
-        self._traffic_until = 0.0
-        self._drained: list[Drained] = []
-        self._drains_counted_until = 0.0
+
+        self._observing = asyncio.Lock()
+        self._observer = Observer(worker.traffic, self._window_s, self._evidence_for)
+        self._observed_until = -math.inf
         self._stalled: list[Diagnostic] = []
-        self._view: View | None = None
-        self._problems = Problems()
-        # Computations are numbered: the last one that began, and the one that produced `_problems`.
-        self._begun = 0
-        self._newest = 0
 
-    async def now(self) -> Problems:
+        # A thread goes on when its request is cancelled, so a lock alone would not protect these.
+        self._thread = ThreadPoolExecutor(1, "diagnosis")
+        self._computing = asyncio.Lock()
+        self._dataplanes = DataplaneAnalysis()
+        self._analysis = ClusterAnalysis()
+        self._advice = ClusterAnalysis(Category.ADVICE)
+        self._changes = ChangeLog()
+        self._changes_index = 0
+        self._result = _Result()
+        self._looking_back = asyncio.Lock()
+
+        self._is_keeper = False
+        self._requests: asyncio.Queue[ProblemsRequest] = asyncio.Queue(1)
+        self._encoded = Problems(), NOT_KEPT
+
+    async def now(self, *, with_advice: bool = False) -> Problems:
         """Return the current problems, from the latest stored state and briefly cached traffic statistics."""
-        begun_before = self._begun
-        async with self._computing:
-            if self._newest > begun_before:  # so all who have waited for one list share the next
-                return self._problems
-            self._begun += 1
-            is_due = time.monotonic() >= self._traffic_until
-            if is_due:
-                await asyncio.gather(self._ask_workers(), self._ask_leader())
-            view = self._worker.live.view
-            if is_due or view is not self._view:
-                history = self._worker.live.history
-                commits = list(history.oldest_first(max(self._changes_index, history.base_index)))
-                self._changes_index = view.index
-                state = await self._state(view, time.time(), self._stalled)
-                self._changes += await asyncio.to_thread(self._changes_in, commits)
-                self._problems = await asyncio.to_thread(
-                    self._diagnose, state, self._traffic, tuple(self._changes)
-                )
-                self._view = view
-            self._newest = self._begun
-            return self._problems
+        worker = self._worker
+        request = ProblemsRequest(worker.live.view.index, with_advice)
+        if not self._is_keeper and worker.workers is not None and self._is_large():
+            problems = await fetch_problems(worker.workers, request)
+            if problems is not None:
+                return problems
+        return await self._compute(request)
 
-    async def at(self, view: View, time_s: float) -> list[Diagnostic]:
+    async def at(self, view: View, time_s: float, *, with_advice: bool = False) -> Problems:
         """Return the problems in a past snapshot at the Unix time `time_s`, without those that only traffic shows."""
-        return await asyncio.to_thread(self._analysis.run, await self._state(view, time_s))
+        async with self._looking_back:  # more threads would only compete with the event loop
+            state = self._state(view, await topology_for(self._worker, view), time_s)
+            problems = await asyncio.to_thread(self._analysis.run, state)
+            advice = await asyncio.to_thread(self._advice.run, state) if with_advice else None
+        return Problems(problems, problems, advice)
 
-    async def advice(self, view: View, time_s: float) -> list[Diagnostic]:
-        """Return the findings that may be intended and raise no alert, for a snapshot at the Unix time `time_s`."""
-        async with self._advising:  # more threads would only compete with the event loop
-            return await asyncio.to_thread(self._advice.run, await self._state(view, time_s))
+    # --- keeping the list for all workers --------------------------------------------------------
 
-    async def _state(self, view: View, time_s: float, stalled: Sequence[Diagnostic] = ()) -> ClusterState:
+    async def keep_list(self, is_in_charge: Callable[[], bool]) -> None:
+        """Keep the list of a large zone up to date whenever `is_in_charge()`, until cancelled."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._serve_requests())
+                while True:
+                    self._is_keeper = is_in_charge() and self._is_large()
+                    if self._is_keeper:
+                        await self._refresh()
+                    await asyncio.sleep(max(self._observed_until - time.monotonic(), FRESH_S))
+        finally:
+            self._is_keeper = False
+
+    async def _refresh(self) -> None:
+        await self._observe()
+        # This leaves little to do for a request, however long ago the last one was.
+        request = ProblemsRequest(0, with_advice=self._result.observation is None)
+        await self._publish(await self._compute(request, RENEWED_AFTER_S))
+
+    def respond(self, request: ProblemsRequest) -> bytes:
+        """Handle KEPT_PROBLEMS."""
+        if not self._is_keeper:
+            return NOT_KEPT
+        problems, encoded = self._encoded
+        if problems is self._result.problems and self._satisfies(request):
+            return encoded
+        if self._requests.empty():  # otherwise the worker asks again
+            self._requests.put_nowait(request)
+        return PENDING
+
+    async def _serve_requests(self) -> None:
+        while True:
+            request = await self._requests.get()
+            if await self._worker.live.wait_for(request.index, _CATCH_UP_S):
+                await self._publish(await self._compute(request))
+
+    async def _publish(self, problems: Problems) -> None:
+        if problems is not self._encoded[0]:
+            self._encoded = problems, await asyncio.to_thread(encode_problems, problems)
+
+    # --- traffic ---------------------------------------------------------------------------------
+
+    def _is_large(self) -> bool:
+        traffic = self._worker.traffic
+        if traffic.of_zones is not None or traffic.unavailable:
+            return False
+        return self._worker.live.view.count("Dataplane") >= LARGE_ZONE_PROXIES or traffic.collector.is_large()
+
+    async def _observe(self) -> None:
+        """Ask all workers for their traffic and their stalled controllers, unless that was just done."""
+        async with self._observing:
+            began = time.monotonic()
+            if began < self._observed_until:
+                return
+            if self._is_large():
+                async with self._computing:
+                    view = await self._note_changes()
+                self._observer.note_profiles(view.list("MeshServiceProfile"))
+                await asyncio.gather(
+                    self._observer.observe_changes(self._changes.entries), self._ask_leader()
+                )
+            else:
+                await asyncio.gather(self._observer.observe_all(), self._ask_leader())
+            # However many ask, a worker spends at most a third of its time on this, unless it is overloaded.
+            rest_s = max(self._fresh_s(), 2 * (time.monotonic() - began))
+            self._observed_until = time.monotonic() + min(rest_s, FRESH_S_MAX)
+
+    def _fresh_s(self) -> float:
+        return LARGE_FRESH_S if self._is_large() else FRESH_S
+
+    async def _ask_leader(self) -> None:
+        worker = self._worker
+        self._stalled = await worker.state(Stalls).problems(worker.workers, own_zone(worker))
+
+    async def _evidence_for(self, traffic: Summary) -> Evidence:
+        async with self._computing:
+            topology = await topology_for(self._worker, await self._note_changes())
+        return await asyncio.to_thread(self._evidence, topology, Observation(traffic))
+
+    # --- the list --------------------------------------------------------------------------------
+
+    def _satisfies(self, request: ProblemsRequest, age_s_max: float = RESULT_AGE_S_MAX) -> bool:
+        result = self._result
+        return (
+            result.view.index >= request.index
+            and result.observation is self._observer.latest
+            and (result.problems.advice is not None or not request.with_advice)
+            and time.monotonic() < result.computed_at + age_s_max
+        )
+
+    async def _compute(self, request: ProblemsRequest, age_s_max: float = RESULT_AGE_S_MAX) -> Problems:
+        if not self._is_keeper or time.monotonic() > self._observed_until + STALE_S:
+            # A cancelled request must not leave an examination half done.
+            await asyncio.shield(self._observe())
+        async with self._computing:
+            if not self._satisfies(request, age_s_max):
+                observation = self._observer.latest
+                view = await self._note_changes()
+                state = self._state(view, await topology_for(self._worker, view), time.time())
+                problems = await asyncio.get_running_loop().run_in_executor(
+                    self._thread, self._diagnose, state, observation, request.with_advice
+                )
+                self._result = _Result(problems, view, observation, time.monotonic())
+            return self._result.problems
+
+    def _diagnose(self, state: ClusterState, observation: Observation, with_advice: bool) -> Problems:
+        dataplanes = self._dataplanes.update(state.view, state.context)
+        state = state._replace(dataplanes=dataplanes, stalled=self._stalled)
+        of_state = self._analysis.run(state)
+        last = self._result
+        is_same = last.view is state.view and last.observation is observation
+        # Time alone can alter the list: a proxy that has just left is not listed yet.
+        listed_s = state.now_s - (time.monotonic() - last.computed_at)
+        is_in_grace = any(noted.time_s + STOPPED_S > listed_s for noted in self._changes.entries[-1:])
+        if is_same and not is_in_grace and of_state == last.problems.of_state:
+            listed = last.problems.listed
+        else:
+            evidence = self._evidence(state.topology, observation)
+            evidence.unresolved = dataplanes.unresolved
+            listed = diagnose(evidence, of_state, observation.causes)
+        return Problems(listed, of_state, self._advice.run(state) if with_advice else None)
+
+    def _state(self, view: View, topology: Topology, time_s: float) -> ClusterState:
+        """Return the input of the analyzers. It must run on the event loop, which owns the contents of CA files."""
         worker = self._worker
         return ClusterState(
             worker.config,
             view,
             analysis_context(worker.config, view),
-            await topology_for(worker, view),
+            topology,
             time_s,
-            expirations=list(of_resources(worker, view)),
+            expirations=list(of_resources(worker, view, expiring_tokens(topology.credentials, time_s))),
             is_stale=bool(worker.live.stale_reason),
-            stalled=stalled,
         )
 
-    def _changes_in(self, commits: Iterable[tuple[View, Entry]]) -> list[Noted]:
+    def _evidence(self, topology: Topology, observation: Observation) -> Evidence:
+        traffic = observation.traffic
+        is_examined = observation.causes is not None
+        return Evidence(
+            topology.view,
+            topology,
+            topology.zone,
+            traffic,
+            self._window_s,
+            {} if is_examined else traffic.baselines(),
+            self._changes.entries,
+            observation.drained,
+            age_s=max(self._worker.traffic.clock() - traffic.now, 0.0),
+            is_reclassified=is_examined,
+            change_log=self._changes,
+        )
+
+    async def _note_changes(self) -> View:
+        """Bring the recent changes up to the latest view, and return that view."""
+        view = self._worker.live.view
+        history = self._worker.live.history
+        if commits := list(history.oldest_first(max(self._changes_index, history.base_index))):
+            self._changes = await asyncio.to_thread(self._with_changes_in, commits)
+        self._changes_index = view.index
+        return view
+
+    def _with_changes_in(self, commits: Iterable[tuple[View, Entry]]) -> ChangeLog:
         changes: list[Noted] = []
         for before, entry in commits:
             changes += changes_in(before, entry, is_undoable=self._is_undoable(entry.commit))
-        return changes
-
-    async def _ask_leader(self) -> None:
-        worker = self._worker
-        stalls = worker.state(Stalls)
-        self._stalled = await stalls.problems(worker.workers, own_zone(worker))
-
-    async def _ask_workers(self) -> None:
-        traffic, began = self._worker.traffic, time.monotonic()
-        is_large = traffic.collector.is_large()
-        self._traffic = await traffic.summary(
-            Query(traffic.clock() - HOUR_S, window_s=self._window_s, finds_degraded=True, with_history=True)
-        )
-        await self._count_drains()
-        # However many ask, a worker spends at most a third of its time on this, unless it is overloaded.
-        rest_s = max(LARGE_FRESH_S if is_large else FRESH_S, 2 * (time.monotonic() - began))
-        self._traffic_until = time.monotonic() + min(rest_s, FRESH_S_MAX)
-
-    async def _count_drains(self) -> None:
-        """Update the drained connections. The workers are only asked when a proxy has reported new ones."""
-        now = self._worker.traffic.clock()
-        start = now - DRAINS_LISTED_S
-        newest = last_drained(self._traffic)
-        if newest > max(start, self._drains_counted_until):
-            query = Query(start, window_s=DRAINS_LISTED_S, at=now, finds_degraded=True)
-            summary = await self._worker.traffic.summary(query)
-            self._drained = await asyncio.to_thread(list, count_drained(summary, now, DRAINS_LISTED_S))
-            self._drains_counted_until = newest
-        self._drained = [edge for edge in self._drained if edge.reported_at > start]
-
-    def _diagnose(
-        self,
-        state: ClusterState,
-        traffic: Summary,
-        changes: Sequence[Noted],
-    ) -> Problems:
-        of_state = self._analysis.run(state)
-        evidence = Evidence(
-            state.view,
-            state.topology,
-            state.zone,
-            traffic,
-            self._window_s,
-            traffic.baselines(),
-            changes,
-            self._drained,
-        )
-        failing = sum(bool(values.error_rate) for values in traffic.edges.values())
-        since = traffic.now - self._window_s
-        calls = sum(
-            called_at > since for callers in traffic.last_calls().values() for called_at in callers.values()
-        )
-        return Problems(diagnose(evidence, of_state), of_state, failing, calls)
+        return self._changes.extended(changes)
 
 
 class _LatestTopology:
     """Caches the latest summary of proxies and services. Requests share it, and the next one reuses most of it."""
 
     def __init__(self) -> None:
-        self._view: View | None = None
         self._topology = Topology()
         self._computing = asyncio.Lock()
 
     async def get(self, view: View, zone: str) -> Topology:
         async with self._computing:
-            if view is not self._view:
+            if view is not self._topology.view:
                 self._topology = await asyncio.to_thread(topology_of, view, zone, self._topology)
-                self._view = view
             return self._topology
 
 

@@ -10,7 +10,7 @@ import contextlib
 import math
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import cache
 from pathlib import Path
@@ -35,11 +35,12 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, origin_of
 from mesh.kinds.security.secrets import GLOBAL_SECRET
+from mesh.proxies.credential import Credential as ProxyToken
 from mesh.proxies.credential import credential_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
 from mesh.records import GLOBAL_LINK
-from mesh.resource import SERVICE_TAG, Resource
+from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from xds.model.identity.admin_tls import ADMIN_CA
 
 # The shipped alerts have the same times, but give ACME clients until 14 days before to renew a resource's certificate.
@@ -58,6 +59,8 @@ _RENEW_INTERMEDIATE = (
 )
 
 Credential = Literal["certificate", "ca", "token"]
+
+ProxyTokens = Iterable[tuple[ResourceKey, ProxyToken]]
 
 
 class Expiration(NamedTuple):
@@ -116,15 +119,17 @@ def expirations(worker: Worker, reader: Reader) -> Iterator[Expiration]:
     for path in certificate_files(worker.config):
         with contextlib.suppress(OSError, ValueError):
             yield of_file(worker.config.raft.node_id, path, path.read_bytes(), time.time())
-    yield from of_resources(worker, reader)
+    yield from of_resources(worker, reader, _recorded_tokens(reader))
 
 
-def of_resources(worker: Worker, reader: Reader) -> Iterator[Expiration]:
-    """Yield the expiry of the cluster's certificates, CAs, and the tokens for proxies, joining and zones."""
+def of_resources(worker: Worker, reader: Reader, tokens: ProxyTokens) -> Iterator[Expiration]:
+    """Yield the expiry of the cluster's certificates, CAs, the tokens for joining and zones, and `tokens`."""
     yield from of_certificates(reader, worker.source_files.read, worker.state(CertificateIndex), time.time())
     yield from _of_global_link(own_zone(worker), reader)
     # Tokens are renewed without a quorum too, but that cannot be recorded.
-    yield from (each for each in _of_proxies(reader) if not (each.renews and worker.live.stale_reason))
+    yield from (
+        each for each in _of_proxies(reader, tokens) if not (each.renews and worker.live.stale_reason)
+    )
     yield from _of_join_tokens(reader)
     for link in known_links(worker.config, reader):
         if link.token_expires_s:  # a connected zone that renews may have a token for a minute
@@ -295,20 +300,31 @@ def _of_global_link(zone: str, reader: Reader) -> Iterator[Expiration]:
 # --- tokens ---------------------------------------------------------------------------------
 
 
-def _of_proxies(reader: Reader) -> Iterator[Expiration]:
-    revocations = cache(lambda mesh: read_revocations(reader, of_proxies(mesh)))
+def expiring_tokens(tokens: Mapping[ResourceKey, ProxyToken], now_s: float) -> ProxyTokens:
+    """Return the proxy tokens whose expiry is announced at the Unix time `now_s`, unless they are revoked."""
+    return sorted(
+        (key, token)
+        for key, token in tokens.items()
+        if token.expires is not None and token.expires - now_s < _notice_s(token)
+    )
+
+
+def _notice_s(token: ProxyToken) -> float:
+    return min(token.renewed_for * OVERDUE_SHARE, TOKEN_NOTICE_S) if token.renewed_for > 0 else TOKEN_NOTICE_S
+
+
+def _recorded_tokens(reader: Reader) -> ProxyTokens:
     for kind, insight_kind in INSIGHT_OF_KIND.items():
         for insight in reader.list(insight_kind):
-            token = credential_in(insight)
-            if token.expires is None:
-                continue
-            renews = token.renewed_for > 0
-            notice_s = min(token.renewed_for * OVERDUE_SHARE, TOKEN_NOTICE_S) if renews else TOKEN_NOTICE_S
-            subject = kind, insight.mesh, insight.name
-            is_revoked = revocations(insight.mesh).covers(token.claims)
-            yield Expiration(
-                "token", *subject, _bounded(token.expires), None if is_revoked else notice_s, renews
-            )
+            yield ResourceKey(kind, insight.mesh, insight.name), credential_in(insight)
+
+
+def _of_proxies(reader: Reader, tokens: ProxyTokens) -> Iterator[Expiration]:
+    revocations = cache(lambda mesh: read_revocations(reader, of_proxies(mesh)))
+    for key, token in tokens:
+        if token.expires is not None:
+            notice_s = None if revocations(key.mesh).covers(token.claims) else _notice_s(token)
+            yield Expiration("token", *key, _bounded(token.expires), notice_s, token.renewed_for > 0)
 
 
 def _of_join_tokens(reader: Reader) -> Iterator[Expiration]:

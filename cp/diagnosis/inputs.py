@@ -10,6 +10,7 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import Unreadable
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.runner import DataplaneResults
 from mesh.analysis.topology import Topology
 from mesh.resource import ResourceKey
 from mesh.view import View
@@ -27,6 +28,7 @@ class ClusterState(NamedTuple):
         expirations: The CAs and tokens that expire.
         is_stale: Whether this replica lacks a quorum, so that the view may be outdated.
         stalled: The leader's report about controllers that do not run.
+        dataplanes: The analysis of all Dataplanes, if it is known already.
     """
 
     config: Config
@@ -37,6 +39,7 @@ class ClusterState(NamedTuple):
     expirations: Sequence[Expiration] = ()
     is_stale: bool = False
     stalled: Sequence[Diagnostic] = ()
+    dataplanes: DataplaneResults | None = None
 
     @property
     def zone(self) -> str:

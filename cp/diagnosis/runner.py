@@ -37,7 +37,7 @@ class ClusterAnalysis:
     def run(self, state: ClusterState) -> list[Diagnostic]:
         """Run the analyzers, and return their diagnostics with the most urgent first. It may be called in a thread."""
         diagnostics = _run(Needs.CLUSTER, state, self._category)
-        return by_urgency(diagnostics + self._resources.run(state.context))
+        return by_urgency(diagnostics + self._resources.run(state.context, state.dataplanes))
 
 
 def analyze_host(host: Host) -> list[Diagnostic]:

@@ -6,6 +6,8 @@ from functools import partial
 
 from cp.api.administration.checks import MEMBER_CHECKS, CheckRuns
 from cp.api.context import Context
+from cp.api.summaries.problems import diagnostician_of
+from cp.diagnosis.incremental.sharing import KEPT_PROBLEMS
 from cp.observability.tap.taps import TAP
 from cp.observability.traffic.history.keeper import COPY_HISTORIES
 from cp.observability.traffic.service import WORKER_TRAFFIC
@@ -28,6 +30,7 @@ def worker_query_server(context: Context, unreadable: UnreadableRecords) -> Work
     server.serve(READABILITY, unreadable.respond)
     server.serve(MEMBER_CHECKS, CheckRuns(context).respond)
     server.serve(TAP, context.taps.respond)
+    server.serve(KEPT_PROBLEMS, diagnostician_of(context).respond)
     server.serve(WORKER_TRAFFIC, context.traffic.respond)
     server.serve(COPY_HISTORIES, context.traffic.histories.respond)
     return server

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from cp.api.app import create_app
 from cp.api.context import Context
+from cp.api.summaries.problems import diagnostician_of
 from cp.auth.access import Access
 from cp.auth.login.local_admin import LocalAdmin
 from cp.auth.pod_tokens import PodTokens
@@ -335,6 +336,9 @@ class Worker:
         metrics = ProblemMetrics(self.context, self.leadership)
         self.metrics.registry.register(metrics)
         self.background.keep("problems", metrics.run)
+        self.background.keep(
+            "diagnosis", partial(diagnostician_of(self.context).keep_list, metrics.is_in_charge)
+        )
 
     async def _serve_api(self) -> None:
         app = self._telemetry.traced(create_app(self.context))

@@ -16,6 +16,9 @@ __all__ = ["Diagnostic", "Subject", "about", "by_urgency", "diagnostic", "proble
 Subject = tuple[str, str, str, str]
 """The type, mesh, name and zone of the resource or service that a diagnostic is about."""
 
+_SEVERITIES = get_args(Severity)
+_RANKS = {code: rank for rank, code in enumerate(CODES)}
+
 
 def diagnostic(
     code: str,
@@ -53,5 +56,4 @@ def problem_id(problem: Diagnostic) -> str:
 
 def by_urgency(diagnostics: Iterable[Diagnostic]) -> list[Diagnostic]:
     """Sort diagnostics with the most severe first. The order of the table CODES breaks ties."""
-    ranks = {code: rank for rank, code in enumerate(CODES)}
-    return sorted(diagnostics, key=lambda each: (get_args(Severity).index(each.severity), ranks[each.code]))
+    return sorted(diagnostics, key=lambda each: (_SEVERITIES.index(each.severity), _RANKS[each.code]))

@@ -14,7 +14,7 @@ from mesh.kinds.security.meshidentity import MeshTrust
 from mesh.kinds.security.rollout import rollout_of
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.coverage import gap_of, has_issuing_identity
-from mesh.proxies.credential import Credential, credential_in
+from mesh.proxies.credential import Credential
 from mesh.proxies.unreachable import unreachable_proxies
 from mesh.quarantine.failures import failures
 from mesh.reader import Reader
@@ -35,7 +35,7 @@ def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
     for key, proxy in topology.proxies.items():
         yield from _of_proxy(proxy, now_s)
         yield from _of_omitted_sni(proxy)
-        yield from _of_credential(proxy, credential_in(topology.sources[key][1]))
+        yield from _of_credential(proxy, topology.credentials[key])
 
 
 def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -> Iterator[Diagnostic]:

@@ -148,6 +148,42 @@ def analyze_resource(resource: Resource, context: AnalysisContext, *needs: Needs
     return diagnostics
 
 
+Findings = list[tuple[Category, Diagnostic]]
+
+
+class DataplaneResults(NamedTuple):
+    """The analysis of all Dataplanes, which a caller may keep up to date incrementally.
+
+    Attributes:
+        findings: The results of `analyze_dataplane`, in the order of the Dataplanes' keys.
+        shapes: The mesh and the `shape_of` each Dataplane.
+        unresolved: The Dataplanes that may have an outbound without a destination, sorted.
+    """
+
+    findings: Findings
+    shapes: set[tuple[str, bytes]]
+    unresolved: Sequence[ResourceKey]
+
+
+def analyze_dataplane(dataplane: Resource, context: AnalysisContext) -> Findings:
+    """Return the problems and the advice of the analyzers that compare a Dataplane with other resources."""
+    findings: Findings = []
+    for analyzer in select(Needs.RELATED, Needs.VIEW, kind="Dataplane"):
+        if "Dataplane" in analyzer.inputs and analyzer.category is not Category.NOTICE:
+            findings += [(analyzer.category, found) for found in _reported(analyzer, dataplane, context)]
+    return findings
+
+
+def analyze_dataplanes(context: AnalysisContext) -> DataplaneResults:
+    """Analyze all Dataplanes from scratch."""
+    dataplanes = context.view.list("Dataplane")
+    return DataplaneResults(
+        [finding for dataplane in dataplanes for finding in analyze_dataplane(dataplane, context)],
+        {(dataplane.mesh, shape_of(context.view, dataplane)) for dataplane in dataplanes},
+        [dataplane.key for dataplane in dataplanes],
+    )
+
+
 class _Cached(NamedTuple):
     inputs: object
     diagnostics: list[Diagnostic]
@@ -164,11 +200,19 @@ class ViewAnalysis:
         self._by_document: dict[ResourceKey, _Cached] = {}
         self._by_mesh: dict[str, _Cached] = {}
 
-    def run(self, context: AnalysisContext) -> list[Diagnostic]:
-        """Analyze all resources in `context.view`, and return their diagnostics without duplicates."""
-        diagnostics = [*self._analyze_documents(context), *self._match_policies(context)]
+    def run(self, context: AnalysisContext, dataplanes: DataplaneResults | None = None) -> list[Diagnostic]:
+        """Analyze all resources in `context.view`, and return their diagnostics without duplicates.
+
+        Args:
+            dataplanes: The analysis of the Dataplanes, if the caller has it.
+        """
+        dataplanes = dataplanes or analyze_dataplanes(context)
+        diagnostics = [*self._analyze_documents(context), *self._match_policies(context, dataplanes)]
+        diagnostics += [found for category, found in dataplanes.findings if category is self._category]
         for analyzer in select(Needs.RELATED, Needs.VIEW, category=self._category):
             for kind in analyzer.inputs:
+                if kind == "Dataplane":
+                    continue
                 for resource in context.view.list(kind):
                     for diagnostic in analyzer.run(resource, context):
                         if not _is_expected(analyzer, diagnostic):
@@ -195,11 +239,14 @@ class ViewAnalysis:
                 yield from cached.diagnostics
         self._by_document = cache
 
-    def _match_policies(self, context: AnalysisContext) -> Iterator[Diagnostic]:
+    def _match_policies(self, context: AnalysisContext, dataplanes: DataplaneResults) -> Iterator[Diagnostic]:
         """Yield the diagnostics from matching policies against proxies. They are cached for each mesh."""
         cache = {}
+        shapes = defaultdict(set)
+        for name, shape in dataplanes.shapes:
+            shapes[name].add(shape)
         for mesh in context.view.list("Mesh"):
-            inputs = _matching_inputs(context.view, mesh)
+            inputs = (shapes[mesh.name], _matching_inputs(context.view, mesh))
             cached = self._by_mesh.get(mesh.name)
             if cached is None or cached.inputs != inputs:
                 cached = _Cached(inputs, list(self._match_mesh(context, mesh.name)))
@@ -227,17 +274,13 @@ def _input_kinds(needs: Needs, category: Category | None = None) -> list[str]:
 
 
 def _matching_inputs(view: Reader, mesh: Resource) -> tuple[Any, ...]:
-    """Return the data that policy matching reads in a mesh, to tell whether a cached result is still valid.
-
-    The value does not depend on the health of proxies, or on the number of identical instances.
-    """
+    """Return the data that policy matching reads in a mesh besides its proxies, to validate a cached result."""
     referenced_kinds = ("MeshIdentity", "MeshTrust", "MeshExternalService", "MeshMultiZoneService")
     documents = [
         (kind, resource.name, resource.labels, resource.spec)
         for kind in (*_input_kinds(Needs.PROXIES), *referenced_kinds)
         for resource in view.list(kind, mesh.name)
     ]
-    proxies = {shape_of(view, dataplane) for dataplane in view.list("Dataplane", mesh.name)}
     services = [
         (service.name, service.labels, service.spec.selector, service.spec.ports, service.spec.identities)
         for service in view.list("MeshService", mesh.name)
@@ -247,4 +290,4 @@ def _matching_inputs(view: Reader, mesh: Resource) -> tuple[Any, ...]:
     remote_services = [
         [service.tags for service in ingress.spec.available_services] for ingress in view.list("ZoneIngress")
     ]
-    return mesh, documents, proxies, services, secrets, gateways, remote_services
+    return mesh, documents, services, secrets, gateways, remote_services

@@ -5,20 +5,21 @@ A service is a name in a mesh and a zone. A MeshService and a tag with the same 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from mesh.analysis.proxies import ProxySummary, zone_of
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS, ZONE_SERVICES, ZoneIngress, ZoneServices
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.services.service_key import ServiceKey
-from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 from raftmesh.api.topology import ServiceSummary
 
 Proxies = Mapping[ResourceKey, ProxySummary]
 _ROLES = {"MeshService": "service", "MeshExternalService": "external", "MeshMultiZoneService": "multizone"}
+# The kinds that `services_of` reads.
+SERVICE_INPUTS = (*_ROLES, MESH.name, ZONE_INGRESS.name, ZONE_SERVICES.name)
 
 
 class _Services:
@@ -45,19 +46,33 @@ class _Services:
         return [self._found[key][0] for key in sorted(self._found)]
 
 
-def services_of(reader: Reader, proxies: Proxies, own_zone: str) -> list[ServiceSummary]:
+def services_of(
+    reader: Reader,
+    proxies: Proxies,
+    selections: Mapping[ResourceKey, Sequence[ResourceKey]],
+    own_zone: str,
+    names: set[str] | None = None,
+) -> list[ServiceSummary]:
     """Summarize the services of all meshes, sorted by mesh, name and zone.
 
     Args:
+        selections: The Dataplanes that each MeshService selects.
         own_zone: The control plane's zone, or "" on Global.
+        names: If given, only the services with these names are summarized.
     """
     services = _Services()
     selected: set[ResourceKey] = set()
     for kind in _ROLES:
         for resource in reader.list(kind):
-            selected.update(_add_declared(services, reader, resource, proxies, own_zone))
+            zone = zone_of(resource, own_zone)
+            keys = [key for key in selections.get(resource.key, ()) if proxies[key].zone == zone]
+            selected.update(keys)
+            if names is None or service_name(resource) in names:
+                _add_declared(services, resource, [proxies[key] for key in keys], own_zone)
     without_tags = {mesh.name for mesh in MESH.list(reader) if mesh.spec.mesh_services_mode == "Exclusive"}
     for key, proxy in proxies.items():
+        if names is not None and names.isdisjoint(proxy.services or (proxy.caller,)):
+            continue
         if key.kind != "Dataplane" or (key in selected and (key.mesh in without_tags or not proxy.services)):
             continue
         role = "service" if proxy.role == "sidecar" else proxy.role
@@ -71,7 +86,7 @@ def services_of(reader: Reader, proxies: Proxies, own_zone: str) -> list[Service
         if own_zone and (zone := zone_of(ingress, own_zone)) != own_zone:
             for offered in ingress.spec.available_services:
                 services.add(offered.mesh, offered.service, zone, "service").status = "online"
-    return services.finished()
+    return [service for service in services.finished() if names is None or service.name in names]
 
 
 def service_name(resource: Resource) -> str:
@@ -80,14 +95,11 @@ def service_name(resource: Resource) -> str:
 
 
 def _add_declared(
-    services: _Services, reader: Reader, resource: Resource, proxies: Proxies, own_zone: str
-) -> list[ResourceKey]:
-    """Add a MeshService, MeshExternalService or MeshMultiZoneService, and return the keys of its Dataplanes."""
+    services: _Services, resource: Resource, members: list[ProxySummary], own_zone: str
+) -> None:
+    """Add a MeshService, MeshExternalService or MeshMultiZoneService with its proxies."""
     has_proxies = MESH_SERVICE.owns(resource)
     zone = zone_of(resource, own_zone) if has_proxies else ""
-    candidates = (each.key for each in dataplanes_of(reader, resource)) if has_proxies else ()
-    keys = [key for key in candidates if key in proxies and proxies[key].zone == zone]
-    members = (proxies[key] for key in keys)
     service = services.add(resource.mesh, service_name(resource), zone, _ROLES[resource.kind], members)
     service.type, service.resource = resource.kind, resource.name
     service.namespace = resource.namespace
@@ -95,7 +107,6 @@ def _add_declared(
         # `_count` replaces this status if proxies are found. For a remote service, only its zone's report is known.
         is_available_elsewhere = zone != own_zone and resource.spec.state == "Available"
         service.status = "online" if is_available_elsewhere else "empty"
-    return keys
 
 
 def _count(service: ServiceSummary, members: list[ProxySummary]) -> None:

@@ -23,7 +23,8 @@ from cp.api.summaries.topology import evaluation_time_ms
 from cp.auth.rights import Right, Scope
 from cp.diagnosis.calls.destinations import routed_to
 from cp.diagnosis.calls.selection import Selection
-from cp.diagnosis.diagnostician import Diagnostician, Problems, topology_for
+from cp.diagnosis.diagnostician import Diagnostician, topology_for
+from cp.diagnosis.incremental.sharing import Problems
 from cp.diagnosis.silences import with_silences
 from cp.http_errors import bad_parameter
 from cp.limits import DIAGNOSTICS_MAX
@@ -61,13 +62,15 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
     view = await view_for(request, context)
     time_ms = evaluation_time_ms(request, context, view)
     diagnostician = diagnostician_of(context)
+    with_advice = flag(request, "advice", otherwise=False)
     if "at" in request.query:
-        problems = await diagnostician.at(view, time_ms / 1000)
+        found = await diagnostician.at(view, time_ms / 1000, with_advice=with_advice)
+        problems = list(found.listed)
     else:
-        problems = await visible_problems(request, context)
-    if flag(request, "advice", otherwise=False):
-        advice = await diagnostician.advice(view, time_ms / 1000)
-        problems = by_urgency([*problems, *advice])
+        found = await diagnostician.now(with_advice=with_advice)
+        problems = _visible(request, context, found)
+    if with_advice:
+        problems = by_urgency([*problems, *(found.advice or ())])
     problems = [problem for problem in problems if mesh_in_scope(request, problem.mesh)]
     problems = [each for each in problems if not mesh or _concerns_mesh(each, mesh)]
     if instance:

@@ -47,7 +47,7 @@ def _without_counts(evidence: Evidence, cause: ProbableCause) -> Noted | None:
 
 def _candidates(evidence: Evidence, cause: ProbableCause, earliest: float) -> Iterator[Noted]:
     """Yield the changes since a time that concern a cause, newest first."""
-    for noted in filter(cause.suspects, evidence.newest_changes(earliest)):
+    for noted in evidence.suspected(cause.suspects, earliest):
         # Before a service existed, calls to it were no better.
         is_new_service = noted.change.action == "created" and noted.change.type.endswith("Service")
         if cause.has_worked or not is_new_service:

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
+from itertools import chain
 
 from msgspec.structs import replace
 
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates
-from cp.observability.traffic.edges import Edge, Source, Values
+from cp.observability.traffic.edges import INBOUND, Edge, Source, Values
 from cp.observability.traffic.failures import Reason
 
 # A service's failures are put down to those of its own calls, if these are at least this share of them.
@@ -28,6 +29,8 @@ _Caller = tuple[str, str]
 
 def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> list[ProbableCause]:
     """Merge the failures of each service into the cause of its failing upstream calls, and return the root causes."""
+    if not any(cause.problem.code in PASSED_ON for cause in probable_causes):
+        return probable_causes
     by_caller: dict[_Caller, list[tuple[ProbableCause, Rates]]] = defaultdict(list)
     for probable_cause in probable_causes:
         for call, rates in probable_cause.calls.items():
@@ -79,7 +82,11 @@ def fails_for_it(evidence: Evidence, caller: Source, cancelled: float) -> bool:
 
 
 def _received(evidence: Evidence) -> dict[_Caller, tuple[float, float]]:
-    return evidence.once("received", lambda: _failures_by_caller(evidence.traffic.inbounds()))
+    def add_up() -> dict[_Caller, tuple[float, float]]:
+        others = (entry for entry in evidence.other_edges.items() if entry[0][1].kind == INBOUND)
+        return _failures_by_caller(chain(evidence.traffic.inbounds(), others))
+
+    return evidence.once("received", add_up)
 
 
 def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> bool:

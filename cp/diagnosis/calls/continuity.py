@@ -79,11 +79,11 @@ def has_lapsed(evidence: Evidence, cause: ProbableCause) -> bool:
 
 
 def _has_changed(evidence: Evidence, mesh: str, service: str, since: float) -> bool:
-    return any(map(of_service(mesh, service), evidence.newest_changes(since - evidence.lag_s)))
+    return any(evidence.suspected(of_service(mesh, service), since - evidence.lag_s))
 
 
 def may_be_repaired(evidence: Evidence, cause: ProbableCause) -> bool:
     """Return whether a change may have removed a cause, and no call has been made since."""
     if not cause.last_call or evidence.traffic.now - cause.last_call < evidence.window_s:
         return False
-    return any(map(cause.suspects, evidence.newest_changes(cause.last_call)))
+    return any(evidence.suspected(cause.suspects, cause.last_call))

@@ -22,6 +22,7 @@ from cp.diagnosis.calls.evidence import (
     of_service,
     service_name,
 )
+from cp.diagnosis.incremental.change_log import IndexedSuspects
 from cp.observability.traffic.edges import TAGGED, Edge, Source, Target
 from cp.observability.traffic.names import Names
 from mesh.analysis.diagnostic import diagnostic
@@ -38,7 +39,7 @@ from mesh.proxies.external_access import stand_in
 from mesh.proxies.layout import destinations_of, ports_of
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
-from mesh.resource import DISPLAY_NAME, MESH, Resource, namespace_in
+from mesh.resource import DISPLAY_NAME, MESH, Resource, ResourceKey, namespace_in
 from xds.model.inputs.facts import destination, is_http
 from xds.model.inputs.protocols import service_protocol
 from xds.model.routes import CATCH_ALL
@@ -51,13 +52,16 @@ DRAINED_S = 120.0  # for so long, the open connections of a listener that was re
 
 def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
     """Yield a cause for each caller whose destination, or whose route's backend, does not exist."""
-    seen = evidence.traffic.last_calls()
+    seen = evidence.traffic.last_calls
+    suspected = _routes_with_missing_backends(evidence)
+    # An outbound that resolves matters only if a route may lead its calls astray.
+    keys = evidence.topology.proxies if suspected or evidence.unresolved is None else evidence.unresolved
     called: dict[tuple[str, str], float] = defaultdict(float)
-    for target, callers in seen.items():
+    for target, callers in seen.items() if keys else ():
         key = target.mesh, service_name(target)
         called[key] = max(called[key], *callers.values())
     declared: dict[Edge, None] = {}
-    for (source, _), (dataplane, outbound) in _declared(evidence).items():
+    for (source, _), (dataplane, outbound) in _declared(evidence, keys).items():
         target, fault = _resolve(evidence, dataplane, outbound)
         last_seen = called.get((target.mesh, service_name(target)), 0.0)
         # The outbound of a tag has a listener in any case, so it is known whether it is used.
@@ -86,7 +90,6 @@ def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
     yield from _closed_gateways(evidence, seen)
     yield from _unrouted_listeners(evidence, seen)
     yield from _removed_outbounds(evidence, seen)
-    suspected = _routes_with_missing_backends(evidence)
     for source, target in dict.fromkeys(_edges(seen.items())) | declared if suspected else ():
         is_suspected = not suspected[source.mesh].isdisjoint((target.name, ""))
         if is_suspected and (cause := broken_route(evidence, source, target, of_all_requests=True)):
@@ -187,9 +190,10 @@ def _removed_outbounds(
 ) -> Iterator[ProbableCause]:
     """Yield a cause for each outbound that a user removed while it was in use, and whose calls have since stopped."""
     now = evidence.traffic.now
-    for noted in evidence.newest_changes(now - WANTED_S):
+    updates = IndexedSuspects(["updated"], lambda noted: noted.change.action == "updated")
+    for noted in evidence.suspected(updates, now - WANTED_S):
         change, proxy = noted.change, evidence.topology.proxies.get(noted.key)
-        if proxy is None or (change.type, change.action) != ("Dataplane", "updated"):
+        if proxy is None or change.type != "Dataplane":
             continue
         if change.actor.startswith("proxy ") or proxy.status == "offline":
             continue
@@ -242,7 +246,7 @@ def without_instances(evidence: Evidence, target: Target) -> ProbableCause:
     name, service = service_name(target), evidence.service(target)
     resource = evidence.view.get(service.type, service.mesh, service.resource) if service else None
     has_left = of_service(target.mesh, target.service.qualified_name, "left", "deleted")
-    is_unknown = service is None and not any(map(has_left, evidence.newest_changes()))
+    is_unknown = service is None and not any(evidence.suspected(has_left))
     detail = f"there is no such service{evidence.did_you_mean(target.mesh, name)}" if is_unknown else ""
     if resource is not None and resource.kind == "MeshService":
         selector = resource.spec.selector
@@ -277,16 +281,19 @@ def former_destination(
         return None
     distances = {
         target: abs(callers[source] - failing_since)
-        for target, callers in evidence.once("last calls", evidence.traffic.last_calls).items()
+        for target, callers in evidence.traffic.last_calls.items()
         if source in callers and str(target.port) in ("0", port) and evidence.service(target) is None
     }
     return min(distances, key=distances.__getitem__, default=None)
 
 
-def _declared(evidence: Evidence) -> dict[tuple[Source, str], tuple[Resource, Outbound]]:
+def _declared(
+    evidence: Evidence, keys: Iterable[ResourceKey]
+) -> dict[tuple[Source, str], tuple[Resource, Outbound]]:
     """Return the outbounds of connected proxies with their Dataplanes, one per caller, zone and destination."""
     declaring: dict[tuple[Source, str], list[Resource]] = defaultdict(list)
-    for key, proxy in evidence.topology.proxies.items():
+    for key in keys:
+        proxy = evidence.topology.proxies[key]
         dataplane = evidence.resource(proxy)
         if key.kind == "Dataplane" and proxy.status != "offline" and dataplane.spec.networking:
             others = declaring[Source(key.mesh, proxy.caller), proxy.zone]

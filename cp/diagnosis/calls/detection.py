@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from cp.diagnosis.calls.continuity import has_lapsed
 from cp.diagnosis.calls.empty_connections import empty_connections
 from cp.diagnosis.calls.evidence import (
     Evidence,
@@ -28,4 +29,4 @@ RULES = (
 def detect(evidence: Evidence) -> Iterator[ProbableCause]:
     """Yield the causes that the rules find. Equal causes are not merged yet."""
     for rule in RULES:
-        yield from rule(evidence)
+        yield from (cause for cause in rule(evidence) if not has_lapsed(evidence, cause))

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import difflib
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, NamedTuple, TypeVar
 
+import msgspec
 from msgspec.structs import replace
 
 from cp.diagnosis.calls.changes import Noted, causes_among
+from cp.diagnosis.incremental.change_log import ChangeLog, IndexedSuspects, service_names
 from cp.observability.drains.counts import Drained
 from cp.observability.traffic.edges import (
     INBOUND,
@@ -28,12 +31,10 @@ from cp.observability.traffic.summary import Summary
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.proxies import ProxySummary
 from mesh.analysis.topology import Topology
-from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.inspection.provenance import Callee, applies_to_port, mesh_wide_values, sections_of
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.policy.matching.targetref import consider, matched
 from mesh.policy.merging.subset import TooManySubsets
-from mesh.proxies.identity import caller_name
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftmesh.api.problems import Severity
@@ -73,8 +74,7 @@ class Call(NamedTuple):
     mesh: str
 
 
-@dataclass
-class Rates:
+class Rates(msgspec.Struct, frozen=True, gc=False):
     """The rates of the calls between two services, per second.
 
     Attributes:
@@ -143,6 +143,12 @@ class ProbableCause:
         """The calls that fail for this cause, per second."""
         return sum(each.failed for each in self.calls.values())
 
+    def copy(self) -> ProbableCause:
+        """Return a cause to which effects can be added without changing this one."""
+        cause = copy.copy(self)
+        cause.calls = dict(self.calls)
+        return cause
+
     def add_calls(self, effect: ProbableCause) -> None:
         """Attribute the failed and retried calls of `effect`, a consequence of this cause, to this cause."""
         self.is_outlier |= effect.is_outlier
@@ -152,10 +158,10 @@ class ProbableCause:
             if severity != self.problem.severity:
                 self.problem = replace(self.problem, severity=severity)
         for call, rates in effect.calls.items():
-            known = self.calls.get(call) or self.calls.setdefault(call, Rates())
-            known.total = max(known.total, rates.total)
-            known.failed += rates.failed
-            known.retried += rates.retried
+            if known := self.calls.get(call):
+                total = max(known.total, rates.total)
+                rates = Rates(total, known.failed + rates.failed, known.retried + rates.retried)
+            self.calls[call] = rates
         if effect.periods_s:
             self.periods_s = {**self.periods_s, **effect.periods_s}
 
@@ -188,6 +194,11 @@ class Evidence:
         usual: The baseline of each edge that has one: the rates of its normal calls during `duration_s` (ADR 207).
         changes: The recent changes to resources and proxies, oldest first.
         drained: The connections that listener drains have closed in the last minutes.
+        other_edges: While the rules examine only some destinations, the edges of the other degraded ones.
+        unresolved: The Dataplanes that may have an outbound without a destination; None if any may.
+        age_s: The time since `traffic.now`.
+        is_reclassified: Whether the service profiles have been applied to `traffic` already.
+        change_log: `changes` with their index, if the caller keeps one.
     """
 
     view: View
@@ -198,13 +209,18 @@ class Evidence:
     usual: Mapping[Edge, Values] = field(default_factory=dict)
     changes: Sequence[Noted] = ()
     drained: Sequence[Drained] = ()
+    other_edges: Mapping[Edge, Values] = field(default_factory=dict)
+    unresolved: Sequence[ResourceKey] | None = None
+    age_s: float = 0.0
+    is_reclassified: bool = False
+    change_log: ChangeLog | None = None
     _changes_read: int = 0
     _sections: dict[object, list[dict[str, Any]]] = field(default_factory=dict)
     _known: dict[object, Any] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.profiles = Profiles(self.view)
-        if self.profiles:
+        if self.profiles and not self.is_reclassified:
             # All rules then see the expected statuses as successes, now and in the baseline.
             self.traffic = dataclasses.replace(
                 self.traffic, edges=self.profiles.reclassify(self.traffic.edges)
@@ -220,11 +236,23 @@ class Evidence:
 
     def newest_changes(self, after: float = 0.0) -> Iterator[Noted]:
         """Yield the changes since a Unix time, newest first. One diagnosis reads at most CHANGES_READ_MAX in total."""
-        for noted in self.once("changes", lambda: causes_among(self.changes)):
+        return self._read(self.once("changes", lambda: causes_among(self.changes)), after)
+
+    def _read(self, changes: Iterable[Noted], after: float) -> Iterator[Noted]:
+        for noted in changes:
             self._changes_read += 1
             if noted.time_s < after or self._changes_read > CHANGES_READ_MAX:
                 return
             yield noted
+
+    def suspected(self, suspects: Suspects, after: float = 0.0) -> Iterator[Noted]:
+        """Yield the changes since a Unix time that a filter selects, newest first."""
+        if not isinstance(suspects, IndexedSuspects):
+            return filter(suspects, self.newest_changes(after))
+        self.change_log = self.change_log or ChangeLog().extended(self.changes)
+        terms = tuple(suspects.terms)
+        candidates = self.once(("changes", terms), partial(self.change_log.candidates, terms))
+        return filter(suspects, self._read(candidates, after))
 
     @cached_property
     def rejecting_since(self) -> Mapping[ResourceKey, float]:
@@ -398,16 +426,19 @@ class Evidence:
             proxy = proxy_of(self.view, item_of(dataplane))
             return policy.mesh == dataplane.mesh and consider(self.view, item_of(policy), proxy).selected
 
-        return lambda noted: (
-            noted.change.type in kinds
-            and any(selects(policy, dataplane) for policy in noted.versions for dataplane in sample)
+        return IndexedSuspects(
+            list(kinds),
+            lambda noted: (
+                noted.change.type in kinds
+                and any(selects(policy, dataplane) for policy in noted.versions for dataplane in sample)
+            ),
         )
 
 
 def of_resources(*keys: ResourceKey) -> Suspects:
     """Return a filter that selects all changes to these resources."""
     wanted = set(keys)
-    return lambda noted: noted.key in wanted
+    return IndexedSuspects(keys, lambda noted: noted.key in wanted)
 
 
 def of_service(mesh: str, name: str, *actions: str) -> Suspects:
@@ -417,23 +448,25 @@ def of_service(mesh: str, name: str, *actions: str) -> Suspects:
         actions: If given, only these types of change are selected, such as "left" or "deleted".
     """
 
-    def belongs(resource: Resource) -> bool:
-        if resource.kind == "Dataplane":
-            return name in (*resource.spec.services, caller_name(resource))
-        # External services have no tenants, so their host names leave the system namespace out.
-        if resource.kind in ("MeshExternalService", "MeshMultiZoneService") and name == resource.display_name:
-            return True
-        return resource.kind.endswith("Service") and name == ServiceKey.from_resource(resource).qualified_name
+    def selects(noted: Noted) -> bool:
+        if noted.change.mesh != mesh or (actions and noted.change.action not in actions):
+            return False
+        return any(name in service_names(resource) for resource in noted.versions)
 
-    return lambda noted: (
-        noted.change.mesh == mesh
-        and (not actions or noted.change.action in actions)
-        and any(map(belongs, noted.versions))
-    )
+    return IndexedSuspects([(mesh, name)], selects)
 
 
 def any_of(*suspects: Suspects) -> Suspects:
-    return lambda noted: any(each(noted) for each in suspects)
+    """Return a filter for the changes that any of some filters selects."""
+    filters = [each for each in suspects if each is not nothing]
+
+    def selects(noted: Noted) -> bool:
+        return any(each(noted) for each in filters)
+
+    indexed = [each for each in filters if isinstance(each, IndexedSuspects)]
+    if len(indexed) < len(filters):
+        return selects
+    return IndexedSuspects([term for each in indexed for term in each.terms], selects)
 
 
 def service_name(target: Target) -> str:

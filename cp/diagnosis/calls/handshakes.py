@@ -88,7 +88,7 @@ def _severity(evidence: Evidence, edge: Edge) -> Severity | None:
 def _has_forwarded(evidence: Evidence, gateway: Source) -> bool:
     """Return whether a gateway has called any service in the window."""
     start = evidence.traffic.now - evidence.window_s
-    last_calls = evidence.once("last calls", evidence.traffic.last_calls)
+    last_calls = evidence.traffic.last_calls
     return any(callers.get(gateway, 0.0) > start for callers in last_calls.values())
 
 

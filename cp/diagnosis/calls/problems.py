@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from cp.diagnosis.calls import state
 from cp.diagnosis.calls.blame import began_with
 from cp.diagnosis.calls.chains import fold_chains
-from cp.diagnosis.calls.continuity import has_lapsed, may_be_repaired
+from cp.diagnosis.calls.continuity import may_be_repaired
 from cp.diagnosis.calls.destinations import dead_ends
 from cp.diagnosis.calls.detection import detect
 from cp.diagnosis.calls.drains import drained_connections
@@ -38,14 +38,17 @@ CALLS_MAX, INSTANCES_MAX, DETAILS_MAX = 20, 10, 3
 SUSPECTS_MAX = 50
 
 
-def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnostic]:
+def diagnose(
+    evidence: Evidence, of_state: Iterable[Diagnostic], detected: Sequence[ProbableCause] | None = None
+) -> list[Diagnostic]:
     """Return one problem for each root cause, the most urgent first.
 
     Args:
         of_state: The diagnostics that the analyzers found in the stored state, without looking at traffic.
+        detected: The causes that the rules have found earlier, which are not changed. By default, the rules run now.
     """
-    counted = _merged(cause for cause in detect(evidence) if not has_lapsed(evidence, cause))
-    causes = _merged([*state.probable_causes(evidence, of_state), *dead_ends(evidence), *counted])
+    counted = merge_causes(detect(evidence) if detected is None else map(ProbableCause.copy, detected))
+    causes = merge_causes([*state.probable_causes(evidence, of_state), *dead_ends(evidence), *counted])
     causes = fold_chains(evidence, state.fold(evidence, causes))
     causes.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
     problems = [problem for each in causes if (problem := _problem(evidence, each))]
@@ -61,7 +64,7 @@ def diagnose(evidence: Evidence, of_state: Iterable[Diagnostic]) -> list[Diagnos
 # --- one problem for each cause --------------------------------------------------------------------
 
 
-def _merged(causes: Iterable[ProbableCause]) -> list[ProbableCause]:
+def merge_causes(causes: Iterable[ProbableCause]) -> list[ProbableCause]:
     """Merge the causes with the same code and subject; the first one provides the message."""
     by_cause: dict[object, list[ProbableCause]] = defaultdict(list)
     for cause in causes:
@@ -170,7 +173,7 @@ def _is_settling(evidence: Evidence, cause: ProbableCause) -> bool:
     if cause.problem.code == "calls-failing" and now - worse_by < evidence.lag_s:
         return True
     after = max(worse_by, now - evidence.window_s)
-    return any(map(cause.suspects, evidence.newest_changes(after)))
+    return any(evidence.suspected(cause.suspects, after))
 
 
 def _worst(calls: list[FailingCall]) -> tuple[FailingCall, ...]:

@@ -24,6 +24,7 @@ from cp.diagnosis.calls.evidence import (
 )
 from cp.diagnosis.calls.handshakes import of_invalid_certificate
 from cp.diagnosis.calls.missing_ingress import member_services
+from cp.diagnosis.incremental.change_log import IndexedSuspects
 from cp.observability.traffic.counting.collector import default_interval_s
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.limits import REPORT_LATE_S
@@ -167,15 +168,23 @@ def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
 
 def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -> Iterator[ProbableCause]:
     """Yield a cause for each proxy whose Envoy is still initializing START_S after it connected."""
-    for key, (resource, insight) in evidence.topology.sources.items():
+    starting = [
+        key
+        for key, (_, insight) in evidence.topology.sources.items()
+        if insight is not None
+        and insight.spec.subscriptions
+        and insight.spec.subscriptions[-1].state == "starting"
+    ]
+    for key in sorted(starting):
         proxy = evidence.topology.proxies[key]
-        is_starting = insight is not None and any(
-            each.state == "starting" for each in insight.spec.subscriptions[-1:]
-        )
-        if insight is None or not is_starting or proxy.status in ("offline", "rejecting"):
+        resource = evidence.resource(proxy)
+        if proxy.status in ("offline", "rejecting"):
             continue
         with contextlib.suppress(ValueError):  # the insights of other zones are not validated
-            if evidence.traffic.now - datetime.fromisoformat(proxy.since).timestamp() > START_S:
+            if (
+                evidence.traffic.now + evidence.age_s - datetime.fromisoformat(proxy.since).timestamp()
+                > START_S
+            ):
                 message, service = (
                     "has not accepted its listeners since it connected",
                     services.get(key[1:], ""),
@@ -228,8 +237,9 @@ def _of_down(evidence: Evidence, proxies: Sequence[ProxySummary]) -> Suspects:
     """Return a filter for the changes that may have taken these proxies out of service."""
     has_left = {evidence.resource(each).key: each.status == "offline" and each.since for each in proxies}
     # A proxy's joining cannot explain why it has disconnected.
-    return lambda noted: (
-        noted.key in has_left and not (has_left[noted.key] and noted.change.action == "joined")
+    return IndexedSuspects(
+        list(has_left),
+        lambda noted: noted.key in has_left and not (has_left[noted.key] and noted.change.action == "joined"),
     )
 
 
@@ -262,7 +272,7 @@ def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
         return has_deregistered(insight)  # it drains
     if any(each.silent for each in insight.spec.subscriptions[-1:]):
         return False
-    age_s = evidence.traffic.now - _since_s(proxy)
+    age_s = evidence.traffic.now + evidence.age_s - _since_s(proxy)
     return abs(age_s) < (STOPPED_S if has_deregistered(insight) else MOVE_S)
 
 
@@ -281,7 +291,7 @@ def _of_mesh(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
     )
     suspects = any_of(
         of_resources(ResourceKey("Mesh", "", mesh)),
-        lambda noted: noted.change.mesh == mesh and noted.change.type in kinds,
+        IndexedSuspects(kinds, lambda noted: noted.change.mesh == mesh and noted.change.type in kinds),
     )
     return ProbableCause(
         problem if is_used else replace(problem, severity="warning"), suspects, True, is_counted=False
@@ -472,7 +482,8 @@ def silence(evidence: Evidence) -> Iterator[Diagnostic]:
         )
         yield replace(problem, remedy=remedy)
     unseen: dict[tuple[str, str, str], list[str]] = defaultdict(list)
-    for key, proxy in evidence.topology.proxies.items():
+    for key in evidence.topology.proxies.keys() - traffic.fully_reporting:
+        proxy = evidence.topology.proxies[key]
         resource = evidence.resource(proxy)
         is_watched = proxy.role in ("sidecar", "gateway") or _has_ceased(evidence, proxy)
         if proxy.status == "offline" or not is_watched:

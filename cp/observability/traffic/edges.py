@@ -388,6 +388,7 @@ class Part(msgspec.Struct):
     reporting: the proxies that were heard lately; only if the query asks for rates.
     degraded: if the query asks for them, the names of the destinations and inbounds of which some recent calls
     failed, were retried or were slow. seen: when each edge was last seen, by position in `targets`.
+    revisions, aliases, coverage: come with `degraded`, except from earlier builds; see `Survey`.
     """
 
     workers: int = 1
@@ -403,6 +404,9 @@ class Part(msgspec.Struct):
     reporting: list[tuple[ProxyKey, Reporting]] = []
     degraded: set[str] | None = msgspec.field(default=None, name="troubled")
     seen: list[tuple[Source, dict[int, float]]] = []
+    revisions: dict[str, float] | None = None
+    aliases: list[tuple[str, str]] = []
+    coverage: int = 0
 
     def edges(self) -> Iterator[tuple[Source, Target, Values]]:
         for source, rows in self.rows:

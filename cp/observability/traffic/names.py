@@ -214,10 +214,14 @@ class Names:
 
 
 class NamesCache:
-    """The results of Names for the newest view, each up to NAMES_CACHED_S old."""
+    """The results of Names for the newest view, each up to NAMES_CACHED_S old.
+
+    statistics: the collector's results by mesh and name of a statistic, which expire with the others.
+    """
 
     def __init__(self, view: Callable[[], View], zone: str) -> None:
         self._view = view
+        self.statistics: dict[tuple[str, bytes], tuple[Any, ...]] = {}
         self._configured_zone = zone
         self._known: dict[tuple[object, ...], Any] = {}
         self._unknown: set[tuple[str, str, str]] = set()  # only while the view stays the same
@@ -236,6 +240,7 @@ class NamesCache:
             self._unknown_index = index
         if is_full or (index != self._cached_index and abs(now - self._cached_at) > limits.NAMES_CACHED_S):
             self._known.clear()
+            self.statistics.clear()
             self._cached_at, self._cached_index = now, index
 
     def target(self, mesh: str, cluster: str, locality: str) -> Target | None:

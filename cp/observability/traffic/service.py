@@ -29,7 +29,7 @@ from cp.observability.traffic import limits
 from cp.observability.traffic.counting.collector import Collector
 from cp.observability.traffic.edges import Query, decode_part, encode_part
 from cp.observability.traffic.history.keeper import HistoryKeeper
-from cp.observability.traffic.summary import Summary, degraded_in, summarise
+from cp.observability.traffic.summary import Summary, Survey, summarise, survey_of
 from cp.runtime import queries
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.settings.schema import Config
@@ -121,7 +121,8 @@ class Traffic:
         """
         if self.unavailable:
             return Summary(query.seen_after, self.clock(), warnings=[self.unavailable])
-        if query.at is not None or query.series or not self.collector.is_large():
+        is_special = query.at is not None or query.series or query.degraded is not None
+        if is_special or not self.collector.is_large():
             return await self._summarise(query, within_s)
         self._expire()
         key = replace(query, seen_after=round((self.clock() - query.seen_after) / limits.SHARED_S)), within_s
@@ -141,7 +142,8 @@ class Traffic:
             if self.of_zones is not None:
                 return await self.of_zones(query, within_s)
             if is_narrow and within_s is None and self.collector.is_large():
-                query = replace(query, degraded=await self.degraded(query))
+                survey = await self.survey(query)
+                query = replace(query, degraded=frozenset(survey.revisions) if survey.is_complete else None)
             began, warnings = self.clock(), []
             try:
                 async with asyncio.timeout(within_s):
@@ -158,11 +160,13 @@ class Traffic:
         summary.warnings += warnings
         return summary
 
-    async def degraded(self, query: Query) -> frozenset[str] | None:
-        """Return the names of the degraded destinations, which costs little; None unless all workers respond."""
-        with contextlib.suppress(StoreError):
-            return degraded_in(await self._ask_all(replace(query, finds_degraded=True)))
-        return None
+    async def survey(self, query: Query) -> Survey:
+        """Return the degraded destinations of all workers that respond, which costs little."""
+        query = replace(query, finds_degraded=True)
+        try:
+            return survey_of(await self._ask_all(query), self.clock())
+        except StoreError:
+            return survey_of(await self._ask_own(query), self.clock())._replace(is_complete=False)
 
     def respond(self, query: Query) -> bytes:
         """Return this worker's response to WORKER_TRAFFIC."""
@@ -195,11 +199,11 @@ class Traffic:
             if is_old and (response.done() or response.cancel()):
                 del self._responses[key]
 
-    async def save(self) -> None:
+    async def save(self, *, with_histories: bool = True) -> None:
         """Write the calls to this worker's file. A failure is logged, and the former file stays."""
         if self._saves:
             try:
-                await asyncio.to_thread(self._write, self.collector.snapshot())
+                await asyncio.to_thread(self._write, self.collector.snapshot(), with_histories)
             except OSError as error:
                 log.warning(
                     "traffic: cannot write %s; recent calls will be lost on restart: %s", self._file, error
@@ -256,9 +260,9 @@ class Traffic:
                 sys.setswitchinterval(_SWITCH_INTERVAL_S)
             self.collector.expire()
             self._expire()
-            # A large table takes too long to be saved this often during an outage.
+            # The histories of a large table take too long to be saved this often.
             has_episodes = await self.histories.share() and not self.collector.is_large()
-            if loop.time() >= due:
+            if is_due := loop.time() >= due:
                 due = loop.time() + limits.SAVE_S
                 if self._number == 0 and self._workers is not None:
                     await self.copy_calls()
@@ -266,13 +270,14 @@ class Traffic:
             elif table.added == saved and not has_episodes:
                 continue
             saved = table.added
-            await self.save()
+            await self.save(with_histories=is_due or not self.collector.is_large())
 
-    def _write(self, snapshot: Collector) -> None:
+    def _write(self, snapshot: Collector, with_histories: bool) -> None:
         with self._writing:
             if not (part := snapshot.respond(Query())).observed:
                 return
             self._file.parent.mkdir(mode=0o700, exist_ok=True)
             remove_unfinished(self._file)
             write_private(self._file, encode_part(part))
-            self.histories.write(snapshot.table, snapshot.clock())
+            if with_histories:
+                self.histories.write(snapshot.table, snapshot.clock())

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
+import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import chain
 from operator import itemgetter
+from typing import NamedTuple
 
 from cp.observability.traffic import limits
 from cp.observability.traffic.edges import (
@@ -106,8 +110,18 @@ class Summary:
         """Return the baseline of each edge that has one. The query must have asked `with_history`."""
         return {edge: values.baseline for edge, values in self.edges.items() if values.baseline is not None}
 
+    @cached_property
+    def fully_reporting(self) -> set[ProxyKey]:
+        """The proxies whose reports are punctual and detailed, and have never exceeded a limit."""
+        return {
+            key
+            for key, heard in self.reporting.items()
+            if heard.due >= self.now and heard.detailed and not heard.capped_at
+        }
+
+    @cached_property
     def last_calls(self) -> dict[Target, dict[Source, float]]:
-        """Return when each service last called each other one, also if it is not among the degraded edges."""
+        """When each service last called each other one, also if it is not among the degraded edges."""
         seen = self.seen or _last_seen(self.edges)
         return {
             target: callers
@@ -188,18 +202,42 @@ def summarise(query: Query, answers: Mapping[str, Sequence[bytes]], now: float) 
     return summary
 
 
-def degraded_in(answers: Mapping[str, Sequence[bytes]]) -> frozenset[str] | None:
-    """Return the names that all workers have found degraded; None unless each of them has said so."""
-    names: set[str] = set()
-    for encoded in answers.values():
-        try:
-            parts = [decode_part(data) for data in encoded]
-        except ValueError:
-            return None
-        if not parts or len(parts) < parts[0].workers or any(each.degraded is None for each in parts):
-            return None
-        names.update(*(each.degraded or () for each in parts))
-    return frozenset(names)
+class Survey(NamedTuple):
+    """The degraded destinations of a zone, without their rates.
+
+    Attributes:
+        revisions: For the name of each, a number that changes when the counts of one of its edges shift.
+        aliases: Pairs of names whose edges explain each other, such as an inbound and a service that leads to it.
+        coverage: A number that changes when a proxy begins or ceases to report in full.
+        is_complete: Whether all workers have responded.
+    """
+
+    revisions: Mapping[str, float]
+    aliases: set[tuple[str, str]]
+    coverage: int
+    is_complete: bool
+
+
+def survey_of(answers: Mapping[str, Sequence[bytes]], now: float) -> Survey:
+    """Combine the encoded responses of each replica to a query with `finds_degraded`."""
+    parts: list[Part] = []
+    is_complete = True
+    for _, encoded in sorted(answers.items()):
+        own = []
+        for data in encoded:
+            with contextlib.suppress(ValueError):
+                own.append(decode_part(data))
+        own = [part for part in own if part.degraded is not None]
+        is_complete &= bool(own) and len(own) >= own[0].workers
+        parts += own
+    revisions = {}
+    for name in {name for part in parts for name in part.degraded or ()}:
+        # An earlier build does not tell shifts, so its destinations always count as changed.
+        revisions[name] = math.fsum(
+            now if part.revisions is None else part.revisions.get(name, 0) for part in parts
+        )
+    aliases = {pair for part in parts for pair in part.aliases}
+    return Survey(revisions, aliases, sum(part.coverage for part in parts), is_complete)
 
 
 def _last_seen(edges: Mapping[Edge, Values]) -> dict[Target, dict[Source, float]]:

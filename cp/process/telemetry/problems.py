@@ -15,9 +15,7 @@ from cp.api.context import Context
 from cp.api.summaries.problems import diagnostician_of
 from cp.diagnosis.analyzers.kubernetes import kubernetes_problems
 from cp.diagnosis.analyzers.zones import diagnose_links
-from cp.diagnosis.diagnostician import WINDOW_S
 from cp.diagnosis.silences import with_silences
-from cp.observability.traffic.edges import Query
 from cp.runtime.reconciliation.leadership import Leadership
 from mesh.analysis.diagnostic import Diagnostic, by_urgency, problem_id
 
@@ -25,9 +23,6 @@ LABELS = ("severity", "code", "zone", "mesh", "type", "name", "service")
 SERIES_MAX = 200  # the most urgent ones
 # The pause after a diagnosis is PAUSE_FACTOR times as long as it took, within these bounds.
 PAUSE_MIN_S, PAUSE_MAX_S, PAUSE_FACTOR = 3.0, 10.0, 30.0
-# Once most edges fail, and at least this many, the alerts are firing and each diagnosis takes seconds. It rests
-# when that has lasted for WINDOW_S, so that all proxies have reported it, until other destinations fail or recover.
-OUTAGE_EDGES, OUTAGE_PAUSE_S = 1_000, 90.0
 # Nothing is computed if nobody has read the metrics for this long, and a list of this age is not published.
 READ_WITHIN_S, STALE_S = 600.0, 150.0
 
@@ -43,36 +38,23 @@ class ProblemMetrics(Collector):
 
     async def run(self) -> None:
         """Keep the list current while this replica is in charge of it, until cancelled."""
-        outage_since = math.inf
         while True:
-            began, is_outage = time.monotonic(), False
-            if self._is_in_charge() and began - self._read_at < READ_WITHIN_S:
-                self._problems, is_outage = await self._diagnose()
+            began = time.monotonic()
+            if self.is_in_charge() and began - self._read_at < READ_WITHIN_S:
+                self._problems = await self._diagnose()
                 self._computed_at = time.monotonic()
-            outage_since = min(outage_since, began) if is_outage else math.inf
-            pause_s = min(max(PAUSE_FACTOR * (time.monotonic() - began), PAUSE_MIN_S), PAUSE_MAX_S)
-            await (self._rest() if began - outage_since >= WINDOW_S else asyncio.sleep(pause_s))
+            await asyncio.sleep(min(max(PAUSE_FACTOR * (time.monotonic() - began), PAUSE_MIN_S), PAUSE_MAX_S))
 
-    async def _rest(self) -> None:
-        """Wait for OUTAGE_PAUSE_S, or until the degraded destinations are no longer the same."""
-        traffic, query = self._context.traffic, Query(window_s=WINDOW_S)
-        degraded = await traffic.degraded(query)
-        for _ in range(int(OUTAGE_PAUSE_S / PAUSE_MAX_S)):
-            await asyncio.sleep(PAUSE_MAX_S)
-            if await traffic.degraded(query) != degraded:
-                return
-
-    async def _diagnose(self) -> tuple[Sequence[Diagnostic], bool]:
-        """The problems, and whether most calls of a large zone fail."""
+    async def _diagnose(self) -> Sequence[Diagnostic]:
         context = self._context
         if context.config.mode == "global":  # each zone publishes its own problems
             config, view = context.config, context.live.view
             of_kubernetes = kubernetes_problems(view, "") if config.on_kubernetes else ()
-            return by_urgency([*diagnose_links(config, view), *of_kubernetes]), False
+            return by_urgency([*diagnose_links(config, view), *of_kubernetes])
         problems = await diagnostician_of(context).now()
-        return problems.listed, problems.failing >= max(OUTAGE_EDGES, problems.calls / 2)
+        return problems.listed
 
-    def _is_in_charge(self) -> bool:
+    def is_in_charge(self) -> bool:
         """The leader is. Calls can fail without a quorum too; then it is the first replica that this one reaches."""
         leadership = self._leadership
         first = min((name for name, is_connected in leadership.members.items() if is_connected), default="")
@@ -86,7 +68,7 @@ class ProblemMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         self._read_at = time.monotonic()
-        if not self._is_in_charge() or self._read_at - self._computed_at > STALE_S:
+        if not self.is_in_charge() or self._read_at - self._computed_at > STALE_S:
             return
         live = self._context.live
         is_global = self._context.config.mode == "global"

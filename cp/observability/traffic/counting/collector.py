@@ -11,9 +11,11 @@ from functools import cache, partial
 from itertools import chain, islice
 
 from cp.observability.traffic import limits
-from cp.observability.traffic.counting.counts import COUNT_MAX, Sample, Series, pack_histogram
+from cp.observability.traffic.counting.counts import COUNT_MAX, Sample, Series, Sums, pack_histogram
 from cp.observability.traffic.counting.outcomes import FAILURES, Outcome
+from cp.observability.traffic.counting.reporter import Reporter
 from cp.observability.traffic.counting.series import Key, Reader
+from cp.observability.traffic.counting.shifts import find_shifts
 from cp.observability.traffic.counting.table import Table
 from cp.observability.traffic.edges import (
     INBOUND,
@@ -23,9 +25,7 @@ from cp.observability.traffic.edges import (
     Part,
     ProxyKey,
     Query,
-    Reporting,
     Source,
-    Span,
     Target,
 )
 from cp.observability.traffic.failures import Failure, Reason
@@ -37,7 +37,6 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.types import KIND_OF_TYPE, type_in
 from mesh.records.loading import Caller, Place, caller_of, is_on_demand
 from mesh.resource import SERVICE_TAG, UNNAMED_ZONE, Resource
-from mesh.tasks.token_bucket import TokenBucket
 from mesh.view import View
 from xds.config_source import NodeInfo
 from xds.limits import STAT_SERIES_MAX
@@ -54,57 +53,6 @@ def default_interval_s(proxies: int) -> float:
     if proxies < limits.SMALL_ZONE_PROXIES:
         return limits.SMALL_ZONE_INTERVAL_S
     return limits.INTERVAL_S if proxies < limits.LARGE_ZONE_PROXIES else limits.LARGE_ZONE_INTERVAL_S
-
-
-class Reporter:
-    """What is known of one proxy. It is silent after `due`.
-
-    Attributes:
-        source: None for a zone proxy.
-        active: The open requests or connections of each series.
-        spans: The times that its reports cover.
-        series: By the name of a statistic; valid for one `version` of its resource, until `forget_at`.
-    """
-
-    def __init__(self, key: ProxyKey) -> None:
-        self.key = key
-        self.source: Source | None = None
-        self.sample: Sample | None = None
-        self.active: list[tuple[Series, int]] = []
-        self.spans: list[Span] = []
-        self.series: dict[bytes, tuple[Series, ...]] = {}
-        self.detailed = True
-        self.interval_s = 0.0
-        self.version = 0
-        self.due = self.capped_at = self.forget_at = 0.0
-        self.reports = TokenBucket(limits.REPORTS_PER_S_MAX, limits.REPORTS_AT_ONCE)
-        self.allowance = float(limits.WORK_AT_ONCE)
-
-    def cover(self, seconds: float, now: float) -> tuple[float, int]:
-        """Note a report. Returns the time at which it begins, and the number of reports before it that are missing."""
-        first, previous = self.spans[-1] if self.spans else (0.0, 0.0)
-        self.allowance = min(self.allowance + max(now - previous, 0) * limits.WORK_PER_S, limits.WORK_AT_ONCE)
-        self.interval_s, self.due = seconds, now + seconds + limits.REPORT_LATE_S
-        if now - previous < 1.5 * seconds + limits.SPAN_GAP_S and first < now:
-            self.spans = [*self.spans[:-1], (first, now)]  # snapshots share the list
-            return (previous if now - previous > seconds / 2 else now - seconds), 0
-        self.spans = [
-            *(each for each in self.spans[1 - limits.SPANS_MAX :] if each[1] < now),
-            (now - seconds, now),
-        ]
-        return now - seconds, max(round((now - previous) / seconds) - 1, 0) if previous else 0
-
-    def reporting(self, start: float) -> Reporting:
-        """Return how it has reported since a time."""
-        spans = [(max(first, start), last) for first, last in self.spans if last > start]
-        heard = Reporting(
-            self.spans[-1][1], self.due, self.detailed, capped_at=self.capped_at, interval_s=self.interval_s
-        )
-        heard.observed_s, heard.since = (
-            sum(last - first for first, last in spans),
-            spans[0][0] if spans else 0.0,
-        )
-        return heard
 
 
 class _LoadStream:
@@ -154,6 +102,9 @@ class Collector:
         self._view = view
         self._names = NamesCache(view, config.multizone.zone.name)
         self._started = clock()
+        self._unknown_targets = 0
+        self._aliases: list[tuple[str, str]] = []
+        self._aliases_inputs: object = None
         self._zone_of_table = config.multizone.zone.name
 
     @property
@@ -199,18 +150,18 @@ class Collector:
         reporter.allowance -= min(wanted, room)
         timed = ((name, pack_histogram(sum_us, counts)) for name, sum_us, counts in report.histograms)
         counted = ((name, count) for name, count in report.counters if count <= COUNT_MAX)
-        series, counts, known = [], [], reporter.series
+        sums: Sums = {}
+        known = reporter.series
         for name, count in islice(chain(timed, counted), room):
             for counter in known.get(name) or self._read(reporter, reader, name, start) if count else ():
-                series.append(counter)
-                counts.append(count)
+                sums[counter] = sums[counter] + count if counter in sums else count
         for name, level in islice(
             (each for each in report.gauges if 0 < each[1] <= COUNT_MAX), STAT_SERIES_MAX
         ):
             reporter.active += [
                 (each, level) for each in known.get(name) or self._read(reporter, reader, name, start)
             ]
-        self._end(reporter, start, series, counts, is_capped=wanted > room)
+        self._end(reporter, start, sums, is_capped=wanted > room)
 
     def _read(self, reporter: Reporter, reader: Reader, name: bytes, start: float) -> tuple[Series, ...]:
         """The series of a name that is not cached, or has none."""
@@ -225,13 +176,30 @@ class Collector:
             cluster = self._names.cluster_of(reader.proxy, text[len(_GAUGE_START) : -len(_GAUGE_END)])
             keys: list[Key] | None = self._of_cluster(reader, cluster, "", _SEEN)
         else:
-            keys = reader.keys(name)
+            keys = self._keys(reader, name)
         series = self._series(reporter, keys or (), start)
         # Not what may have a destination, or find room, the next time.
         is_final = keys == [each.key for each in series if each.key.target.kind != UNROUTED]
         if is_final and len(reporter.series) < 2 * STAT_SERIES_MAX:
             reporter.series[name] = series
         return series
+
+    def _keys(self, reader: Reader, name: bytes) -> list[Key] | None:
+        """Return `reader.keys(name)`. All callers of a service send the same names, so each is parsed only once."""
+        source = reader.service
+        if source is None:
+            return reader.keys(name)
+        parsed = self._names.statistics
+        if (shared := parsed.get((source.mesh, name))) is not None:
+            return [Key(source, *shared)]
+        unknown_before = self._unknown_targets
+        keys = reader.keys(name)
+        # What a destination outside the view means depends on the caller, and so do the other kinds.
+        if keys and len(keys) == 1 and self._unknown_targets == unknown_before:
+            is_shared = keys[0].source == source and keys[0].target.kind in (TAGGED, "MeshService")
+            if is_shared and len(parsed) < limits.NAMES_MAX and len(name) <= limits.NAME_CHARS_MAX:
+                parsed[source.mesh, name] = keys[0][1:]
+        return keys
 
     # --- load reports ----------------------------------------------------------------------------
 
@@ -266,7 +234,7 @@ class Collector:
         reporter, reader, start = begun
         reporter.detailed, reporter.active = False, []
         reporter.due += next_s - seconds
-        series, counts = [], []
+        sums: Sums = {}
         for cluster, zone, issued, succeeded, failed, active in islice(
             loads, 2 * limits.EDGES_PER_SOURCE_MAX
         ):
@@ -282,16 +250,14 @@ class Collector:
                     for counter in self._series(
                         reporter, [seen._replace(outcome=outcome)] if count else (), start
                     ):
-                        series.append(counter)
-                        counts.append(min(count, COUNT_MAX))
+                        sums[counter] = sums.get(counter, 0) + min(count, COUNT_MAX)
                 reporter.active += [
                     (each, active) for each in self._series(reporter, [seen] if active else (), start)
                 ]
         for probe in islice(probes, limits.EDGES_PER_SOURCE_MAX):
-            counters = self._series(reporter, reader.probe_keys(probe), start)
-            series += counters
-            counts += [1] * len(counters)
-        self._end(reporter, start, series, counts, is_capped=False)
+            for counter in self._series(reporter, reader.probe_keys(probe), start):
+                sums[counter] = sums.get(counter, 0) + 1
+        self._end(reporter, start, sums, is_capped=False)
 
     # --- both ------------------------------------------------------------------------------------
 
@@ -319,19 +285,19 @@ class Collector:
             start,
         )
 
-    def _end(
-        self, reporter: Reporter, start: float, series: list[Series], counts: list[int], *, is_capped: bool
-    ) -> None:
+    def _end(self, reporter: Reporter, start: float, sums: Sums, *, is_capped: bool) -> None:
         now = reporter.spans[-1][1]
         if is_capped or reporter.capped_at >= now:
             reporter.capped_at = now
             self.capped += 1
-        reporter.sample = Sample(start, now, series, counts)
+        reporter.sample = Sample(start, now, tuple(sums), tuple(sums.values()))
+        for shifted in find_shifts(reporter.levels, sums):
+            self.table.shifted_at[shifted.key.target.name] = now
         self.table.add(reporter.source, reporter.sample, [each for each, _ in reporter.active])
         view = self._view()
         proxy = DATAPLANE.get(view, *reporter.key[1:]) if reporter.source is not None else None
         if proxy is not None and is_on_demand(view, proxy):
-            keys = (each.key for each in chain(series, (each for each, _ in reporter.active)))
+            keys = (each.key for each in chain(sums, (each for each, _ in reporter.active)))
             targets = {key.requested or key.target for key in keys}
             places = (place for each in targets if each.mesh == proxy.mesh for place in places_of(view, each))
             self.on_calls(caller_of(proxy), dict.fromkeys(places, now))
@@ -342,6 +308,7 @@ class Collector:
         target = self._names.target(mesh, cluster, zone)
         if target is not None or (source := self.source_of(proxy.key)) is None:
             return target
+        self._unknown_targets += 1
         gone = Target(TAGGED, mesh, tagged_service(cluster), zone=self.zone)
         declared = ((each.tags or {}).get(SERVICE_TAG) for each in proxy.spec.networking.outbound)
         was_called = any(self.table.has(source, gone._replace(protocol=each)) for each in ("http", "tcp"))
@@ -400,7 +367,7 @@ class Collector:
         punctual = (each for each in current if now < each.due - limits.REPORT_LATE_S + limits.SPAN_GAP_S)
         newest = [each.sample for each in punctual if each.sample is not None]
         if query.finds_degraded:
-            return Part(degraded=self._degraded(query, newest))
+            return self._survey(query, current, newest)
         part = self.table.respond(query, newest, chain(*(each.active for each in current)), now)
         part.started = self._started
         sources = (each.source for each in current if each.source is not None)
@@ -415,19 +382,40 @@ class Collector:
             self._add_names(part)
         return part
 
-    def _degraded(self, query: Query, newest: Iterable[Sample]) -> set[str]:
-        """A caller may not notice what fails at an inbound, so all destinations that lead there are degraded, too."""
+    def _survey(self, query: Query, current: Iterable[Reporter], newest: Iterable[Sample]) -> Part:
+        """Return this worker's part of a `Survey`."""
         # Failures just before the window can be the cause of those in it.
         since = min([(query.at or self.clock()) - 2 * (query.window_s or 0), *(each.end for each in newest)])
         if since < self.clock() - limits.RECENT_S:
             since -= limits.STEP_S  # such counts are kept by whole minutes
-        names, view, proxies = set(), self._view(), self._proxies()
-        for source, target in self.table.degraded(since):
-            names.add(target.name)
-            if target.kind == INBOUND:
-                served = self._names.served_by(_dataplanes(view, proxies.get(source, ())), target.port)
-                names.update(each.name for each in served)
-        return names
+        degraded = list(self.table.degraded(since))
+        names = {target.name for _, target in degraded}
+        # A caller may not notice what fails at an inbound, so all destinations that lead there are degraded, too.
+        aliases = self._inbound_aliases()
+        names.update([served for inbound, served in aliases if inbound in names])
+        for source, target in degraded:
+            if target.kind == UNROUTED:
+                aliases += [(target.name, other.name) for other in self.table.targets_of(source)]
+        coverage = hash(frozenset((each.key, each.detailed, each.capped_at > since) for each in current))
+        return Part(
+            degraded=names, revisions=self.table.shifted_at.copy(), aliases=aliases, coverage=coverage
+        )
+
+    def _inbound_aliases(self) -> list[tuple[str, str]]:
+        """Return the name of each inbound with each other name that leads to it."""
+        view = self._view()
+        inputs = view.index, self.table.added, len(self.reporters), self.clock() // limits.NAMES_CACHED_S
+        if inputs != self._aliases_inputs:
+            self._aliases_inputs = inputs
+            self._aliases = []
+            for source, keys in self._proxies().items():
+                targets = self.table.targets_of(source) if source else ()
+                for inbound in [target for target in targets if target.kind == INBOUND]:
+                    served = self._names.served_by(_dataplanes(view, keys), inbound.port)
+                    self._aliases += [
+                        (inbound.name, other.name) for other in served if other.name != inbound.name
+                    ]
+        return list(self._aliases)
 
     def _proxies(self) -> dict[Source | None, list[ProxyKey]]:
         proxies: dict[Source | None, list[ProxyKey]] = {}

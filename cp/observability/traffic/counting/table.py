@@ -43,11 +43,15 @@ Totals = dict[int, Counter[Outcome]]
 
 
 class Table:
-    """added, dropped: how often a new edge got a row, and found none."""
+    """added, dropped: how often a new edge got a row, and found none.
+
+    shifted_at: by the name of a destination, when the counts of an edge to it last shifted (shifts.py).
+    """
 
     def __init__(self, edges_max: int = limits.EDGES_MAX) -> None:
         self.added = self.dropped = 0
         self.histories = Histories()
+        self.shifted_at: dict[str, float] = {}
         self._edges_max = edges_max
         self._rows: dict[Source, dict[Target, int]] = {}
         self._targets: dict[Target, Target] = {}  # so that equal ones are one object
@@ -78,6 +82,10 @@ class Table:
         for source, rows in self._rows.items():
             yield from ((source, target, row) for target, row in rows.items() if self._last[row] > seen_after)
 
+    def targets_of(self, source: Source) -> Iterable[Target]:
+        """Return the destinations and inbounds of a service."""
+        return self._rows.get(source, ())
+
     def has(self, source: Source, target: Target) -> bool:
         """Return whether an edge is known."""
         return target in self._rows.get(source, ())
@@ -87,7 +95,8 @@ class Table:
         row = self._row(key.source, key.target, start, start)
         if row is None:
             return None
-        known = self._series.get(key.source) or self._series.setdefault(key.source, WeakValueDictionary())
+        if (known := self._series.get(key.source)) is None:
+            known = self._series[key.source] = WeakValueDictionary()
         for times in (1, 2):
             wanted = key if times == 1 else key.without_facts()
             if (series := known.get(wanted)) is not None and series.row == row:
@@ -96,6 +105,7 @@ class Table:
             has_room = self._series_count < times * limits.SERIES_KEPT_MAX or len(known) < limits.SHARES_MAX
             if has_room and len(known) < times * limits.SERIES_PER_SOURCE_MAX:
                 self._series_count += 1
+                self.shifted_at[key.target.name] = start
                 if key.outcome.shares == FAILURES and start - self._errors_until[row] > limits.ERROR_PAUSE_S:
                     self._errors_until[row] = 0.0  # another kind of failure after a pause is another outage
                 series = known[wanted] = Series(wanted, row)
@@ -129,7 +139,6 @@ class Table:
 
     def degraded(self, since: float) -> Iterator[Edge]:
         """Yield the edges with a failure, a retry or a slow response in a report since a time, or a recent drain."""
-        unresolved = self.histories.unresolved(since)
         drained_since = max(since - limits.DRAINS_LISTED_S, 0.0)
         for source, rows in self._rows.items():
             for target, row in rows.items():
@@ -137,7 +146,7 @@ class Table:
                     self._last_error[row] >= since
                     or self._last_notable[row] >= since
                     or self._last_drained[row] > drained_since
-                    or row in unresolved
+                    or self.histories.is_unresolved(row, since)
                 ):
                     yield source, target
 
@@ -215,6 +224,8 @@ class Table:
             self._targets.pop(target, None)
             if not self._rows[source]:
                 del self._rows[source]
+        names = {target.name for _, target, _ in self.edges()}
+        self.shifted_at = {name: time for name, time in self.shifted_at.items() if name in names}
 
     def snapshot(self, now: float) -> Table:
         """Return a copy that later reports do not change, only for `respond` at this time."""
@@ -273,7 +284,6 @@ class Table:
         )
 
     def _asked(self, query: Query, now: float) -> Iterator[tuple[Source, Target, int]]:
-        unresolved = self.histories.unresolved(now) if query.with_history else ()
         degraded = None if query.degraded is None else query.degraded | {query.service}
         for source, rows in self._rows.items():
             is_whole = degraded is None or source.name == query.service
@@ -283,7 +293,10 @@ class Table:
                     target.kind == INBOUND or source.kind in ZONE_PROXIES
                 )
                 if (
-                    (self._last[row := rows[target]] > query.seen_after or row in unresolved)
+                    (
+                        self._last[row := rows[target]] > query.seen_after
+                        or (query.with_history and self.histories.is_unresolved(row, now))
+                    )
                     and query.mesh in ("", source.mesh, target.mesh)
                     and (explains or query.is_of_service(source, target))
                 ):

@@ -95,7 +95,10 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
 
     def observe(self, start: float, end: float, affected: int, calls: int) -> None:
         """Count the report between `start` and `end`, which may end the episode."""
-        evidence = self._recovery_evidence(self.later_affected + affected, self.later_calls + calls)
+        evidence = 0.0
+        # Without a good call there is no evidence of recovery, which saves the logarithms in a wide outage.
+        if affected < calls or self.later_calls:
+            evidence = self._recovery_evidence(self.later_affected + affected, self.later_calls + calls)
         if evidence <= 0:
             self._extend(start, end, affected, calls)
             return

@@ -49,7 +49,7 @@ class SavedHistory(msgspec.Struct):
 class Histories:
     """The history of each row of a Table.
 
-    `respond`, `unresolved` and `save` may run in another thread, so they copy each container before they iterate.
+    `respond`, `is_unresolved` and `save` may run in another thread, so they copy each container before they iterate.
     """
 
     def __init__(self) -> None:
@@ -108,14 +108,13 @@ class Histories:
         self._abnormal.pop(row, None)
         self._unshared.pop(row, None)
 
-    def unresolved(self, now: float) -> set[int]:
-        """Return the rows whose last calls were bad, and may be followed by more."""
-        return {row for row in list(self._abnormal) if self._is_unresolved(row, now)}
-
-    def _is_unresolved(self, row: int, now: float) -> bool:
-        history, edge = self._by_row.get(row), self._abnormal.get(row)
+    def is_unresolved(self, row: int, now: float) -> bool:
+        """Return whether the last calls of a row were bad, and may be followed by more."""
+        if (edge := self._abnormal.get(row)) is None:
+            return False
+        history = self._by_row.get(row)
         # After a repair, these calls count for another edge, so this one would never show a recovery.
-        if history is None or edge is None or edge[1].kind == PASSTHROUGH:
+        if history is None or edge[1].kind == PASSTHROUGH:
             return False
         if edge[1].kind == UNROUTED and history.is_copy:
             return False  # only the worker that has counted them follows the routed calls
@@ -140,7 +139,7 @@ class Histories:
             response.baseline.first_seen = history.origin
             response.baseline.last_seen = history.last_normal
         reports = history.last_reports
-        if sum(report[0] for report in reports) > values.rate * window_s and self._is_unresolved(row, now):
+        if sum(report[0] for report in reports) > values.rate * window_s and self.is_unresolved(row, now):
             sums: Sums = defaultdict(int)
             for _, _, counted in reports:
                 for series, count in counted:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from chaos.stored_resources import view_of
-from cp.diagnosis.expirations import _of_proxies, diagnose_expirations
+from cp.diagnosis.expirations import _of_proxies, _recorded_tokens, diagnose_expirations, expiring_tokens
 
 
 @pytest.mark.parametrize(
@@ -27,4 +27,6 @@ def test_when_a_token_is_announced(expires: float, renewed_for: int, online: boo
     metadata = {"credential": {"expires": expires, "renewedFor": renewed_for}}
     insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web", "subscriptions": [stream]}
     view = view_of([{"type": "Mesh", "name": "default"}, insight | {"metadata": metadata}])
-    assert [each.code for each in diagnose_expirations(_of_proxies(view), 0)] == codes
+    tokens = dict(_recorded_tokens(view))
+    for checked in (tokens.items(), expiring_tokens(tokens, 0)):
+        assert [each.code for each in diagnose_expirations(_of_proxies(view, checked), 0)] == codes

@@ -197,7 +197,7 @@ async def test_trouble_at_one_worker_brings_the_rates_of_all_and_none_of_other_d
     found = await workers[0].summary(Query(window_s=30, finds_degraded=True))
     assert found.edges == {edge: values for edge, values in whole.edges.items() if edge[1].name == "api"}
     assert len(found.edges) == len(whole.edges) - 1
-    assert (found.last_calls(), found.reporting) == (whole.last_calls(), whole.reporting)
+    assert (found.last_calls, found.reporting) == (whole.last_calls, whole.reporting)
     for name in ("web", "job", "api", "next"):
         of_service = await workers[0].summary(Query(service=name, window_s=30))
         ends = (
@@ -240,7 +240,7 @@ async def test_a_corrupt_file_counts_as_not_observed(
 ) -> None:
     report(first := worker(tmp_path))
     await first.save()
-    (file,) = (tmp_path / "traffic").iterdir()
+    (file,) = (tmp_path / "traffic").glob("*.calls")
     file.write_bytes(file.read_bytes()[:-1])
     assert (await (await restarted(tmp_path)).summary(NOW)).observed_s() == 0
     assert "cannot be read" in caplog.text

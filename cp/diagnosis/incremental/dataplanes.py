@@ -1,0 +1,142 @@
+"""Analyzes Dataplanes incrementally, with the engine that derives xDS configuration (ADR 209).
+
+They are most of all resources, and few writes concern more than a handful of them.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Hashable
+from dataclasses import replace
+from typing import Any, NamedTuple, TypeVar, cast
+
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.runner import DataplaneResults, Findings, analyze_dataplane
+from mesh.analysis.status.population import shape_of
+from mesh.kinds.base import required
+from mesh.proxies.layout import destinations_of, ports_of
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+from xds.engine.derivation import Context, derivation
+from xds.engine.errors import DerivationFailed
+from xds.engine.incremental import Engine
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+_NO_RESOURCES = View.empty()
+
+
+class _Facts(NamedTuple):
+    findings: Findings
+    shape: bytes
+    has_unresolved_outbound: bool
+
+
+class _TrackedContext(AnalysisContext):
+    """A context whose shared results are derivations, so that the engine knows who depends on them."""
+
+    derive_shared: Callable[..., Any]
+
+    def shared(self, compute: Callable[..., T], *arguments: Hashable) -> T:
+        return cast(T, self.derive_shared(self.view, compute, arguments))
+
+
+class DataplaneAnalysis:
+    """Keeps the results for all Dataplanes, and recomputes those whose inputs have changed. Not thread-safe."""
+
+    def __init__(self) -> None:
+        self._facts_of = derivation(self._analyze)
+        self._shared = derivation(self._compute_shared)
+        self._settings: AnalysisContext | None = None
+        self._reset()
+
+    def _reset(self) -> None:
+        self._view = _NO_RESOURCES
+        self.engine = Engine(self._view)
+        self._facts: dict[ResourceKey, _Facts] = {}
+        self._notable: set[ResourceKey] = set()
+        self._shapes: Counter[tuple[str, bytes]] = Counter()
+
+    def update(self, view: View, context: AnalysisContext) -> DataplaneResults:
+        """Return the results for a snapshot. `context` provides the settings of the analyzers."""
+        settings = replace(context, view=_NO_RESOURCES, now_s=0.0)
+        if settings != self._settings:  # the zone has been named
+            self._reset()
+            self._settings = settings
+        changes = view.changes_since(self._view)
+        for key in changes.keys:
+            if key.kind != "Dataplane":
+                continue
+            if view.get(*key) is None:
+                self.engine.unwatch(self._facts_of.query(key))
+                self._forget(key)
+            elif key not in self._facts:
+                self.engine.watch(self._facts_of.query(key))
+        self._view = view
+        for query in self.engine.advance(view, changes):
+            key = cast(ResourceKey, query.args[0])
+            self._forget(key)
+            self._remember(key)
+        notable = {key: self._facts[key] for key in sorted(self._notable)}
+        return DataplaneResults(
+            [finding for facts in notable.values() for finding in facts.findings],
+            set(self._shapes),
+            [key for key, facts in notable.items() if facts.has_unresolved_outbound],
+        )
+
+    def _remember(self, key: ResourceKey) -> None:
+        try:
+            facts = self.engine.get(self._facts_of, key)
+        except DerivationFailed as error:
+            # One costly Dataplane must not hide the problems of all others.
+            log.warning("Dataplane %s of mesh %s cannot be analyzed: %s", key.name, key.mesh, error.summary)
+            facts = _Facts([], b"", has_unresolved_outbound=True)
+        self._facts[key] = facts
+        self._shapes[key.mesh, facts.shape] += 1
+        if facts.findings or facts.has_unresolved_outbound:
+            self._notable.add(key)
+
+    def _forget(self, key: ResourceKey) -> None:
+        if (facts := self._facts.pop(key, None)) is None:
+            return
+        self._notable.discard(key)
+        self._shapes[key.mesh, facts.shape] -= 1
+        if not self._shapes[key.mesh, facts.shape]:
+            del self._shapes[key.mesh, facts.shape]
+
+    def _analyze(self, ctx: Context, key: ResourceKey) -> _Facts:
+        dataplane = required(ctx.get(*key))
+        findings = analyze_dataplane(dataplane, self._context(ctx))
+        return _Facts(findings, shape_of(ctx, dataplane), _has_unresolved_outbound(ctx, dataplane))
+
+    def _compute_shared(self, ctx: Context, compute: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:
+        return compute(self._context(ctx), *arguments)
+
+    def _context(self, ctx: Context) -> AnalysisContext:
+        settings = required(self._settings)
+        context = _TrackedContext(ctx, settings.control_plane, settings.log_dirs, settings.uses_roles)
+        context.derive_shared = self._shared
+        return context
+
+
+@derivation
+def _is_service_tag(ctx: Context, mesh: str, name: str) -> bool:
+    return bool(ctx.lookup("dataplane_by_service", mesh, name))
+
+
+def _has_unresolved_outbound(ctx: Context, dataplane: Resource) -> bool:
+    """Return False if each outbound leads to a service's port. calls/destinations.py examines the others."""
+    for outbound in dataplane.spec.networking.outbound:
+        ref = outbound.backend_ref
+        if ref is None:
+            is_resolved = _is_service_tag(ctx, dataplane.mesh, outbound.service)
+        else:
+            ports = [
+                port.port for service in destinations_of(ctx, dataplane, ref) for port in ports_of(service)
+            ]
+            is_resolved = ref.port in ports if ref.port else bool(ports)
+        if not is_resolved:
+            return True
+    return False

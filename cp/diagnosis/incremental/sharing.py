@@ -1,0 +1,70 @@
+"""Lets all workers of a large zone use the list of problems that one of them keeps up to date (ADR 210)."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+import zlib
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from cp.runtime.queries import Query, ask_all
+from mesh.analysis.diagnostic import Diagnostic
+from raftstore.errors import StoreError
+from raftstore.port import Workers
+
+PENDING = b"pending"
+NOT_KEPT = b""
+# Usually the list is ready within milliseconds, so the pauses between queries begin short, and grow with the wait.
+_PAUSE_S_MIN, _PAUSE_SHARE = 0.005, 0.2
+_WAIT_S_MAX = 20.0
+
+
+class Problems(NamedTuple):
+    """The result of one diagnosis.
+
+    Attributes:
+        listed: All problems, one for each root cause.
+        of_state: The analyzers' diagnostics, before they were merged with the evidence from traffic.
+        advice: The findings that may be intended, and raise no alert; None if nobody has asked for them.
+    """
+
+    listed: Sequence[Diagnostic] = ()
+    of_state: Sequence[Diagnostic] = ()
+    advice: Sequence[Diagnostic] | None = None
+
+
+class ProblemsRequest(msgspec.Struct, frozen=True):
+    """Asks for a list that reflects the log at least up to `index`."""
+
+    index: int
+    with_advice: bool = False
+
+
+# The response is the result of `encode_problems`, PENDING or NOT_KEPT.
+KEPT_PROBLEMS = Query("problems", ProblemsRequest, bytes)
+_DECODER = msgspec.msgpack.Decoder(Problems)
+
+
+def encode_problems(problems: Problems) -> bytes:
+    """Return a response to KEPT_PROBLEMS."""
+    return zlib.compress(msgspec.msgpack.encode(problems), 1)
+
+
+async def fetch_problems(workers: Workers, request: ProblemsRequest) -> Problems | None:
+    """Return the list of the worker that keeps it; None if no such worker responds, as during an election."""
+    began = time.monotonic()
+    while (waited_s := time.monotonic() - began) < _WAIT_S_MAX:
+        try:
+            by_replica = (await ask_all(workers, KEPT_PROBLEMS, request)).by_replica
+            responses = {response for responses in by_replica.values() for response in responses}
+            if lists := responses - {PENDING, NOT_KEPT}:
+                return _DECODER.decode(zlib.decompress(lists.pop()))
+        except (StoreError, zlib.error, msgspec.DecodeError):  # the latter two: from another release
+            return None
+        if PENDING not in responses:
+            return None
+        await asyncio.sleep(max(_PAUSE_S_MIN, _PAUSE_SHARE * waited_s))
+    return None
