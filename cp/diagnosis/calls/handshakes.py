@@ -75,12 +75,12 @@ def _severity(evidence: Evidence, edge: Edge) -> Severity | None:
         return None
     # Nobody is served, and the baseline does not tell whether that is new. Scanners do not verify certificates.
     refused = flow.count_now(failing_for(Reason.CERTIFICATE_REFUSED))
-    if Split(refused, 0.0, now.duration_s).is_mostly_bad:
+    if Split(refused, 0.0, refused, now.duration_s).is_mostly_bad:
         return "error"
     # Nor do they know a host name.
     named = now.bad - flow.count_now(failing_for(Reason.HANDSHAKE_FAILED))
     has_worked = before.good > before.bad
-    if (has_worked and round(named) > 1) or Split(named, 0.0, now.duration_s).is_mostly_bad:
+    if (has_worked and round(named) > 1) or Split(named, 0.0, named, now.duration_s).is_mostly_bad:
         return "unknown"
     return None
 
