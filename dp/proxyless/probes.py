@@ -112,7 +112,7 @@ class Prober:
             return {}
         tls = Cluster.FromString(cluster.resource.value).transport_socket.typed_config.value
         try:
-            context = _client_context(self._directory) if tls else None
+            context = client_context(self._directory) if tls else None
         except OSError:
             return {}  # the control plane knows by itself that the workload has no certificate
         server_name = UpstreamTlsContext.FromString(tls).sni
@@ -135,8 +135,8 @@ class Prober:
         return random.sample(endpoints, min(len(endpoints), ENDPOINTS_MAX))
 
 
-def _client_context(directory: Path) -> ssl.SSLContext:
-    """Raises OSError."""
+def client_context(directory: Path) -> ssl.SSLContext:
+    """Return TLS settings with the workload's present certificate and CAs. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False  # servers have SPIFFE IDs, and a probe sends them nothing confidential
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import ssl
 import tempfile
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 import pytest_asyncio
 import yaml
 
+from dp.proxyless.probes import Endpoint, client_context, probe
 from mesh.registry import POLICY_KINDS
 from tests.support.policies.harness import HOST, MESH
 from tests.support.proxyless.harness import MTLS, PORT, PUT, TOOLS, GrpcMesh, xds
@@ -281,3 +283,15 @@ async def test_calls_are_on_the_map(mesh: GrpcMesh) -> None:
         )
 
     await eventually(edges)
+
+
+@pytest.mark.parametrize("server", ["v1", "legacy"])
+async def test_the_runners_probe_is_accepted_like_its_application(mesh: GrpcMesh, server: str) -> None:
+    await mesh.web.sees(LEGACY, "legacy")
+    endpoint = Endpoint(HOST, mesh.ports[server])
+    assert (
+        await probe(endpoint, client_context(mesh.directory / "web" / "grpc"), "backend{mesh=default}") == ""
+    )
+    distrusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    distrusting.set_alpn_protocols(["h2"])
+    assert await probe(endpoint, distrusting, "backend") == "server-not-trusted"
