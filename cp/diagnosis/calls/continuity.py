@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from cp.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, call_of, of_service
+from cp.diagnosis.calls.flows import flow_of
 from cp.observability.traffic.edges import Edge, Source, Values
 from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason
 from cp.observability.traffic.history.episodes import RETRIED, SLOW, Episode, Signal
@@ -47,12 +48,23 @@ def date_cause(evidence: Evidence, cause: ProbableCause, edge: Edge, symptom: Fa
     if episodes:
         first = min(episodes, key=lambda episode: episode.since)
         cause.since, cause.by = first.since, first.by
-        cause.worsened = Onset(first.worse_since, first.worse_by, first.quiet_s)
+        cause.worsened = Onset(
+            first.worse_since, first.worse_by, first.quiet_s or _quiet_s(evidence, edge, first)
+        )
     if symptom.reason in _REPORTED_LATE:
         cause.delay_s += (values.percentile_ms(0.99) or 0.0) / 1000
     if values.duration_s:
         cause.last_call = values.last_seen
         cause.periods_s = {call_of(edge): values.duration_s}
+
+
+def _quiet_s(evidence: Evidence, edge: Edge, episode: Episode) -> float:
+    """If an edge began with an episode, return the pause since the last call on the edges that it has replaced."""
+    edges = evidence.traffic.edges
+    if edges[edge].first_seen < episode.worse_since:
+        return 0.0
+    last_calls = [edges[other].last_seen for other in flow_of(evidence, edge).edges if other != edge]
+    return max(episode.worse_since - max(last_calls), 0.0) if last_calls else 0.0
 
 
 def has_lapsed(evidence: Evidence, cause: ProbableCause) -> bool:

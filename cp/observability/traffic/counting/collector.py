@@ -27,6 +27,7 @@ from cp.observability.traffic.edges import (
     Query,
     Source,
     Target,
+    Values,
 )
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.names import Names, NamesCache, inbound_of, places_of, source_of, tagged_service
@@ -428,6 +429,13 @@ class Collector:
         view, proxies = self._view(), self._proxies()
         placed = cache(partial(self._names.placed, Names(view, self.zone)))
         identities: dict[Source, list[str]] = {}
+        # The copy of a history must be joined even before its proxies have found another worker.
+        if absent := {
+            source for source, _, values in part.edges() if source not in proxies and _has_last_calls(values)
+        }:
+            for dataplane in view.list("Dataplane"):
+                if (owner := source_of(dataplane)) in absent:
+                    proxies.setdefault(owner, []).append(dataplane.key)
         for source, target, values in part.edges():
             if target.kind == INBOUND:
                 values.serves = self._names.served_by(_dataplanes(view, proxies.get(source, ())), target.port)
@@ -443,6 +451,10 @@ class Collector:
             for calls in (values, *last_calls):
                 for variant in (calls, *calls.versions.values()) if calls.attempts else ():
                     variant.attempts = [(placed(target, failure), rate) for failure, rate in variant.attempts]
+
+
+def _has_last_calls(values: Values) -> bool:
+    return any(history.last_calls for history in values.histories)
 
 
 def _dataplanes(view: View, keys: Iterable[ProxyKey]) -> list[Resource]:

@@ -30,12 +30,15 @@ def merge_histories(edges: dict[Edge, Values]) -> None:
     """
     inbounds: dict[Target, list[Edge]] = defaultdict(list)
     current: dict[Edge, list[History]] = {}
+    by_request: dict[Edge, list[History]] = defaultdict(list)
     for edge, values in edges.items():
         histories = _without_copies(values.histories)
         current[edge] = [history for history in histories if not _is_superseded(history, histories)]
         values.histories = []
         values.episodes = [episode for history in current[edge] for episode in history.episodes]
         values.baseline = _baseline(histories, values)
+        for request in _as_requested(edge, values):
+            by_request[request] += histories
         for target in values.serves:
             inbounds[target].append(edge)
     for edge, histories in current.items():
@@ -46,6 +49,10 @@ def merge_histories(edges: dict[Edge, Values]) -> None:
             if any(failure.reason in _OF_APPLICATION for failure, _ in last_calls.failures):
                 edges[edge] = last_calls
             continue
+        # A repair can move the calls to another edge: to another protocol, zone, or backend of a route.
+        related = [history for request in _as_requested(edge, last_calls) for history in by_request[request]]
+        if all(_is_superseded(history, related) for history in histories):
+            continue
         ends = inbounds[edge[1].addressed()]
         if _has_recovered(last_calls, [history for end in ends for history in current[end]]):
             continue
@@ -54,6 +61,12 @@ def merge_histories(edges: dict[Edge, Values]) -> None:
             edges[end] = _last_calls(edges[end], current[end]) or edges[end]
             _add_past_failures(edges[end], current[end], last_calls.last_seen)
     join_zone({edge: values.baseline for edge, values in edges.items() if values.baseline})
+
+
+def _as_requested(edge: Edge, values: Values) -> list[Edge]:
+    """Return an edge with each destination that its caller has addressed."""
+    source, target = edge
+    return [(source, target.addressed()), *((source, other.addressed()) for other, _ in values.requested)]
 
 
 def _without_copies(histories: list[History]) -> list[History]:
@@ -70,7 +83,7 @@ def _without_copies(histories: list[History]) -> list[History]:
 
 
 def _is_superseded(history: History, histories: Sequence[History]) -> bool:
-    """Return whether a history's calls have ceased, while another worker has since seen normal ones."""
+    """Return whether a history's calls have ceased, while another has since had normal ones."""
     overdue = history.last_call + 1.5 * history.gap_s
     return any(other.last_normal > overdue for other in histories)
 

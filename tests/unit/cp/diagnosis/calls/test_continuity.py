@@ -238,6 +238,22 @@ def test_a_dead_application_stays_a_problem_if_only_its_own_proxy_reports_it(clu
     assert cluster.minute(answered(1, caller="outsider")) == [[]] * 4
 
 
+def test_copies_of_both_ends_are_joined_before_their_proxies_report_again(cluster: Cluster) -> None:
+    cluster.run(30, answered(60))
+    cluster.run(30, denied(60))
+    expected = cluster.brief()
+    cluster.share()
+    cluster.workers[:2] = cluster.new_worker(), cluster.new_worker()
+    assert [problem for problem in cluster.brief() if problem[1] != "traffic-unknown"] == expected != []
+
+
+def test_a_problem_ends_when_a_route_has_moved_its_calls(cluster: Cluster) -> None:
+    cluster.run(30, answered(60, 404))
+    assert cluster.brief() != []
+    cluster.run(60, ("web", sent("default_next___msvc_80", 60, requested=API), report_of()))
+    assert cluster.brief() == []
+
+
 def test_a_much_later_outage_has_its_own_beginning(cluster: Cluster) -> None:
     cluster.run(30, refused(60))
     cluster.run(600, answered(60))
