@@ -108,8 +108,10 @@ class Prober:
         """Return why each of some endpoints fails; nothing if one works, because gRPC then uses that one."""
         cluster = self._cache.resources[CLUSTER].get(name)
         endpoints = self._sample_endpoints(name)
-        if cluster is None or not endpoints:
+        if cluster is None or self._cache.resources[ENDPOINT].get(name) is None:
             return {}
+        if not endpoints:
+            return {Endpoint("", 0): "no-endpoints"}
         tls = Cluster.FromString(cluster.resource.value).transport_socket.typed_config.value
         try:
             context = client_context(self._directory) if tls else None

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import grpc
 
+from cp.observability.traffic.failures import Reason
 from dp.ports import free_ports
 from dp.proxyless.cache import Cache, Client
 from dp.proxyless.messages import (
@@ -59,3 +60,13 @@ async def test_a_silent_destination(tmp_path: Path) -> None:
     (report,) = reports
     categories = {dropped.category for dropped in ClusterStats.FromString(report).dropped_requests}
     assert categories == {f"raftmesh.probe;connection-refused;127.0.0.1:{port};" for port in ports}
+
+
+async def test_a_destination_without_endpoints(tmp_path: Path) -> None:
+    reports: list[bytes] = []
+    prober = Prober(cache_with([]), tmp_path, reports.append)
+    for step in range(3):
+        await prober.probe_due(step * TRUSTED_S)
+    (report,) = reports
+    (dropped,) = ClusterStats.FromString(report).dropped_requests
+    assert dropped.category.split(";")[1] == Reason.NO_ENDPOINTS

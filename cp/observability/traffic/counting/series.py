@@ -118,6 +118,8 @@ class Reader(NamedTuple):
         if target is None or probe.reason not in _REASONS:
             return []
         call = Outcome(failure=Failure(probe.reason), shares=FAILURES)
+        if probe.reason == Reason.NO_ENDPOINTS:
+            return [Key(self.source(target), target, call)]
         attempt = Outcome(
             False, failure=Failure(probe.reason, address=_valid(_ADDRESS, probe.address)), shares=ATTEMPTS
         )
