@@ -161,7 +161,12 @@ def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
     """Return whether a problem's MeshService awaits deletion or is left from a canary, and no outbound names it."""
     services = (each for each in evidence.services(problem.mesh, problem.name) if each.zone == problem.zone)
     resources = (evidence.view.get(each.type, each.mesh, each.resource) for each in services if each.type)
-    return not _is_named_by_outbound(evidence, problem.mesh, problem.name) and any(
+    # The outbound is probably for a MeshMultiZoneService of the same name, if there is one.
+    is_multizone = any(
+        service.role == "multizone" for service in evidence.services(problem.mesh, problem.name)
+    )
+    is_wanted = not is_multizone and _is_named_by_outbound(evidence, problem.mesh, problem.name)
+    return not is_wanted and any(
         each is not None and (LEAVING in each.labels or CANARY in each.labels) for each in resources
     )
 
