@@ -96,7 +96,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--noise", type=float, nargs="?", const=30, metavar="MINUTES", help="run the noise alone"
     )
-    parser.add_argument("--jobs", type=int, default=40, help="how many outages run at a time")
+    parser.add_argument("--jobs", type=int, default=50, help="how many outages run at a time")
     parser.add_argument("--build", metavar="COMMIT", help="run the raftmesh of that commit")
     parser.add_argument("--broken", choices=broken_builds.BUILDS, help="run a build that must fail")
     parser.add_argument("--output", type=Path, default=output, help="the directory for the records of misses")
