@@ -29,6 +29,7 @@ from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason
 from cp.observability.traffic.history.episodes import RETRIED
 
 FAILURES_PER_EDGE_MAX = 20
+_MANY_CALLS = 100
 # A caller may report the same calls with another reason. All others are faults of their own.
 _OF_BOTH_ENDS = frozenset(Reason) - {
     Reason.CALLER_WITHOUT_MTLS,
@@ -81,11 +82,7 @@ def _of_edge(
     shares = [(each, Rates(total, rate, 0.0)) for each, rate in values.failures[:FAILURES_PER_EDGE_MAX]]
     shares += [(each, Rates(total, 0.0, rate)) for each, rate in values.retried[:FAILURES_PER_EDGE_MAX]]
     shares = _without_background(evidence, edge, shares)
-    attempts: dict[str, float] = defaultdict(float)
-    for failure, rates in shares:
-        if failure.instance and not failure.via:
-            attempts[failure.instance] += (rates.failed + rates.retried) * duration_s(evidence, values)
-    outliers = {name for name, count in attempts.items() if fails_alone(evidence, edge, name, count)}
+    outliers = _outliers(evidence, edge, values, shares)
     for failure, rates in shares:
         # An ejected instance has no new failures, but has not recovered.
         is_outlier = failure.instance in outliers
@@ -117,6 +114,22 @@ def _of_edge(
         cause.since, cause.by = values.errors_since, values.errors_by or values.last_error
         date_cause(evidence, cause, edge, signal)
         yield cause
+
+
+def _outliers(
+    evidence: Evidence, edge: Edge, values: Values, shares: list[tuple[Failure, Rates]]
+) -> set[str]:
+    """Return the instances whose failures are listed however small a share of the calls they are."""
+    seconds = duration_s(evidence, values)
+    # If many calls fail and none succeeds, nothing hides an instance. This saves most tests in a wide outage.
+    is_total = values.error_rate >= values.rate and values.rate * seconds >= _MANY_CALLS
+    if is_total and not _has_ended(evidence, values):
+        return set()
+    attempts: dict[str, float] = defaultdict(float)
+    for failure, rates in shares:
+        if failure.instance and not failure.via:
+            attempts[failure.instance] += (rates.failed + rates.retried) * seconds
+    return {name for name, count in attempts.items() if fails_alone(evidence, edge, name, count)}
 
 
 def _is_down(evidence: Evidence, edge: Edge, failure: Failure) -> bool:
