@@ -46,7 +46,7 @@ from raftstore.types import Commit
 # The rates are those of two reports, or of WINDOW_S if their interval is automatic.
 WINDOW_S, WINDOW_MIN_S = 30.0, 6.0
 # How long the counts of all workers serve all who ask: in a small zone, in a large one, and at most.
-FRESH_S, LARGE_FRESH_S, FRESH_S_MAX = 1.0, 5.0, 10.0
+FRESH_S, LARGE_FRESH_S, FRESH_S_MAX = 1.0, 5.0, 12.0
 # If the background has not observed the traffic for this long, requests wait for it.
 STALE_S = 20.0
 # Certificates expire and grace periods end without a write. The background renews a list before it is too old.
@@ -179,12 +179,15 @@ class Diagnostician:
                 )
             else:
                 await asyncio.gather(self._observer.observe_all(), self._ask_leader())
-            # However many ask, a worker spends at most a third of its time on this, unless it is overloaded.
-            rest_s = max(self._fresh_s(), 2 * (time.monotonic() - began))
-            self._observed_until = time.monotonic() + min(rest_s, FRESH_S_MAX)
+            self._observed_until = time.monotonic() + self._rest_s(time.monotonic() - began)
 
-    def _fresh_s(self) -> float:
-        return LARGE_FRESH_S if self._is_large() else FRESH_S
+    def _rest_s(self, took_s: float) -> float:
+        # However many ask, a worker spends at most a third of its time on this, unless it is overloaded.
+        rest_s = min(2 * took_s, FRESH_S_MAX)
+        if not self._is_large():
+            return max(rest_s, FRESH_S)
+        # Reports take 28 s there, so the long rounds at the beginning of a wide outage leave little time to rest.
+        return max(min(rest_s, FRESH_S_MAX - took_s), LARGE_FRESH_S)
 
     async def _ask_leader(self) -> None:
         worker = self._worker
