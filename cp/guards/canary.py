@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from cp.guards.changes import content_of
 from cp.guards.routes import Routes
 from cp.guards.splits import split_content
-from cp.guards.versions import Versions, tags_of
+from cp.guards.versions import TITLE, Versions, tags_of
+from cp.http_errors import Problem
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import to_document
 from mesh.proxies.unreachable import is_unreachable
@@ -37,7 +38,7 @@ def plan_canary(
     """Return the writes that give each of these percentages to the new version; no steps if nothing can be shifted.
 
     Raises:
-        Problem: The new version does not exist, or is the only one.
+        Problem: The new version does not exist or is the only one, or routes keep several stable versions apart.
     """
     versions.expect_new()
     routes = Routes(view, versions, control_plane)
@@ -48,10 +49,11 @@ def plan_canary(
     warnings = list(routes.warnings)
     if not versions.key:
         warnings += _lost_policies(view, versions)
-    elif edited or not _is_promoted(view, versions):
-        standby = _initial_standby(view, versions, routes.named_versions())
+    elif (standby := _initial_standby(view, versions, routes)) is not None:
         for share, contents in zip((*shares, 0), (*steps, retreat), strict=True):
             contents.append(split_content(split_at(versions, share, standby), control_plane))
+    else:
+        return CanaryPlan((), (), tuple(warnings))
     return CanaryPlan(tuple(map(tuple, steps)) if retreat else (), tuple(retreat), tuple(warnings))
 
 
@@ -71,36 +73,50 @@ def split_at(versions: Versions, share: int, standby: Collection[tuple[str, str]
     )
 
 
-def _is_promoted(view: View, versions: Versions) -> bool:
-    """Return whether an earlier canary has given all traffic to the new version."""
-    split = version_split(view, versions.mesh, versions.service)
-    if split is None or (split.key, split.value, split.share) != (versions.key, versions.value, 100):
-        return False
-    return versions.other_than({versions.value}) <= set(split.standby)
-
-
-def _initial_standby(view: View, versions: Versions, named: Collection[str]) -> set[tuple[str, str]]:
+def _initial_standby(view: View, versions: Versions, routes: Routes) -> set[tuple[str, str]] | None:
     """Return the versions that get no traffic now, and must not get any through this canary.
 
-    Args:
-        named: The versions to which routes have restricted the traffic so far.
+    Returns None if the new version has all traffic already: a canary would give most of it to a version that has lost.
     """
-    if any(value in versions.instances and value != versions.value for value in named):
-        return versions.other_than({*named, versions.value})
     earlier = version_split(view, versions.mesh, versions.service)
-    if earlier is None:
-        return set()
     standby: set[tuple[str, str]] = set()
-    has_stable = False
+    serving: set[str] = set()
     for value, dataplanes in versions.instances.items():
-        for dataplane in dataplanes if value != versions.value else ():
+        for dataplane in dataplanes:
             tags = tags_of(dataplane, versions.service)
-            if not earlier.subset_of(tags).percent:
+            if earlier is None or earlier.subset_of(tags).percent:
+                if not is_unreachable(view, *dataplane.key):
+                    serving.add(value)
+            elif value != versions.value:
                 standby.update(pair for pair in earlier.standby if tags.get(pair[0], "") == pair[1])
-            elif not is_unreachable(view, *dataplane.key):
-                has_stable = True
+    if pinned := _pinned_versions(versions, routes, standby):
+        return versions.other_than({*pinned, versions.value})
+    if standby and serving == {versions.value}:
+        return None
     # Without another instance, those on standby have become the stable version.
-    return standby if has_stable else set()
+    return standby if serving else set()
+
+
+def _pinned_versions(versions: Versions, routes: Routes, standby: Collection[tuple[str, str]]) -> set[str]:
+    """Return the stable versions to which the edited rules have restricted the traffic so far.
+
+    Raises:
+        Problem: Different requests go to different stable versions. One split for all requests would mix them.
+    """
+    stable = versions.instances.keys() - {versions.value}
+    by_rule = [stable & {value for value, _ in shares} for shares in routes.version_shares]
+    pinned = {value for values in by_rule for value in values}
+    rules_differ = any(values and values != pinned for values in by_rule)
+    pins_standby = any((versions.key, value) in standby for value in pinned)
+    if rules_differ or (pins_standby and not routes.pins_all_requests()):
+        named = " and to ".join(f"{versions.key}={value}" for value in sorted(pinned)[:10])
+        raise Problem(
+            409,
+            TITLE,
+            f"routes send only some requests of {versions.service} to {named}, and a canary would mix the versions; "
+            "let all rules lead to the same versions, or select a version by a header",
+        )
+    return pinned
 
 
 def _lost_policies(view: View, versions: Versions) -> Iterator[str]:

@@ -98,9 +98,13 @@ class Routes:
         self.warnings: dict[str, None] = {}
         self.version_shares: set[tuple[tuple[str, int], ...]] = set()
 
-    def named_versions(self) -> set[str]:
-        """Return the versions in `version_shares`."""
-        return {value for shares in self.version_shares for value, _ in shares}
+    def pins_all_requests(self) -> bool:
+        """Return whether a rule for all callers and all requests leads to stable versions."""
+        return any(
+            _is_for_all(route) and (route.kind == TCP or _matches_all(rule))
+            for route, _, rule in self._own_rules
+            if "old" in map(self._versions.role, _refs(rule))
+        )
 
     def at(self, share: int) -> Iterator[Content]:
         """Yield the routes that differ from the stored ones when the new version gets `share` percent."""
@@ -208,8 +212,7 @@ class Routes:
         for route, target, rule in self._own_rules:
             if not self._versions.covers(target.get("sectionName", ""), section):
                 continue
-            top = route.spec.target_ref
-            is_for_all = top is None or (top.kind == "Mesh" and top.proxy_types != ("Gateway",))
+            is_for_all = _is_for_all(route)
             if route.labels.get(POLICY_ROLE) == "consumer":
                 continue  # it applies in one namespace, where it overrides the canary's route
             if route.kind == TCP:  # any HTTP route would disable it
@@ -224,6 +227,11 @@ class Routes:
                     ] = None
                 return True
         return False
+
+
+def _is_for_all(route: Resource) -> bool:
+    top = route.spec.target_ref
+    return top is None or (top.kind == "Mesh" and top.proxy_types != ("Gateway",))
 
 
 def _matches_all(rule: Json) -> bool:

@@ -254,13 +254,36 @@ def test_a_later_deployment_gets_traffic_and_the_standby_is_the_last_resort(by_t
 
 
 @dialects
-def test_a_failed_version_stays_out_of_the_next_canary_unless_it_is_the_only_other_one(by_tags: bool) -> None:
+def test_a_failed_version_stays_out_of_the_next_canary(by_tags: bool) -> None:
     view = world(by_tags, versions=("v1", "v2", "v3"))
     failed = written(view, planned(view).retreat)
     assert shares(written(failed, planned(failed, "version=v3").steps[0]))[0] == {"1": 90, "3": 10}
     assert shares(written(failed, planned(failed).steps[0]))[0] == {"1": 45, "2": 10, "3": 45}
     alone = stopped(failed, 1)
-    assert shares(written(alone, planned(alone, "version=v3").steps[0]))[0] == {"2": 90, "3": 10}
+    assert not planned(alone, "version=v3").steps
+
+
+@dialects
+def test_a_canary_to_the_stable_version_does_not_revive_the_failed_one(by_tags: bool) -> None:
+    view = world(by_tags)
+    failed = written(view, planned(view).retreat)
+    assert not planned(failed, "version=v1").steps
+
+
+def test_a_canary_does_not_mix_versions_that_routes_keep_apart() -> None:
+    def only(version: str) -> Json:
+        return {"backendRefs": [BACKEND | {"kind": "MeshServiceSubset", "tags": {"version": version}}]}
+
+    legacy = {"path": {"type": "PathPrefix", "value": "/legacy"}}, only("v1")
+    view = world(True, versions=("v1", "v2"))
+    promoted = written(view, planned(view).steps[-1])
+    for routed in (applied(view, route(legacy, (ROOT, only("v2")))), applied(promoted, route(legacy))):
+        with pytest.raises(Problem) as refused:
+            planned(applied(routed, instance(3, "v3")), "version=v3")
+        assert "would mix the versions" in refused.value.detail
+    # A sync has restored the route from before the promotion.
+    reverted = applied(promoted, route((ROOT, only("v1"))), instance(3, "v3"))
+    assert shares(written(reverted, planned(reverted, "version=v3").steps[0]))[0] == {"1": 90, "3": 10}
 
 
 def test_a_split_outlasts_a_restart_and_expires_after_the_last_instance_on_standby() -> None:
