@@ -112,6 +112,7 @@ def undo(
         filters = {name: value for name, value in (("mesh", mesh), ("actor", actor)) if value}
         with narration(output):
             commit = _latest_change(client, filters)
+            _expect_no_later_canary(client, commit.index, mesh, actor)
             print(f"undoing {commit_heading(commit)}")
         index = commit.index
     cause = f"undo of {index}" + (f": {reason}" if reason else "")
@@ -152,6 +153,20 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> CommitSummary:
         ):
             return commit
     raise CommandError("there is no change to undo in the history; see `raftmesh history`")
+
+
+def _expect_no_later_canary(client: Client, index: int, mesh: str, actor: str) -> None:
+    """Raise CommandError if a canary to a version is a later change than this index. The history does not list it."""
+    for guard in client.guards(mesh=mesh):
+        canary = guard.canary
+        if canary is None or not canary.share or guard.resources:
+            continue
+        if guard.index > index and actor in ("", guard.author):
+            remedy = "abort it" if guard.state == "watching" else "start a canary to the former version"
+            raise CommandError(
+                f"the latest change is the canary of {canary.service} to {canary.to}; to go back, {remedy}. "
+                f"To revert the change before it, run `raftmesh undo {index}`"
+            )
 
 
 def _restore(

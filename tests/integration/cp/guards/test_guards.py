@@ -15,8 +15,11 @@ from mesh.records import GUARD_PLAN, VERSION_SPLIT
 from mesh.records.version_splits import split_suffix
 from mesh.transactions import put_of
 from raftstore.types import Key, Txn
+from tests.support.cli.running import Cli, cli
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.worker import Answer, Api, ApiFactory
+
+__all__ = ["cli"]
 
 Json = dict[str, Any]
 PATH = "/meshes/default/meshtimeouts/"
@@ -236,3 +239,18 @@ async def test_a_canary_needs_the_right_to_route_the_traffic_of_its_service(make
     assert (await aborted(api, guard_id, headers=ann))["state"] == "aborted"
     assert (await api.call("DELETE", "/canaries/default/backend", headers=bob)).status == 403
     assert (await api.call("DELETE", "/canaries/default/backend", headers=ann)).json == {"changed": True}
+
+
+async def test_undo_does_not_mistake_an_earlier_change_for_a_canary(api: Api, cli: Cli) -> None:
+    await api.mesh()
+    for number in (1, 2):
+        tags = {"version": f"v{number}"}
+        await apply(api, dataplane(f"v{number}", address=f"10.0.0.{number}", service="backend", tags=tags))
+    await apply(api, timeout("earlier", 1))
+    canary = await api.call("POST", "/canaries", {"service": "backend", "to": "version=v2"})
+    await until_there(api, "Config", VERSION_SPLIT.key(split_suffix("default", "backend")).name, "")
+    assert "the latest change is the canary" in (await cli("undo", "--yes", api=api)).err
+    assert await seconds_of(api, "earlier") == 1
+    await aborted(api, canary.json["guard"]["id"])
+    await cli("undo", "--yes", api=api)
+    assert await seconds_of(api, "earlier") is None
