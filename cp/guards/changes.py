@@ -101,6 +101,9 @@ def later_change(guard: Guard, view: View, history: History) -> str:
     The control plane's own writes, such as a status or a new encryption key, are no changes. Where the history no
     longer tells who wrote, any difference counts.
     """
+    # A version split is not deleted with its mesh.
+    if guard.canary and view.get("Mesh", "", guard.meshes[0]) is None:
+        return f'Mesh "{guard.meshes[0]}" was deleted'
     rewritten = {}
     for guarded_resource in guard.resources:
         stored = view.get(*guarded_resource.key)

@@ -39,6 +39,7 @@ from cp.write.writer import run_check
 from mesh.records import GUARD, GUARD_PLAN
 from mesh.records.guards import PREPARING, Call, Content, Guard, GuardPlan
 from mesh.records.record import RECORD_KIND
+from mesh.resource import ResourceKey
 from mesh.view import Changes, View
 from raftmesh.api.guards import State
 from raftmesh.api.history import GUARD_ACTOR
@@ -79,12 +80,12 @@ class Guards:
         self._runs: dict[str, _Run] = {}
 
     def follow(self, view: View, changes: Changes) -> list[str]:
-        """Return the guards whose resources have changed."""
+        """Return the guards whose resources or meshes have changed."""
         guards = ((each, GUARD.get(view, each)) for each in self._runs)
         return [
             each
             for each, guard in guards
-            if guard and any(own.key in changes.keys for own in guard.resources)
+            if guard and any(key in changes.keys for key in _followed_keys(guard))
         ]
 
     def reconcile(self, guard_id: str, view: View, now: float) -> Result | Awaitable[Result]:
@@ -287,6 +288,11 @@ class Guards:
             actor,
             is_progress=True,
         )
+
+
+def _followed_keys(guard: Guard) -> list[ResourceKey]:
+    meshes = [ResourceKey("Mesh", "", mesh) for mesh in guard.meshes]
+    return meshes + [guarded.key for guarded in guard.resources]
 
 
 def _call_of(verdict: Verdict, guard: Guard) -> Call:

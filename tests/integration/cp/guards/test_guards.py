@@ -241,7 +241,7 @@ async def test_a_canary_needs_the_right_to_route_the_traffic_of_its_service(make
     assert (await api.call("DELETE", "/canaries/default/backend", headers=ann)).json == {"changed": True}
 
 
-async def test_undo_does_not_mistake_an_earlier_change_for_a_canary(api: Api, cli: Cli) -> None:
+async def canary_after_a_change(api: Api) -> str:
     await api.mesh()
     for number in (1, 2):
         tags = {"version": f"v{number}"}
@@ -249,8 +249,20 @@ async def test_undo_does_not_mistake_an_earlier_change_for_a_canary(api: Api, cl
     await apply(api, timeout("earlier", 1))
     canary = await api.call("POST", "/canaries", {"service": "backend", "to": "version=v2"})
     await until_there(api, "Config", VERSION_SPLIT.key(split_suffix("default", "backend")).name, "")
+    return str(canary.json["guard"]["id"])
+
+
+async def test_a_canary_ends_with_its_mesh(api: Api) -> None:
+    guard_id = await canary_after_a_change(api)
+    for path in ("/dataplanes/v1", "/dataplanes/v2", ""):
+        await api.delete("/meshes/default" + path)
+    assert (await ended(api, guard_id))["state"] == "superseded"
+
+
+async def test_undo_does_not_mistake_an_earlier_change_for_a_canary(api: Api, cli: Cli) -> None:
+    guard_id = await canary_after_a_change(api)
     assert "the latest change is the canary" in (await cli("undo", "--yes", api=api)).err
     assert await seconds_of(api, "earlier") == 1
-    await aborted(api, canary.json["guard"]["id"])
+    await aborted(api, guard_id)
     await cli("undo", "--yes", api=api)
     assert await seconds_of(api, "earlier") is None
