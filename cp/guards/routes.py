@@ -34,7 +34,9 @@ def new_route(
     view: View, kind: str, mesh: str, service: str, to: list[Json], control_plane: ControlPlane
 ) -> Content:
     """Return a canary's own route for all callers of a service, with a name that is not in use."""
-    names = (f"{service}-canary" + (f"-{n}" if n > 1 else "") for n in itertools.count(1))
+    # A service tag may have underscores, as `backend_shop_svc_80` has, but a name may not.
+    stem = service.replace("_", "-")
+    names = (f"{stem}-canary" + (f"-{n}" if n > 1 else "") for n in itertools.count(1))
     name = next(name for name in names if view.get(kind, mesh, name) is None)
     labels = {CANARY: service} | ({ORIGIN: "zone"} if control_plane.federated else {})
     spec = {"targetRef": {"kind": "Mesh"}, "to": to}

@@ -20,7 +20,7 @@ from mesh.records import GLOBAL_VERSION_SPLIT, GUARD, VERSION_SPLIT
 from mesh.records.guards import Content
 from mesh.records.record import RECORD_KIND
 from mesh.records.version_splits import VersionSplit, split_suffix
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import CANARY, Resource, ResourceKey
 from mesh.transactions import require_unchanged
 from mesh.view import View
 from raftstore.types import Delete, Key
@@ -60,7 +60,10 @@ def _authorize(made: Plan, mesh: str, service: str, allowed: Allowed) -> None:
     """A split affects all callers of a service, so it needs the same right as a route for all of them."""
     to = {"targetRef": {"kind": "MeshService", "name": service}, "rules": [{"matches": [{}], "default": {}}]}
     route = new_route(made.base, "MeshHTTPRoute", mesh, service, [to], made.control_plane)
-    check_put(made.base, PutOp(required(route.document)), made.config, allowed=allowed)
+    document = required(route.document)
+    # The route is never stored, and the name of a service may be too long for a label.
+    del document["labels"][CANARY]
+    check_put(made.base, PutOp(document), made.config, allowed=allowed)
 
 
 def has_running_canary(view: View, mesh: str, service: str) -> bool:

@@ -270,6 +270,17 @@ def test_a_canary_to_the_stable_version_does_not_revive_the_failed_one(by_tags: 
     assert not planned(failed, "version=v1").steps
 
 
+@pytest.mark.parametrize("service", ["backend_shop_svc_80", "a" * 70])
+def test_a_service_tag_need_not_be_a_valid_name(service: str) -> None:
+    outbound = {"port": 10001, "tags": {"kuma.io/service": service}}
+    instances = [instance(n, f"v{n}", service=service) | {"name": f"own-{n}", "labels": {}} for n in (1, 2)]
+    view = applied(world(True), *instances, dataplane("web", networking={"outbound": [outbound]}))
+    control_plane = control_plane_of(Config(), view)
+    versions = Versions(view, "default", service, "version=v2", control_plane)
+    (step,) = plan_canary(view, versions, [10], control_plane).steps
+    assert shares(written(view, step))[0] == {"1": 90, "2": 10}
+
+
 def test_a_canary_does_not_mix_versions_that_routes_keep_apart() -> None:
     def only(version: str) -> Json:
         return {"backendRefs": [BACKEND | {"kind": "MeshServiceSubset", "tags": {"version": version}}]}
