@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import time
+import contextlib
 import zlib
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -20,6 +20,7 @@ NOT_KEPT = b""
 # Usually the list is ready within milliseconds, so the pauses between queries begin short, and grow with the wait.
 _PAUSE_S_MIN, _PAUSE_SHARE = 0.005, 0.2
 _WAIT_S_MAX = 20.0
+_LATE_S = 1.0
 
 
 class Problems(NamedTuple):
@@ -53,18 +54,26 @@ def encode_problems(problems: Problems) -> bytes:
     return zlib.compress(msgspec.msgpack.encode(problems), 1)
 
 
+def _decode(response: bytes) -> Problems | None:
+    try:
+        return _DECODER.decode(zlib.decompress(response))
+    except (zlib.error, msgspec.DecodeError):  # it is from another release
+        return None
+
+
 async def fetch_problems(workers: Workers, request: ProblemsRequest) -> Problems | None:
     """Return the list of the worker that keeps it; None if no such worker responds, as during an election."""
-    began = time.monotonic()
-    while (waited_s := time.monotonic() - began) < _WAIT_S_MAX:
-        try:
-            by_replica = (await ask_all(workers, KEPT_PROBLEMS, request)).by_replica
-            responses = {response for responses in by_replica.values() for response in responses}
-            if lists := responses - {PENDING, NOT_KEPT}:
-                return _DECODER.decode(zlib.decompress(lists.pop()))
-        except (StoreError, zlib.error, msgspec.DecodeError):  # the latter two: from another release
-            return None
-        if PENDING not in responses:
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    while (waited_s := loop.time() - began) < _WAIT_S_MAX:
+        asked_at = loop.time()
+        responses: set[bytes] = set()
+        with contextlib.suppress(StoreError):
+            responses.update(*(await ask_all(workers, KEPT_PROBLEMS, request)).by_replica.values())
+        if lists := responses - {PENDING, NOT_KEPT}:
+            return _decode(lists.pop())
+        # A worker that is late may be a busy keeper. A second diagnosis would then only add to the load.
+        if PENDING not in responses and loop.time() - asked_at < _LATE_S:
             return None
         await asyncio.sleep(max(_PAUSE_S_MIN, _PAUSE_SHARE * waited_s))
     return None
