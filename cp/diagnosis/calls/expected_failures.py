@@ -58,9 +58,10 @@ def _of_rejections(evidence: Evidence, edge: Edge, reason: str) -> Severity | No
         # A scanner can outnumber the users of such a site, and their absence from one window means nothing.
         return "unknown" if now.is_mostly_bad and not now.good else None
     if harm := harm_of(evidence, edge, failing_for(reason)):
-        # No route has changed, so a scanner may have come just as some users left.
-        is_doubtful = edge[1].kind == UNROUTED and now.good > _REMNANT * now.calls
-        return "warning" if is_doubtful else harm
+        if edge[1].kind == UNROUTED and now.good > _REMNANT * now.calls:
+            # No route has changed, so a scanner may have come just as some users left.
+            return "warning" if harm == "error" else "info"
+        return harm
     if now.proportion.share <= 0.5:
         return "info" if reason in _DELIBERATE else None
     if reason == Reason.DENIED:
