@@ -1,0 +1,121 @@
+"""Follows four problems through time and through the loss of replicas. It must run inside `isolated`, as root."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+import time
+from datetime import datetime
+from pathlib import Path
+
+from chaos.builders import Json
+from chaos.trials import until
+from chaos.workloads.dimensions import Workload
+from tests.generated_outages import site
+from tests.generated_outages.applications import Behavior
+from tests.generated_outages.clients import OK, Client
+from tests.generated_outages.deployment import Deployment
+from tests.support.policies.tokens import Issuer
+from tests.support.protocols.protocol import Protocol
+
+# Longer than the window of the diagnosis, and than a change can take to have an effect.
+PAUSE_S = 40.0
+
+
+async def listed(shop: site.Site) -> dict[str, Json]:
+    """Return the errors and warnings about the called services, by name."""
+    problems = (await shop.home.call("GET", "/problems"))["items"]
+    for problem in problems:
+        print(
+            time.strftime("%X"),
+            *map(problem.get, ("severity", "code", "name", "since", "change")),
+            flush=True,
+        )
+    return {
+        problem["name"]: problem
+        for problem in reversed(problems)
+        if problem["severity"] in ("error", "warning") and problem["name"].endswith("-api")
+    }
+
+
+async def until_listed(shop: site.Site, *names: str) -> None:
+    async def are_listed() -> bool:
+        return set(await listed(shop)) == set(names)
+
+    await until(f"the problems are those of {names}", are_listed, 60, 5)
+
+
+async def until_replicas_agree(shop: site.Site, expected: dict[str, Json]) -> None:
+    """Wait until each running replica lists these problems, with the same id and beginning."""
+    wanted = {(problem["id"], problem["since"]) for problem in expected.values()}
+
+    async def agree() -> bool:
+        await listed(shop)
+        running = [replica for replica in shop.home.replicas if replica.process.running]
+        for replica in running:
+            response = await replica.ask("GET", "/problems")
+            problems = response.body["items"] if response and response.status == 200 else []
+            if not wanted <= {(problem["id"], problem.get("since")) for problem in problems}:
+                return False
+        return True
+
+    await until("all replicas list the same problems", agree, 60, 5)
+
+
+async def run(shop: site.Site) -> None:
+    rare, slow, login = (
+        Deployment(shop, name, Protocol.HTTP, Workload.SIDECAR) for name in ("rare", "slow", "login")
+    )
+    preview = Deployment(shop, "preview", Protocol.HTTP, Workload.REDIRECTED)
+    issuer = Issuer()
+    login.request.token = issuer.token()
+    await login.put(login.inbound_policy("MeshJWT", {"providers": [issuer.provider()]}))
+    await asyncio.gather(rare.start(1, 1), slow.start(1, 2), login.start(1, 2), preview.start(1, 1))
+    await rare.client.stop()
+    await preview.client.stop()
+    await asyncio.gather(preview.retire(preview.instances[0]), asyncio.sleep(PAUSE_S))
+
+    print("The outages begin, and nobody asks.", flush=True)
+    began = time.time()
+    rare.instances[0].application.stop()
+    once_a_minute = Client(rare.request, 1 / 60)
+    slow.instances[0].application.behavior = Behavior(delay_s=3)
+    login.request.token = issuer.token(exp=int(began) - 600)
+    await asyncio.sleep(PAUSE_S + 5)
+    problems = await listed(shop)
+    assert {name: problem["code"] for name, problem in problems.items()} == {
+        "rare-api": "application-unreachable",
+        "slow-api": "slow-application",
+        "login-api": "tokens-refused",
+    }
+    for problem in problems.values():
+        assert abs(datetime.fromisoformat(problem["since"]).timestamp() - began) < PAUSE_S / 3, problem
+        assert "change" not in problem, problem
+    await until_replicas_agree(shop, problems)
+
+    for replica in shop.home.replicas:
+        print(f"{replica.name} is killed.", flush=True)
+        await replica.kill()
+        await until_replicas_agree(shop, problems)
+        await replica.start()
+    await until_replicas_agree(shop, problems)
+
+    print("All is repaired, but the service that has left is called again.", flush=True)
+    await once_a_minute.stop()
+    await rare.instances[0].application.start()
+    assert await rare.request.send() == OK
+    slow.instances[0].application.behavior = Behavior()
+    login.request.token = issuer.token()
+    late = Client(preview.request, 1)
+    await until_listed(shop, "preview-api")
+    await asyncio.gather(late.stop(), slow.client.stop(), login.client.stop())
+
+
+async def main() -> None:
+    with tempfile.TemporaryDirectory() as directory:
+        async with site.running(Path(directory), replicas=3) as shop:
+            await run(shop)
+
+
+if __name__ == "__main__":
+    asyncio.run(main())
