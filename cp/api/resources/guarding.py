@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from dataclasses import dataclass
+from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -49,7 +50,8 @@ GUARDING = (
 )
 
 
-class Committed(NamedTuple):
+@dataclass(frozen=True)
+class Committed:
     """A committed write.
 
     Attributes:

@@ -83,14 +83,11 @@ function meanLatency(edges, n) {
 
 function rateChart(steps) {
   const peak = Math.max(...steps.map((step) => step.rate));
-  const bars = steps.map(({ rate, errorRate, ...step }) =>
-    bar(
-      step,
-      `${perSecond(rate)}, ${percent(errorRate, rate)} errors`,
-      { error: errorRate, info: rate - errorRate },
-      peak,
-    )
-  );
+  const bars = steps.map((step) => {
+    const { rate, errorRate } = step;
+    const text = `${perSecond(rate)}, ${percent(errorRate, rate)} errors`;
+    return bar(step, text, { error: errorRate, info: rate - errorRate }, peak);
+  });
   return chart(steps, bars, `Requests and errors, peak ${perSecond(peak)}`);
 }
 
