@@ -59,7 +59,7 @@ class MeshHarness:
     ) -> None:
         self.directory = directory
         self.network = network
-        self._environ = environ or {}
+        self.environ = environ or {}
         self.build = build
         self._traffic: list[Traffic] = []
         self._exits = contextlib.AsyncExitStack()
@@ -70,7 +70,7 @@ class MeshHarness:
 
     async def machine(self, kind: type[M], name: str) -> M:
         """A new machine, on which nothing runs yet."""
-        machine = kind(name, self.network, await self.network.add(), self.directory, self._environ)
+        machine = kind(name, self.network, await self.network.add(), self.directory, self.environ)
         machine.program = self.build
         self._exits.push_async_callback(machine.kill)
         return machine

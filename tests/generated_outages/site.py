@@ -138,6 +138,7 @@ async def running(
             for cluster in (home, home.issuer):
                 _prioritize_session(cluster.replicas[0].process.pid)
             harness.build = lowered
+            harness.environ = {}  # with a broken build, each runner would import the whole control plane
             site = Site(harness, home, await harness.machine(Machine, "internet"))
             await site.add_mesh(MESH)
             await site.add_mesh(PROXYLESS_MESH, labels={PROXYLESS: "true"})
