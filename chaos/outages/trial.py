@@ -61,8 +61,8 @@ def scenario(
 
 def declared() -> dict[str, Scenario]:
     """All scenarios, by name."""
-    for module in pkgutil.iter_modules(scenarios.__path__):
-        importlib.import_module(f"{scenarios.__name__}.{module.name}")
+    for module in pkgutil.walk_packages(scenarios.__path__, f"{scenarios.__name__}."):
+        importlib.import_module(module.name)
     return _DECLARED
 
 

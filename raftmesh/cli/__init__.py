@@ -82,7 +82,7 @@ SECTIONS = {
         "restore": "operations.backup:restore",
         "confirm": "operations.confirm:confirm",
         "log": "operations.log:log_group",
-        "zone": "operations.zone:zone_group",
+        "zone": "operations.multizone.zone:zone_group",
         "migrate": "migration.migrate:migrate",
     },
     "Settings": {

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from chaos.commands import run
 from chaos.guarantees import Violation
 from chaos.outages.promises import CredentialsAreKept, NeverBackwards, UnreachableIsNotDead
-from chaos.outages.scenarios.restores import held, is_released, watch_until
+from chaos.outages.scenarios.data_loss.restores import held, is_released, watch_until
 from chaos.outages.scenarios.unreachable import make_unreachable
 from chaos.workloads.dimensions import Credential, Workload
 from raftmesh.demo.launcher import THIS_BUILD

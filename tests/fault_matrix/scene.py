@@ -18,7 +18,7 @@ from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS
 from chaos.harness.proxies import APPLICATION_PORT, FIRST_OUTBOUND_PORT, REDIRECTION, STREAM_PATH, Proxy
 from chaos.harness.traffic import TIMEOUT_S, Request, Traffic
 from chaos.outages.rig import Rig
-from chaos.outages.scenarios.restores import watch_until
+from chaos.outages.scenarios.data_loss.restores import watch_until
 from chaos.processes.clocks import WallClock
 from chaos.trials import until
 from chaos.workloads.dimensions import Case, Credential, Workload

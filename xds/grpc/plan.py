@@ -31,11 +31,11 @@ from xds.model.identity.provider import Identity
 from xds.model.identity.spiffe import security_of, spiffe_of
 from xds.model.identity.tls import Security
 from xds.model.inbound import Inbound
-from xds.model.inputs import kubernetes, vips
+from xds.model.inputs.addresses import kubernetes, vips
+from xds.model.inputs.addresses.kubernetes import Reach
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts, TransparentProxy
 from xds.model.inputs.facts import Destination, MeshFacts, destination, destinations
-from xds.model.inputs.kubernetes import Reach
 from xds.model.inputs.other_zones import remote_services
 from xds.model.inputs.policy_config import policy_of
 from xds.model.inputs.policy_sets import PolicySet, ProxySets, members, members_of_kind, requires_mtls

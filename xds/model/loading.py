@@ -13,9 +13,9 @@ from typing import NamedTuple
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.records.loading import Caller, Place, called_by, caller_of, is_on_demand, places_in
 from xds.engine import Context, derivation
-from xds.model.inputs import kubernetes, vips
+from xds.model.inputs.addresses import kubernetes, vips
+from xds.model.inputs.addresses.kubernetes import Reach, Tagged
 from xds.model.inputs.facts import destination, destinations
-from xds.model.inputs.kubernetes import Reach, Tagged
 
 VIRTUAL_RANGE = ipaddress.IPv4Network("240.0.0.0/4")
 """Contains the default networks of all virtual addresses. It is reserved, and not routed on the internet."""

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from mesh import naming
+from xds.model.inputs.addresses.kubernetes import Reach
 from xds.model.inputs.client import Counting
-from xds.model.inputs.kubernetes import Reach
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
 

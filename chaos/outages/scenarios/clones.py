@@ -9,7 +9,7 @@ from chaos.harness.clusters import Cluster, Replica
 from chaos.harness.proxies import Proxy
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
-from chaos.outages.scenarios.restores import watch_until
+from chaos.outages.scenarios.data_loss.restores import watch_until
 from chaos.outages.trial import scenario
 from chaos.trials import Patches
 

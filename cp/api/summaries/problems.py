@@ -21,7 +21,7 @@ from cp.api.routing import route
 from cp.api.schemas import FLAG, READ, TEXT, query
 from cp.api.summaries.topology import evaluation_time_ms
 from cp.auth.rights import Right, Scope
-from cp.diagnosis.calls.destinations import routed_to
+from cp.diagnosis.calls.explanations.destinations import routed_to
 from cp.diagnosis.calls.selection import Selection
 from cp.diagnosis.diagnostician import Diagnostician, topology_for
 from cp.diagnosis.incremental.sharing import Problems

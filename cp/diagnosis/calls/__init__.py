@@ -2,4 +2,9 @@
 
 An *edge* is a pair of caller and destination in the service graph. The *window* is the recent period over which rates
 are measured. The *suspects* of a cause are a filter that selects the recorded changes that may have introduced it.
+
+rules/         decide whether calls are bad
+comparisons/   what the rules compare: past and present, instances, caller and server
+explanations/  find out why the calls are bad
+problems.py    assembles the list from their causes and from those of the stored state
 """

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from cp.diagnosis.calls.comparisons.flows import flow_of
 from cp.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, call_of, of_service
-from cp.diagnosis.calls.flows import flow_of
 from cp.observability.traffic.edges import Edge, Source, Values
 from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason
 from cp.observability.traffic.history.episodes import RETRIED, SLOW, Episode, Signal

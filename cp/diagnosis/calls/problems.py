@@ -12,21 +12,21 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from cp.diagnosis.calls import state
+from cp.diagnosis.calls import effects, state
 from cp.diagnosis.calls.blame import began_with
 from cp.diagnosis.calls.chains import fold_chains
+from cp.diagnosis.calls.comparisons.siblings import with_detail, with_version
 from cp.diagnosis.calls.continuity import may_be_repaired
-from cp.diagnosis.calls.destinations import dead_ends
-from cp.diagnosis.calls.detection import detect
-from cp.diagnosis.calls.drains import drained_connections
 from cp.diagnosis.calls.evidence import (
     Evidence,
     ProbableCause,
     any_of,
     mildest,
 )
+from cp.diagnosis.calls.explanations.destinations import dead_ends
+from cp.diagnosis.calls.explanations.drains import drained_connections
+from cp.diagnosis.calls.rules.detection import detect
 from cp.diagnosis.calls.severity import severity_of
-from cp.diagnosis.calls.siblings import with_detail, with_version
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.edges import timestamp
 from mesh.analysis.diagnostic import Diagnostic, by_urgency
@@ -49,7 +49,7 @@ def diagnose(
     """
     counted = merge_causes(detect(evidence) if detected is None else map(ProbableCause.copy, detected))
     causes = merge_causes([*state.probable_causes(evidence, of_state), *dead_ends(evidence), *counted])
-    causes = fold_chains(evidence, state.fold(evidence, causes))
+    causes = fold_chains(evidence, effects.fold(evidence, causes))
     causes.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
     problems = [problem for each in causes if (problem := _problem(evidence, each))]
     return by_urgency(

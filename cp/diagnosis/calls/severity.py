@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from cp.diagnosis.calls.displacement import Harm, harm_since, splits_of
+from cp.diagnosis.calls.comparisons.displacement import Harm, harm_since, splits_of
+from cp.diagnosis.calls.comparisons.flows import Measure, flow_of
+from cp.diagnosis.calls.comparisons.siblings import outliers_by
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, gravest
-from cp.diagnosis.calls.flows import Measure, flow_of
-from cp.diagnosis.calls.siblings import outliers_by
 from cp.observability.traffic.comparison import Margin, Proportion, compare_with_limit
 from cp.observability.traffic.edges import Edge
 from raftmesh.api.problems import Severity

@@ -127,7 +127,7 @@ def _is_service_tag(ctx: Context, mesh: str, name: str) -> bool:
 
 
 def _has_unresolved_outbound(ctx: Context, dataplane: Resource) -> bool:
-    """Return False if each outbound leads to a service's port. calls/destinations.py examines the others."""
+    """Return False if each outbound leads to a service's port. explanations/destinations.py examines the others."""
     for outbound in dataplane.spec.networking.outbound:
         ref = outbound.backend_ref
         if ref is None:

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from cp.diagnosis.calls.changes import Noted
-from cp.diagnosis.calls.detection import detect
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, service_name
 from cp.diagnosis.calls.problems import merge_causes
+from cp.diagnosis.calls.rules.detection import detect
 from cp.observability.traffic.edges import Edge, Values
 from cp.observability.traffic.summary import Survey
 

@@ -14,7 +14,7 @@ from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.returning import Return, returns_of
-from raftmesh.cli.operations import zone_permissions
+from raftmesh.cli.operations.multizone import zone_permissions
 from raftmesh.cli.output import confirm_write, narration, show
 from raftmesh.cli.parameters import DURATION, flag, output_option, pass_flags
 from raftmesh.client.client import Client

@@ -10,10 +10,10 @@ from xds import demand_requests
 from xds.engine import Context, Query
 from xds.envoy.resources import on_demand
 from xds.envoy.resources.backends import Item, Profile
+from xds.model.inputs.addresses.kubernetes import Reach
+from xds.model.inputs.addresses.names import NOTHING, Asking
 from xds.model.inputs.client import Client, Stage
 from xds.model.inputs.dataplanes import DataplaneFacts
-from xds.model.inputs.kubernetes import Reach
-from xds.model.inputs.names import NOTHING, Asking
 from xds.model.loading import (
     LearnedDestinations,
     addresses_of,

@@ -26,13 +26,13 @@ from xds.envoy.resources.destinations import (
     service_items,
     some_destinations,
 )
-from xds.envoy.resources.direct_access import direct_groups
+from xds.envoy.resources.redirection.direct_access import direct_groups
 from xds.model.identity import tls
+from xds.model.inputs.addresses.kubernetes import Reach, has_pods, is_headless_address
+from xds.model.inputs.addresses.names import NOTHING
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts, OutboundFacts, TransparentProxy
 from xds.model.inputs.facts import MeshFacts, Pairs, destination
-from xds.model.inputs.kubernetes import Reach, has_pods, is_headless_address
-from xds.model.inputs.names import NOTHING
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.policy_sets import PolicySet, fault_namespaces, faults_exist
 from xds.model.telemetry import TelemetrySource

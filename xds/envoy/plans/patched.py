@@ -24,17 +24,15 @@ from xds.envoy.messages.cluster import with_checks
 from xds.envoy.observability import admin, metrics, telemetry
 from xds.envoy.policies import proxypatch
 from xds.envoy.resources import (
-    direct_access,
-    dns,
     external_service,
     inbound,
     on_demand,
     outbound,
-    transparent_proxy,
 )
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.gateway import encoding as gateway
 from xds.envoy.resources.gateway.destinations import ORIGIN
+from xds.envoy.resources.redirection import direct_access, dns, transparent_proxy
 from xds.model.inputs.policy_config import KindConfigs, raw_config, text_of
 from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
 

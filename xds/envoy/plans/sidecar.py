@@ -26,10 +26,11 @@ from xds.envoy.plans.patched import patch_of, patched_group, patched_items
 from xds.envoy.plans.proxy_policies import ProxyPolicies, proxy_policies
 from xds.envoy.policies import hooks, meshtls, passthrough
 from xds.envoy.policies.opa import closes_tcp
-from xds.envoy.resources import dynamic_config, opa, transparent_proxy
+from xds.envoy.resources import dynamic_config, opa
 from xds.envoy.resources.backends import Item, Profile
-from xds.envoy.resources.dns import dns_item
 from xds.envoy.resources.gateway.plan import gateway_items
+from xds.envoy.resources.redirection import transparent_proxy
+from xds.envoy.resources.redirection.dns import dns_item
 from xds.envoy.resources.zone_proxy import zone_proxy_items
 from xds.grpc.plan import proxyless_plan
 from xds.model.identity import tls
@@ -38,11 +39,11 @@ from xds.model.identity.provider import Identity
 from xds.model.identity.spiffe import security_of, spiffe_of
 from xds.model.inbound import Inbound
 from xds.model.inputs import policy_config
+from xds.model.inputs.addresses.kubernetes import Reach
+from xds.model.inputs.addresses.names import NOTHING, Asking, Names
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts, dataplane_facts
 from xds.model.inputs.facts import MeshFacts, Pairs, is_http, mesh_facts
-from xds.model.inputs.kubernetes import Reach
-from xds.model.inputs.names import NOTHING, Asking, Names
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.policy_sets import PolicySet, proxy_sets
 from xds.model.telemetry import TelemetrySource

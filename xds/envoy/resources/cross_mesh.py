@@ -20,6 +20,7 @@ from xds.model import routes
 from xds.model.identity.spiffe import revoked_in
 from xds.model.identity.tls import Security, UpstreamTls
 from xds.model.inputs import policy_config, policy_sets
+from xds.model.inputs.addresses.vips import cross_mesh_vips
 from xds.model.inputs.cross_mesh_listeners import (
     ALL_MESHES,
     CrossMeshListener,
@@ -29,7 +30,6 @@ from xds.model.inputs.cross_mesh_listeners import (
 )
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.localities import ClientLocality
-from xds.model.inputs.vips import cross_mesh_vips
 from xds.model.outbound import Backend, Outbound
 from xds.types import LISTENER, ROUTE, SECRET, Encoded
 

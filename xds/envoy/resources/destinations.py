@@ -27,9 +27,10 @@ from xds.envoy.policies import hooks
 from xds.envoy.resources.backends import Backends, Item, Profile, cluster_name, is_traced_by_egress
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
 from xds.model import routes
-from xds.model.inputs import kubernetes, policy_config, policy_sets, vips
+from xds.model.inputs import policy_config, policy_sets
+from xds.model.inputs.addresses import kubernetes, vips
+from xds.model.inputs.addresses.kubernetes import Reach
 from xds.model.inputs.facts import Pairs, destination, destinations, is_http
-from xds.model.inputs.kubernetes import Reach
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.protocols import service_protocol
 from xds.model.outbound import Outbound

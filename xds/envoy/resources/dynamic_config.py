@@ -24,10 +24,10 @@ from xds.envoy.draft import Draft, duration_ns, named_extension, serialized, wra
 from xds.envoy.messages import hcm, holding
 from xds.envoy.messages.collectors import otel_collector
 from xds.envoy.resources.opa import serve_document
+from xds.model.inputs.addresses.names import DOMAINS_ON_DEMAND, Asking, Names, addresses_by_name, loaded_names
 from xds.model.inputs.client import SOCKET_STEM_CHARS_MAX
 from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.model.inputs.facts import Pairs
-from xds.model.inputs.names import DOMAINS_ON_DEMAND, Asking, Names, addresses_by_name, loaded_names
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.types import LISTENER, STAT_SCOPE, Encoded
 

@@ -19,7 +19,7 @@ from xds.envoy.draft import Draft, Fields, named_extension, serialized, wrap_val
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.destinations import at_cluster_ip, at_vips, service_items
-from xds.model.inputs.kubernetes import Reach
+from xds.model.inputs.addresses.kubernetes import Reach
 from xds.model.loading import ports_in, tagged_addresses
 from xds.types import CLUSTER, LISTENER, Encoded
 

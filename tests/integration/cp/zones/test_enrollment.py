@@ -32,7 +32,7 @@ BUILTIN = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "buil
 @pytest.fixture
 async def on_global(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
     monkeypatch.setattr("cp.zones.zone_side.CHECK_S", 0.05)
-    monkeypatch.setattr("raftmesh.cli.operations.zone_join.POLL_S", 0.05)
+    monkeypatch.setattr("raftmesh.cli.operations.multizone.zone_join.POLL_S", 0.05)
     api = await make_api(
         MemoryStore(node_id="cp-1", cluster_id="global"),
         KUMA_MODE="global",

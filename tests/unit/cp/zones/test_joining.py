@@ -13,7 +13,7 @@ from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import decode
 from mesh.kinds.security.meshidentity import MeshTrustStatus, Origin
 from mesh.view import View
-from raftmesh.cli.operations.zone_comparison import compare, join_errors
+from raftmesh.cli.operations.multizone.zone_comparison import compare, join_errors
 from tests.support.identity.documents import root, trust
 
 MTLS = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}

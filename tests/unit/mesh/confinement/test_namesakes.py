@@ -10,7 +10,7 @@ import pytest
 from chaos.builders import dataplane, mesh, mesh_service, policy
 from chaos.stored_resources import unvalidated
 from cp.api.resources.crud import find_by_kri
-from cp.diagnosis.calls import destinations
+from cp.diagnosis.calls.explanations import destinations
 from cp.guards.scope import scope_of
 from cp.observability.traffic.names import Names
 from cp.zones.queries.traffic import _zone_of

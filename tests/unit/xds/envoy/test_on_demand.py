@@ -28,7 +28,7 @@ from xds.demand_requests import LISTED, MARKER, NAME, PREFIX
 from xds.envoy import limits
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.envoy.resources.on_demand import WAY_BACK
-from xds.model.inputs.vips import service_vips
+from xds.model.inputs.addresses.vips import service_vips
 from xds.proto import msg_of_url, parse
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE
 

@@ -16,6 +16,7 @@ from xds.envoy import observability, resources
 from xds.envoy.messages.json_patch import PatchError, apply, merge_messages
 from xds.envoy.plans.patched import ORIGINS
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.envoy.resources import redirection
 from xds.types import CLUSTER, LISTENER, ROUTE
 
 OUTBOUND = {"outbound": [{"port": 10001, "tags": {"kuma.io/service": "backend"}}]}
@@ -285,7 +286,7 @@ WITHOUT_ORIGIN = {
 def test_each_derivation_of_a_resource_that_can_be_patched_has_an_origin_or_is_listed() -> None:
     modules = [
         importlib.import_module(f"{package.__name__}.{module.name}")
-        for package in (resources, observability)
+        for package in (resources, redirection, observability)
         for module in pkgutil.iter_modules(package.__path__)
     ]
     found = {value for module in modules for value in vars(module).values() if isinstance(value, Derivation)}

@@ -13,7 +13,7 @@ from tests.support.xds.envoy.worlds import node, rendered, view_of
 from tests.support.xds.model.other_zones import ingress
 from xds.engine import Engine
 from xds.envoy.proxies.derived_config import DerivedConfigSource
-from xds.model.inputs.vips import hostnames, numbers_of, service_vips
+from xds.model.inputs.addresses.vips import hostnames, numbers_of, service_vips
 from xds.types import CLUSTER, ENDPOINT, LISTENER
 
 Json = dict[str, Any]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from xds.encode import encode
 from xds.envoy.proxies.resource_layers import Change, Layer, Stack, snapshot_of
 from xds.envoy.resources.backends import Item
-from xds.envoy.resources.transparent_proxy import passthrough_cluster
+from xds.envoy.resources.redirection.transparent_proxy import passthrough_cluster
 from xds.types import CLUSTER, FILTER, LISTENER, SEND_ORDER
 
 ONE, TWO = passthrough_cluster.query("inbound", 4, False), passthrough_cluster.query("inbound", 6, False)

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from cp.diagnosis.calls.comparisons.delivery import undelivered
+from cp.diagnosis.calls.comparisons.displacement import Harm, Split, has_ceased, has_displaced
+from cp.diagnosis.calls.comparisons.flows import flow_of, inbound_flow
+from cp.diagnosis.calls.comparisons.siblings import Instance, Outliers, find_outliers, instances_of, pooled
 from cp.diagnosis.calls.continuity import date_cause
-from cp.diagnosis.calls.delivery import undelivered
-from cp.diagnosis.calls.displacement import Harm, Split, has_ceased, has_displaced
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, call_of
-from cp.diagnosis.calls.flows import flow_of, inbound_flow
-from cp.diagnosis.calls.siblings import Instance, Outliers, find_outliers, instances_of, pooled
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.comparison import (
     ALPHA,

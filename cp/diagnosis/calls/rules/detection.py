@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from cp.diagnosis.calls.continuity import has_lapsed
-from cp.diagnosis.calls.empty_connections import empty_connections
 from cp.diagnosis.calls.evidence import (
     Evidence,
     ProbableCause,
 )
-from cp.diagnosis.calls.failed_calls import failed_calls
-from cp.diagnosis.calls.handshakes import failed_handshakes
-from cp.diagnosis.calls.latency import slow_calls
-from cp.diagnosis.calls.regressions import redirected_calls, refused_calls, unanswered_calls
+from cp.diagnosis.calls.explanations.latency import slow_calls
+from cp.diagnosis.calls.rules.empty_connections import empty_connections
+from cp.diagnosis.calls.rules.failed_calls import failed_calls
+from cp.diagnosis.calls.rules.handshakes import failed_handshakes
+from cp.diagnosis.calls.rules.regressions import redirected_calls, refused_calls, unanswered_calls
 
 RULES = (
     failed_calls,

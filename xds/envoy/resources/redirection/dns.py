@@ -8,8 +8,8 @@ from xds.envoy.draft import Draft, named_extension, seconds, serialized, wrap_va
 from xds.envoy.messages import hcm
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.dynamic_config import DNS_TTL_S
+from xds.model.inputs.addresses.names import Names, addresses_by_name
 from xds.model.inputs.client import Client
-from xds.model.inputs.names import Names, addresses_by_name
 from xds.types import LISTENER, Encoded
 
 FILTER = "envoy.extensions.filters.udp.dns_filter.v3.DnsFilterConfig"

@@ -11,9 +11,16 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from cp.diagnosis.calls.displacement import HALVED, Harm, Split, harm_by_share, has_ceased, splits_of
+from cp.diagnosis.calls.comparisons.displacement import (
+    HALVED,
+    Harm,
+    Split,
+    harm_by_share,
+    has_ceased,
+    splits_of,
+)
+from cp.diagnosis.calls.comparisons.flows import Measure, flow_of, inbound_flow, inbounds_of, sample_of
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, of_resources
-from cp.diagnosis.calls.flows import Measure, flow_of, inbound_flow, inbounds_of, sample_of
 from cp.observability.traffic.comparison import ALPHA, Proportion, Sample, compare_proportions, pool
 from cp.observability.traffic.edges import Edge, Values
 from cp.observability.traffic.names import version_of

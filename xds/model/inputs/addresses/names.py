@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from xds.engine import Context, derivation
+from xds.model.inputs.addresses.kubernetes import Reach, cluster_names, has_pods
+from xds.model.inputs.addresses.vips import cross_mesh_vips, hostnames, service_of, service_vips
 from xds.model.inputs.facts import destination, destinations
-from xds.model.inputs.kubernetes import Reach, cluster_names, has_pods
-from xds.model.inputs.vips import cross_mesh_vips, hostnames, service_of, service_vips
 
 NOTHING = Reach((), ())
 DOMAINS_ON_DEMAND = ("mesh", "mesh.local")

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cp.diagnosis.calls.evidence import ProbableCause, Setting, named, of_resources
-from cp.diagnosis.calls.latency import overdue
+from cp.diagnosis.calls.explanations.latency import overdue
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.failures import CALLER, DESTINATION, Reason, is_cut
 from mesh.admission.defaults import NO_LIMIT, is_initial_timeout

@@ -9,8 +9,8 @@ from chaos.harness.mesh import MESH, permission
 from chaos.harness.proxies import Proxy
 from chaos.outages.promises import NeverBackwards
 from chaos.outages.rig import Rig
-from chaos.outages.scenarios.restores import NARROWED, held, is_released, is_served, watch_until
-from chaos.outages.scenarios.zones import two_zones
+from chaos.outages.scenarios.data_loss.restores import NARROWED, held, is_released, is_served, watch_until
+from chaos.outages.scenarios.data_loss.zones import two_zones
 from chaos.outages.trial import scenario
 from chaos.trials import until
 from cp.limits import RECONNECT_S

@@ -13,8 +13,7 @@ from http import HTTPStatus
 
 from msgspec.structs import replace
 
-from cp.diagnosis.calls import destinations, reached_limits
-from cp.diagnosis.calls.delivery import undelivered, while_connecting
+from cp.diagnosis.calls.comparisons.delivery import undelivered, while_connecting
 from cp.diagnosis.calls.evidence import (
     ProbableCause,
     Suspects,
@@ -24,10 +23,12 @@ from cp.diagnosis.calls.evidence import (
     of_resources,
     of_service,
 )
-from cp.diagnosis.calls.latency import overdue
-from cp.diagnosis.calls.missing_ingress import missing_ingress
+from cp.diagnosis.calls.explanations import destinations, reached_limits
+from cp.diagnosis.calls.explanations.latency import overdue
+from cp.diagnosis.calls.explanations.missing_ingress import missing_ingress
+from cp.diagnosis.calls.explanations.proxyless import proxyless_closed
+from cp.diagnosis.calls.explanations.tls_causes import tls_rule, without_mtls
 from cp.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
-from cp.diagnosis.calls.tls_causes import tls_rule, without_mtls
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
 from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason, describe
 from mesh.analysis.analyzers.denied_traffic import denies_everything
@@ -35,15 +36,13 @@ from mesh.analysis.diagnostic import diagnostic
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
-from mesh.policy.proxyless import unfollowed
 from mesh.proxies.external_access import DIRECT, DIRECT_FROM
-from mesh.registry import ROUTE_KINDS, policies_with
-from mesh.resource import SERVICE_TAG, Resource, ResourceKey, is_proxyless
+from mesh.registry import ROUTE_KINDS
+from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from xds.envoy.policies import revocation
 
 PERMISSION = "MeshTrafficPermission"
 _GLOBAL_LIMIT = "MeshGlobalRateLimit"
-_PERMISSION_DENIED = 7  # of gRPC
 HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
 DNS_LOOKUP_S = 60.0  # Envoy keeps the former cluster until the first lookup of a new host name has ended
 
@@ -63,36 +62,6 @@ def cause_of(symptom: Symptom) -> ProbableCause:
     symptom = while_connecting(symptom) or symptom
     cause = proxyless_closed(symptom) or _RULES.get(symptom.failure.reason, _unreachable_outside)(symptom)
     return cause or _unavailable_elsewhere(symptom) or _unexplained(symptom)
-
-
-def proxyless_closed(symptom: Symptom) -> ProbableCause | None:
-    """Blame a security policy that a proxyless gRPC server cannot enforce, so that it denies all calls; or None."""
-    failure = symptom.failure
-    if failure.reason not in (Reason.DENIED, Reason.GRPC_ERROR) and failure.grpc_status != _PERMISSION_DENIED:
-        return None
-    servers = [each for each in symptom.servers[:1] if is_proxyless(each.labels)]
-    if not servers:
-        return None
-    evidence = symptom.evidence
-    kinds = list(policies_with(lambda kind: kind.protects))
-    for kind in kinds:
-        for policy in evidence.policies(kind, servers):
-            if unfollowed(item_of(policy)):
-                return _closed_by(policy)
-    # After such a policy is deleted or corrected, its denials stay in the counts for a window.
-    changes = evidence.newest_changes(evidence.traffic.now - evidence.window_s - evidence.lag_s)
-    for noted in filter(evidence.of_policies(kinds, servers), changes):
-        former_policy = noted.versions[0]
-        if unfollowed(item_of(former_policy)):
-            cause = _closed_by(former_policy)
-            cause.problem = replace(cause.problem, severity="unknown")
-            return cause
-    return None
-
-
-def _closed_by(policy: Resource) -> ProbableCause:
-    problem = diagnostic("proxyless-closed", (*policy.key, policy.zone), "closes proxyless workloads")
-    return ProbableCause(problem, of_resources(policy.key), is_configured=True)
 
 
 def _unavailable_elsewhere(symptom: Symptom) -> ProbableCause | None:

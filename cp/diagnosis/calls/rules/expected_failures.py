@@ -5,11 +5,17 @@ from __future__ import annotations
 from http import HTTPStatus
 
 from cp.diagnosis.calls.chains import fails_for_it
-from cp.diagnosis.calls.displacement import SINGLE_CALL, Split, harm_since, has_displaced, splits_of
+from cp.diagnosis.calls.comparisons.displacement import (
+    SINGLE_CALL,
+    Split,
+    harm_since,
+    has_displaced,
+    splits_of,
+)
+from cp.diagnosis.calls.comparisons.flows import Flow, duration_s, failing_for, flow_of
+from cp.diagnosis.calls.comparisons.siblings import fails_alone, instances_of
 from cp.diagnosis.calls.evidence import Evidence
-from cp.diagnosis.calls.flows import Flow, duration_s, failing_for, flow_of
 from cp.diagnosis.calls.severity import harm_of
-from cp.diagnosis.calls.siblings import fails_alone, instances_of
 from cp.observability.traffic.edges import INBOUND, UNROUTED, Edge
 from cp.observability.traffic.failures import Failure, Reason
 from mesh.registry import ROUTE_KINDS

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from cp.diagnosis.calls.comparisons.flows import duration_s, failing_for, flow_of
+from cp.diagnosis.calls.comparisons.siblings import instances_of, with_detail
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, of_resources
-from cp.diagnosis.calls.flows import duration_s, failing_for, flow_of
-from cp.diagnosis.calls.siblings import instances_of, with_detail
 from cp.observability.traffic.comparison import Margin, Proportion, compare_with_limit
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.edges import INBOUND, Edge

@@ -7,15 +7,16 @@ from http import HTTPStatus
 
 from msgspec.structs import replace
 
-from cp.diagnosis.calls.causes import PERMISSION, of_routes_to, proxyless_closed
+from cp.diagnosis.calls.comparisons.displacement import harm_since, splits_of
+from cp.diagnosis.calls.comparisons.flows import Measure, flow_of
+from cp.diagnosis.calls.comparisons.siblings import outliers_by
 from cp.diagnosis.calls.continuity import date_cause
-from cp.diagnosis.calls.destinations import route_rules
-from cp.diagnosis.calls.displacement import harm_since, splits_of
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, any_of, call_of, named, of_resources
-from cp.diagnosis.calls.flows import Measure, flow_of
-from cp.diagnosis.calls.latency import overdue
+from cp.diagnosis.calls.explanations.causes import PERMISSION, of_routes_to
+from cp.diagnosis.calls.explanations.destinations import route_rules
+from cp.diagnosis.calls.explanations.latency import overdue
+from cp.diagnosis.calls.explanations.proxyless import proxyless_closed
 from cp.diagnosis.calls.severity import harm_of
-from cp.diagnosis.calls.siblings import outliers_by
 from cp.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
 from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Shares, Values
 from cp.observability.traffic.failures import Failure, Reason, grpc_name

@@ -11,9 +11,9 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from cp.diagnosis.calls.comparisons.flows import duration_s, inbounds_of
+from cp.diagnosis.calls.comparisons.siblings import instances_of, starved_instances
 from cp.diagnosis.calls.evidence import ProbableCause
-from cp.diagnosis.calls.flows import duration_s, inbounds_of
-from cp.diagnosis.calls.siblings import instances_of, starved_instances
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.comparison import Margin, Rate, compare_rates
 from cp.observability.traffic.edges import INBOUND, Values

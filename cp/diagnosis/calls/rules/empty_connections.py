@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from cp.diagnosis.calls.comparisons.flows import Flow, duration_s, flow_of, inbounds_of
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, call_of
-from cp.diagnosis.calls.flows import Flow, duration_s, flow_of, inbounds_of
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.comparison import Margin, Proportion, compare_with_limit
 from cp.observability.traffic.edges import Edge, Values

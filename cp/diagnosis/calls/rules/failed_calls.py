@@ -7,11 +7,18 @@ from collections.abc import Container, Iterator
 
 from msgspec.structs import replace
 
-from cp.diagnosis.calls.callers import narrow_to_callers
-from cp.diagnosis.calls.causes import OF_DESTINATION, cause_of
 from cp.diagnosis.calls.chains import PASSED_ON
+from cp.diagnosis.calls.comparisons.callers import narrow_to_callers
+from cp.diagnosis.calls.comparisons.displacement import SINGLE_CALL
+from cp.diagnosis.calls.comparisons.flows import duration_s, failing_for, flow_of, inbounds_of
+from cp.diagnosis.calls.comparisons.siblings import (
+    bystanders,
+    fails_alone,
+    instances_of,
+    outliers_by,
+    starved_instances,
+)
 from cp.diagnosis.calls.continuity import date_cause, episodes_of, is_ongoing
-from cp.diagnosis.calls.displacement import SINGLE_CALL
 from cp.diagnosis.calls.evidence import (
     Call,
     Evidence,
@@ -20,9 +27,8 @@ from cp.diagnosis.calls.evidence import (
     call_of,
     mildest,
 )
-from cp.diagnosis.calls.expected_failures import EXPECTED, severity_limit
-from cp.diagnosis.calls.flows import duration_s, failing_for, flow_of, inbounds_of
-from cp.diagnosis.calls.siblings import bystanders, fails_alone, instances_of, outliers_by, starved_instances
+from cp.diagnosis.calls.explanations.causes import OF_DESTINATION, cause_of
+from cp.diagnosis.calls.rules.expected_failures import EXPECTED, severity_limit
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Target, Values
 from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from cp.diagnosis.calls.flows import Flow, Measure
+from cp.diagnosis.calls.comparisons.flows import Flow, Measure
 from cp.observability.traffic.comparison import (
     ALPHA,
     STATUS_MARGIN,

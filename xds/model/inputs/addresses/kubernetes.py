@@ -22,8 +22,8 @@ from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.records import CLUSTER_IP
 from mesh.resource import ENV, ResourceKey
 from xds.engine import Context, derivation
+from xds.model.inputs.addresses.vips import service_vips
 from xds.model.inputs.facts import Destination, destination, destinations, mesh_facts
-from xds.model.inputs.vips import service_vips
 
 DOMAIN = "svc.cluster.local"
 _POD_NAME = "statefulset.kubernetes.io/pod-name"

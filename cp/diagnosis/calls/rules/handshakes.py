@@ -11,8 +11,9 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from cp.diagnosis.calls.comparisons.displacement import Split, harm_since, splits_of
+from cp.diagnosis.calls.comparisons.flows import failing_for, flow_of
 from cp.diagnosis.calls.continuity import date_cause
-from cp.diagnosis.calls.displacement import Split, harm_since, splits_of
 from cp.diagnosis.calls.evidence import (
     Evidence,
     ProbableCause,
@@ -22,7 +23,6 @@ from cp.diagnosis.calls.evidence import (
     nothing,
     of_resources,
 )
-from cp.diagnosis.calls.flows import failing_for, flow_of
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.edges import Edge, Source, Values
 from cp.observability.traffic.failures import Failure, Reason, describe

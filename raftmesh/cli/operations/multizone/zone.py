@@ -28,9 +28,9 @@ from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names
-from raftmesh.cli.operations import zone_join, zone_permissions
-from raftmesh.cli.operations.zone_name import name_command
-from raftmesh.cli.operations.zone_permissions import PermissionFlags
+from raftmesh.cli.operations.multizone import zone_join, zone_permissions
+from raftmesh.cli.operations.multizone.zone_name import name_command
+from raftmesh.cli.operations.multizone.zone_permissions import PermissionFlags
 from raftmesh.cli.output import pluralize, show
 from raftmesh.cli.parameters import LIFETIME, TABLE, Decorator, Parsed, output_option, pass_flags
 from raftmesh.cli.tables import age, table

@@ -56,8 +56,8 @@ from raftmesh.cli.common import (
 )
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.selection import copy_operation
-from raftmesh.cli.operations.zone_comparison import Comparison, compare, join_errors
-from raftmesh.cli.operations.zone_name import name_zone, preview_naming
+from raftmesh.cli.operations.multizone.zone_comparison import Comparison, compare, join_errors
+from raftmesh.cli.operations.multizone.zone_name import name_zone, preview_naming
 from raftmesh.cli.output import Progress, confirm_write, narration, pluralize, show
 from raftmesh.cli.parameters import (
     DURATION,

@@ -1,0 +1,1 @@
+"""Compare calls with their baseline, between instances, and between the two ends of an edge."""

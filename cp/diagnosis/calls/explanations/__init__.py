@@ -1,0 +1,1 @@
+"""Explain why calls fail or are slow, and suggest a remedy."""

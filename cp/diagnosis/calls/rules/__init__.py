@@ -1,0 +1,1 @@
+"""The rules that decide whether calls are bad. detection.py lists them."""

@@ -1,0 +1,1 @@
+"""`raftmesh zone` and its subcommands."""

@@ -1,0 +1,1 @@
+"""The resources of a proxy to which its host redirects connections and DNS queries."""

@@ -1,0 +1,1 @@
+"""The host names and virtual addresses at which applications call their destinations."""
