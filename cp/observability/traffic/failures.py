@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import StrEnum
+from http import HTTPStatus
 from typing import NamedTuple
 
 
@@ -192,3 +193,11 @@ def describe(failure: Failure) -> str:
 def grpc_name(status: int) -> str:
     """Return the name of a gRPC status, such as "UNAVAILABLE"."""
     return GRPC_STATUSES[status] if 0 <= status < len(GRPC_STATUSES) else "UNKNOWN"
+
+
+def is_throttled(failure: Failure) -> bool:
+    """Return whether a response says that a quota is used up: status 429, or its equivalent in gRPC."""
+    return (
+        failure.status == HTTPStatus.TOO_MANY_REQUESTS
+        or grpc_name(failure.grpc_status) == "RESOURCE_EXHAUSTED"
+    )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from http import HTTPStatus
 
 from msgspec.structs import replace
 
@@ -19,7 +18,7 @@ from cp.diagnosis.calls.explanations.proxyless import proxyless_closed
 from cp.diagnosis.calls.severity import harm_of
 from cp.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
 from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Shares, Values
-from cp.observability.traffic.failures import Failure, Reason, grpc_name
+from cp.observability.traffic.failures import Failure, Reason, grpc_name, is_throttled
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import Resource
 from raftmesh.api.problems import Severity
@@ -75,11 +74,7 @@ def _if_mostly_refused(symptom: Symptom) -> Severity | None:
     now, before = splits_of(flow_of(symptom.evidence, edge), _refused_rate)
     if not now.is_mostly_bad:
         return "unknown" if now.is_total and before.good > before.bad else None
-    failure = symptom.failure
-    if (
-        failure.status == HTTPStatus.TOO_MANY_REQUESTS
-        or grpc_name(failure.grpc_status) == "RESOURCE_EXHAUSTED"
-    ):
+    if is_throttled(symptom.failure):
         # Unlike a 404, this is never what a caller wanted to know. At a gateway, the caller may be a crawler.
         return "info" if now.good and symptom.source.kind == "Gateway" else "error"
     return None if now.good else "warning"

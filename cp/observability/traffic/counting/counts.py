@@ -23,7 +23,7 @@ import msgspec
 from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES
 from cp.observability.traffic.counting.series import Key
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
-from cp.observability.traffic.failures import Reason
+from cp.observability.traffic.failures import Reason, is_throttled
 from cp.observability.traffic.limits import RECENT_S, SLOW_MS, STEP_S, STEPS
 
 LANE = (1 << 64) - 1
@@ -46,7 +46,7 @@ class Series:
         total: As which outcome it counts in the totals of its edge; None if it does not.
         usual: As which outcome it counts in the baseline of its edge; None if it does not.
         signal: The symptom that it counts, if any.
-        notable: The least count that shows a problem, although nothing failed: a retry, a slow or a missing response.
+        notable: The least count that shows a problem, although nothing failed: a retry, a 429, a slow or no response.
     """
 
     __slots__ = ("__weakref__", "failing", "key", "notable", "row", "signal", "total", "usual")
@@ -56,8 +56,9 @@ class Series:
         self.row = row
         outcome = key.outcome
         self.failing = outcome.shares if outcome.shares in (FAILURES, ATTEMPTS) else ""
-        is_unanswered = outcome.failure is not None and outcome.failure.reason == Reason.CANCELLED
-        self.notable = 1 if outcome.retried or is_unanswered or outcome.is_empty else _SLOW
+        failure = outcome.failure
+        is_unserved = failure is not None and (failure.reason == Reason.CANCELLED or is_throttled(failure))
+        self.notable = 1 if outcome.retried or is_unserved or outcome.is_empty else _SLOW
         self.total = None
         self.usual = None
         self.signal = None

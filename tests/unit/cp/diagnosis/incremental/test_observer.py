@@ -30,6 +30,7 @@ FAULTS: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
     "few errors": (10, {"status": 500}, {"status": 500}),
     "many errors": (120, {"status": 500}, {"status": 500}),
     "not found": (200, {"status": 404}, {"status": 404}),
+    "throttled": (160, {"status": 429}, {"status": 429}),
     "slow": (200, {"ms": 2_000}, {"ms": 2_000}),
 }
 
@@ -118,6 +119,13 @@ async def test_in_a_total_outage_only_a_destination_that_changes_is_examined() -
     world.faults["s3"] = "many errors"
     await world.report()
     assert world.examined == ["s3"]
+
+
+async def test_throttling_is_listed_although_the_baseline_has_it() -> None:
+    world = World()
+    world.faults["s0"] = "throttled"
+    await world.report(6)
+    assert [(problem.code, problem.service) for problem in world.kept()] == [("client-errors", "s0")]
 
 
 async def test_a_slow_drift_is_noticed() -> None:
