@@ -89,3 +89,5 @@ ENDED_CALLS_MAX = 100
 DRAINS_LISTED_S = 600.0
 # The two ends of a drained stream report it at most this far apart.
 DRAIN_SKEW_S = LARGE_ZONE_INTERVAL_S
+# A request that takes longer may be a long poll or a stream, and so be slow by design.
+LONG_POLL_MS = 5_000

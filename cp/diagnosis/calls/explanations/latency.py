@@ -28,7 +28,7 @@ from cp.observability.traffic.comparison import (
 from cp.observability.traffic.edges import Edge, Values
 from cp.observability.traffic.failures import Failure, Reason
 from cp.observability.traffic.history.episodes import SLOW
-from cp.observability.traffic.limits import SLOW_MS
+from cp.observability.traffic.limits import LONG_POLL_MS, SLOW_MS
 from mesh.formats.durations import format_latency, parse_s
 from mesh.resource import Resource
 
@@ -95,13 +95,20 @@ def overdue(symptom: Symptom, code: str, message: str) -> ProbableCause:
 
 
 def _exceeded_ms(now: Sample, before: Sample) -> float:
-    """Return a latency that far more calls exceed than before, or 0. Calls that only come on top do not count."""
+    """Return a latency that far more calls exceed than before, or 0. Long polls that come on top do not count."""
     found = compare_latencies(now.buckets, _of_successes(before), _SLOWDOWNS)
     if found.is_worse:
         limit_ms = float(found.subject)
-        if has_displaced(_split(now, limit_ms), _split(before, limit_ms)):
+        if has_displaced(_split(now, limit_ms), _split(before, limit_ms)) or _is_mostly_slow(now, limit_ms):
             return limit_ms
     return _VERY_SLOW_MS if _is_always_slower(now, before) else 0.0
+
+
+def _is_mostly_slow(sample: Sample, limit_ms: float) -> bool:
+    """Return whether most calls exceed a limit, apart from long polls. That is the sign of an overload."""
+    split = _split(sample, limit_ms)
+    long_polls = slower_than(sample.buckets, max(limit_ms, LONG_POLL_MS)).events
+    return split._replace(bad=split.bad - long_polls).is_mostly_bad
 
 
 def _is_always_slower(observed: Sample, reference: Sample) -> bool:

@@ -14,6 +14,8 @@ from cp.observability.traffic.history.episodes import SLOW, Signal
 # Beyond both limits, the counts are halved. So gradual changes are learned, and rare calls are not forgotten.
 _DURATION_S_MAX, _CALLS_MIN = 3_600.0, 200
 _OUTCOMES_MAX = 32
+# A rate is sustained if this many periods in a row have reached it, each with enough successes to rule out chance.
+_PERIODS, _PERIOD_S, _PERIOD_SUCCESSES_MIN = 3, 30.0, 10
 # A request is slow if it takes this many times as long as the usual median, and at least this much longer.
 _SLOW_FACTOR, _SLOW_ADDED_MS = 2.0, 140.0
 ROUTED = Outcome(counts=False, status="routed")
@@ -27,9 +29,19 @@ class Baseline:
     Attributes:
         duration_s: The time that these reports cover, including the pauses between calls.
         slow_count: The lowest count that contains a slow request.
+        recent_rates: The successes per second in the last few periods, oldest first.
     """
 
-    __slots__ = ("_calibrated_s", "_slow_bucket", "counts", "duration_s", "slow_count")
+    __slots__ = (
+        "_calibrated_s",
+        "_period_s",
+        "_period_successes",
+        "_slow_bucket",
+        "counts",
+        "duration_s",
+        "recent_rates",
+        "slow_count",
+    )
 
     def __init__(self) -> None:
         self.counts: dict[Outcome, int] = {}
@@ -37,6 +49,9 @@ class Baseline:
         self.slow_count = lowest_count_in(_NEVER)
         self._slow_bucket = _NEVER
         self._calibrated_s = 0.0
+        self.recent_rates: tuple[float, ...] = (0.0,) * _PERIODS
+        self._period_s = 0.0
+        self._period_successes = 0
 
     def add(self, counts: Iterable[tuple[Outcome, int]], duration_s: float) -> None:
         """Learn the calls of a period."""
@@ -45,10 +60,27 @@ class Baseline:
             if len(known) >= _OUTCOMES_MAX and outcome not in known:
                 outcome = outcome.without_facts()
             known[outcome] = known.get(outcome, 0) + count
+            if outcome.counts and outcome.failure is None:
+                self._period_successes += count & LANE
         self.duration_s += duration_s
+        self._period_s += duration_s
+        if self._period_s >= _PERIOD_S:
+            self._end_period()
         # The median hardly moves until the baseline has grown by half.
         if self.duration_s > 1.5 * self._calibrated_s:
             self._calibrate()
+
+    def effective_duration_s(self) -> float:
+        """Return the time that its calls would take at the recently sustained rate, but at most `duration_s`.
+
+        After a quiet night, the mean rate is so low that an outage would still leave more successes than usual.
+        """
+        rate = min(self.recent_rates, default=0.0)
+        counts = self.counts.copy().items()  # another thread may be adding to them
+        successes = sum(
+            count & LANE for outcome, count in counts if outcome.counts and outcome.failure is None
+        )
+        return min(self.duration_s, successes / rate) if rate else self.duration_s
 
     def calls(self) -> int:
         """Return the number of calls."""
@@ -65,6 +97,13 @@ class Baseline:
     def slow_in(self, count: int) -> int:
         """Return how many requests of a count are slow, compared with this baseline."""
         return sum(unpack_latencies(count)[1][self._slow_bucket :])
+
+    def _end_period(self) -> None:
+        has_enough = self._period_successes >= _PERIOD_SUCCESSES_MIN
+        rate = self._period_successes / self._period_s if has_enough else 0.0
+        self.recent_rates = (*self.recent_rates[1:], rate)
+        self._period_s = 0.0
+        self._period_successes = 0
 
     def _calibrate(self) -> None:
         if self.duration_s > _DURATION_S_MAX and self.calls() > _CALLS_MIN:

@@ -34,7 +34,6 @@ _MILD_S, _SEVERE_S, _OUTAGE_SHARE = 600.0, 86_400.0, 0.5
 _NEW_SHARE = 0.1
 _ENTRIES_MAX = 16
 _LAST_CALLS = 20
-_LONG_POLL_MS = 5_000
 
 
 class EdgeHistory:
@@ -167,7 +166,7 @@ class EdgeHistory:
             return slow
         # Beside fast requests, some may take so long that a young baseline cannot have any like them yet.
         age_ms = 1000 * (self.last_call - self.origin)
-        bucket = bisect_left(LATENCY_BOUNDS_MS, max(age_ms / 4, _LONG_POLL_MS)) + 1
+        bucket = bisect_left(LATENCY_BOUNDS_MS, max(age_ms / 4, limits.LONG_POLL_MS)) + 1
         return max(slow - sum(unpack_latencies(count)[1][bucket:]), 0)
 
     def _patience_s(self, least_s: float) -> float:

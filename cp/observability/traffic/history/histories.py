@@ -44,6 +44,7 @@ class SavedHistory(msgspec.Struct):
     episodes: list[Episode]
     last_reports: list[tuple[int, float, list[tuple[Key, int]]]]
     last_failures: list[tuple[Failure, float]]
+    recent_rates: tuple[float, ...]
 
 
 class Histories:
@@ -134,7 +135,7 @@ class Histories:
             for entry in history.last_failures.copy().items()
             if entry[1] > now - limits.UNRESOLVED_S_MAX
         ]
-        if duration_s := history.baseline.duration_s:
+        if duration_s := history.baseline.effective_duration_s():
             response.baseline = rates_of(history.baseline.counts.copy(), duration_s)
             response.baseline.first_seen = history.origin
             response.baseline.last_seen = history.last_normal
@@ -176,6 +177,7 @@ class Histories:
                 history.recent_episodes(history.last_call),
                 reports,
                 list(history.last_failures.copy().items()),
+                history.baseline.recent_rates,
             )
 
     def restore(self, row: int, saved: SavedHistory) -> None:
@@ -188,6 +190,7 @@ class Histories:
         history.last_normal = saved.last_normal
         history.gap_s = saved.gap_s
         history.baseline.add(saved.baseline, saved.duration_s)
+        history.baseline.recent_rates = saved.recent_rates
         history.episodes = {episode.signal: episode for episode in saved.episodes if not episode.ended}
         history.ended = {episode.signal: episode for episode in saved.episodes if episode.ended}
         history.last_failures = dict(saved.last_failures)
