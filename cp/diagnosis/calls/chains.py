@@ -18,6 +18,8 @@ from cp.observability.traffic.failures import Reason
 
 # A service's failures are put down to those of its own calls, if these are at least this share of them.
 EXPLAINED_SHARE = 0.5
+# A service is rarely listed as slow unless this share of its calls is slow.
+_SLOW_SHARE_MIN = 0.1
 # What an application does when a call of its own fails or takes long. Its own proxy counts the first three as failures.
 _OF_INBOUNDS = ("application-errors", "grpc-errors", "application-resets")
 PASSED_ON = (*_OF_INBOUNDS, "slow-application", "no-response", "calls-failing", "client-errors")
@@ -44,12 +46,12 @@ def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> lis
         callers = sorted({(problem.mesh, name) for each in services for name in each.callers})
         verdicts = {passes_on[each] for each in callers if each in passes_on}
         is_excused = problem.code in _OF_INBOUNDS and verdicts == {True}
+        affected = 0.0 if is_excused else _affected_rate(effect)
         candidates = [
             (rates.failed, cause)
             for caller in callers
             for cause, rates in by_caller.get(caller, ())
-            if cause is not effect
-            and _explains(cause, rates, problem.code, 0.0 if is_excused else effect.failed)
+            if cause is not effect and _explains(cause, rates, problem.code, affected)
         ]
         if candidates:
             causes[id(effect)] = max(candidates, key=lambda each: each[0])[1]
@@ -89,6 +91,13 @@ def _received(evidence: Evidence) -> dict[_Caller, tuple[float, float]]:
     return evidence.once("received", add_up)
 
 
+def _affected_rate(effect: ProbableCause) -> float:
+    """Return the calls per second that fail, or a low estimate of those that are slow."""
+    if effect.problem.code != "slow-application":
+        return effect.failed
+    return effect.failed or _SLOW_SHARE_MIN * sum(rates.total for rates in effect.calls.values())
+
+
 def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> bool:
     """Return whether a problem with a service's upstream calls accounts for the service's own problem.
 
@@ -96,11 +105,13 @@ def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> b
         cause: The problem with the upstream calls.
         rates: The rates of those upstream calls.
         code: The diagnostic code of the service's own problem.
-        failed: The failing requests to the service that need explaining, per second.
+        failed: The failing or slow requests to the service that need explaining, per second.
     """
     if not rates.total:
         return not cause.is_counted  # its calls have no listener
-    if code == "slow-application" and cause.problem.code in _DELAYS and cause.problem.severity != "info":
+    if code == "slow-application" and cause.problem.severity == "info":
+        return False  # a note must not take the place of a warning
+    if code == "slow-application" and cause.problem.code in _DELAYS:
         return True
     return bool(rates.failed) and rates.failed >= failed * EXPLAINED_SHARE
 
