@@ -12,12 +12,12 @@ import click
 import msgspec
 
 from mesh.registry import CREDENTIAL_KINDS
-from raftmesh.api.history import GUARD_ACTOR, OTHER_CLUSTERS, PLAN_ROLLBACK, CommitSummary
+from raftmesh.api.history import GUARD_ACTOR, OTHER_CLUSTERS, PLAN_ROLLBACK, REVERTED_STATES, CommitSummary
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, complete_references, mesh_option, named_resource, stored_name
-from raftmesh.cli.output import narration, print_coloured, show
+from raftmesh.cli.output import narration, print_coloured, printable, show
 from raftmesh.cli.parameters import (
     MOMENT,
     exclusive,
@@ -159,9 +159,13 @@ def _expect_no_later_canary(client: Client, index: int, mesh: str, actor: str) -
     """Raise CommandError if a canary to a version is a later change than this index. The history does not list it."""
     for guard in client.guards(mesh=mesh):
         canary = guard.canary
-        if canary is None or not canary.share or guard.resources:
+        if canary is None or guard.resources or guard.index < index or actor not in ("", guard.author):
             continue
-        if guard.index > index and actor in ("", guard.author):
+        if guard.state in REVERTED_STATES:
+            print(
+                printable(f"skipping, since it has gone back: the canary of {canary.service} to {canary.to}")
+            )
+        else:
             remedy = "abort it" if guard.state == "watching" else "start a canary to the former version"
             raise CommandError(
                 f"the latest change is the canary of {canary.service} to {canary.to}; to go back, {remedy}. "
