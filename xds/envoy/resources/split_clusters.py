@@ -40,6 +40,10 @@ def complete_cluster(draft: Draft, backend: Backend) -> None:
     """Edit a cluster after its policies."""
     if backend.needs_weights and draft.get("lb_policy") == "RANDOM":
         draft["lb_policy"] = "ROUND_ROBIN"  # the random load balancer ignores weights
+    if backend.needs_weights and draft.get("lb_policy") == "LEAST_REQUEST":
+        # By default, each weight is divided by the active requests, which favours the version with the small share.
+        no_bias = {"default_value": 0, "runtime_key": "least_request_bias"}
+        draft.setdefault("least_request_lb_config", {}).setdefault("active_request_bias", no_bias)
     if backend.reconnect_s:
         options = cluster.http_options(draft).setdefault("common_http_protocol_options", {})
         options["max_connection_duration"] = seconds(backend.reconnect_s)

@@ -225,6 +225,9 @@ def test_a_canary_changes_nothing_that_a_policy_has_configured(kind: str, by_tag
     sample = sample_of(kind)
     if kind in ROUTE_KINDS:
         sample["spec"]["to"][0]["rules"][0]["default"] = to(by_tags, backend=1)
+    if kind == "MeshLoadBalancingStrategy":
+        # A canary sets the bias if the policy does not, which has its own test.
+        sample["spec"]["to"][0]["default"]["loadBalancer"]["leastRequest"] = {"activeRequestBias": 1}
     view = applied(plain, sample)
     before = configs(view)
     assert before != configs(plain) or kind == "MeshGlobalRateLimit", "the sample has no effect"
@@ -279,6 +282,16 @@ def test_a_service_tag_need_not_be_a_valid_name(service: str) -> None:
     versions = Versions(view, "default", service, "version=v2", control_plane)
     (step,) = plan_canary(view, versions, [10], control_plane).steps
     assert shares(written(view, step))[0] == {"1": 90, "2": 10}
+
+
+@pytest.mark.parametrize(("settings", "bias"), [({}, 0), ({"activeRequestBias": 2}, 2)])
+def test_active_requests_only_move_the_share_if_a_policy_asks_for_it(settings: Json, bias: int) -> None:
+    default = {"loadBalancer": {"type": "LeastRequest", "leastRequest": settings}}
+    view = world(
+        True, policy("MeshLoadBalancingStrategy", "least", to=[{"targetRef": BACKEND, "default": default}])
+    )
+    cluster = config_of_proxy(written(view, planned(view).steps[0]), "web")["Cluster"]["backend"]
+    assert cluster["leastRequestLbConfig"]["activeRequestBias"].get("defaultValue", 0) == bias
 
 
 def test_a_canary_does_not_mix_versions_that_routes_keep_apart() -> None:
