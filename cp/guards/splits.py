@@ -15,12 +15,11 @@ from cp.write.plan import Plan
 from cp.write.planner import check_put
 from mesh.admission.labels import ControlPlane
 from mesh.kinds.base import required
-from mesh.kinds.security.secrets import ConfigSpec
 from mesh.records import GLOBAL_VERSION_SPLIT, GUARD, VERSION_SPLIT
 from mesh.records.guards import Content
-from mesh.records.record import RECORD_KIND
+from mesh.records.record import RECORD_KIND, resource_of
 from mesh.records.version_splits import VersionSplit, split_suffix
-from mesh.resource import CANARY, Resource, ResourceKey
+from mesh.resource import CANARY, ResourceKey
 from mesh.transactions import require_unchanged
 from mesh.view import View
 from raftstore.types import Delete, Key
@@ -40,7 +39,7 @@ def split_content(split: VersionSplit, control_plane: ControlPlane) -> Content:
 
 def put_split(made: Plan, content: Content, allowed: Allowed) -> None:
     """Add a `split_content` to a transaction. Raises Problem if the user may not route the service's traffic."""
-    resource = Resource(*content.key, spec=ConfigSpec(config=required(content.document)["config"]))
+    resource = resource_of(required(content.document))
     split = required(VERSION_SPLIT.value_of(resource))
     _authorize(made, split.mesh, split.service, allowed)
     made.put(resource)

@@ -348,7 +348,7 @@ def _test_lockout(before: Sample, after: Counted, alpha: float) -> _Test:
         # Only more calls can tell whether the refusals have replaced successes, or were added to them.
         rise = rise._replace(result=comparison.Result.INCONCLUSIVE)
     detail = (
-        f"{now.per_second:.1f} per second were turned away, against {usual.per_second:.1f}{_format_reason(after)}, "
+        f"{now.per_second:.1f} per second were rejected, against {usual.per_second:.1f}{_format_reason(after)}, "
         f"and {loss.observed:.1f} succeeded, against {loss.reference:.1f}"
     )
     return rise, Assessment("errors", detail)

@@ -5,6 +5,7 @@ The planner runs the analyzers that `lint` can also run. cp/diagnosis/consequenc
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
@@ -33,6 +34,7 @@ def analysis_context(
         view,
         control_plane_of(config, view),
         log_dirs=config.defaults.access_log_dirs,
+        now_s=time.time(),
         uses_roles=config.access.type != "static",
         write=write,
         counts_proxies=counts_proxies,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar
@@ -50,7 +49,7 @@ class AnalysisContext:
         uses_roles: Whether the setting `access.type` gives AccessRoles an effect.
         write: The transaction, or None if stored resources are analyzed.
         counts_proxies: Whether to count the proxies that a policy affects. Otherwise, matching stops early.
-        now_s: The time of the analysis, in Unix seconds. Only notices may use it, because other results are cached.
+        now_s: The time in Unix seconds, which a write must give. Only notices may use it: other results are cached.
     """
 
     view: Reader
@@ -59,7 +58,7 @@ class AnalysisContext:
     uses_roles: bool = True
     write: Write | None = None
     counts_proxies: bool = False
-    now_s: float = field(default_factory=time.time)
+    now_s: float | None = None
     _results: dict[Hashable, Any] = field(default_factory=dict, init=False, repr=False)
 
     @property

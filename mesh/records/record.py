@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from itertools import takewhile
 from typing import Generic, Protocol, TypeVar, cast
@@ -126,3 +126,8 @@ class Record(Generic[T]):
 
     def _encode(self, value: T) -> str:
         return value if isinstance(value, str) else msgspec.json.encode(value).decode()
+
+
+def resource_of(document: Mapping[str, str]) -> Resource:
+    """Return the resource that stores the result of `Record.document`."""
+    return Resource(RECORD_KIND, "", document["name"], spec=ConfigSpec(config=document["config"]))

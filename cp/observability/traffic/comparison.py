@@ -123,7 +123,7 @@ class Difference(NamedTuple):
         return self.result is Result.NO_WORSE
 
     @property
-    def is_suspicious(self) -> bool:
+    def may_be_worse(self) -> bool:
         """Whether it seems worse, but more calls are needed to tell."""
         return self.result is Result.INCONCLUSIVE and self.p_value < ALPHA_SUSPICIOUS
 

@@ -83,7 +83,7 @@ def _outcome(guard: Guard) -> str:
         result = f"the canary left {canary.share}% of the traffic of {canary.service} with {canary.to}"
         if "=" in canary.to and canary.share in (0, 100) and guard.state in ("kept", "undone", "aborted"):
             losers = "the other instances" if canary.share else "its instances"
-            result += f"; {losers} went on standby, and can be stopped"
+            result += f"; {losers} went to standby, and can be stopped"
     return f"{guard.state}: {guard.message}\n{result}"
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
@@ -46,6 +47,6 @@ def planner_warnings(
     before = view or View.empty()
     after, _ = before.with_changes(before.index, [(resource.key, resource)])
     context = AnalysisContext(
-        after, control_plane, write=Write(before, {resource.key: required(admitted.sent)})
+        after, control_plane, write=Write(before, {resource.key: required(admitted.sent)}), now_s=time.time()
     )
     return tuple(write_warnings([resource.key], context, Needs.DOCUMENT, Needs.RELATED).get(resource.key, ()))
