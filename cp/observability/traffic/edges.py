@@ -118,6 +118,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         baseline: The usual calls, without shares by version, instance or caller; None if they are unknown.
         episodes: The open and the recent episodes. Like `baseline`, only in a Summary `with_history`.
         empty_rate: Connections that carried nothing. Of an HTTP edge, they are not part of `rate`.
+        backlog_since: Since when the open TCP connections of a caller have piled up; 0 if they do not.
     """
 
     first_seen: float
@@ -151,6 +152,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     baseline: Values | None = None
     episodes: list[Episode] = []
     empty_rate: float = 0.0
+    backlog_since: float = 0.0
 
     def add(self, other: Values) -> None:
         """Add what another worker knows, or another edge. The baseline stays that of `self`."""
@@ -169,6 +171,8 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
             self.last_drained = max(self.last_drained, other.last_drained)
         if other.errors_since:
             self.errors_since = min(self.errors_since or other.errors_since, other.errors_since)
+        if other.backlog_since:
+            self.backlog_since = min(self.backlog_since or other.backlog_since, other.backlog_since)
         if other.errors_by:
             self.errors_by = min(self.errors_by or other.errors_by, other.errors_by)
         for name, rate in other.statuses.items():

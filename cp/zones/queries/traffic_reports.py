@@ -52,6 +52,7 @@ _TIMES = (
     "errors_resumed",
     "last_error",
     "last_drained",
+    "backlog_since",
 )
 _SHARES = ("failures", "retried", "attempts", "suspects")
 _EPISODE_TIMES = ("since", "by", "worse_since", "worse_by", "last_affected", "ended")

@@ -13,7 +13,12 @@ from cp.diagnosis.calls.explanations.latency import slow_calls
 from cp.diagnosis.calls.rules.empty_connections import empty_connections
 from cp.diagnosis.calls.rules.failed_calls import failed_calls
 from cp.diagnosis.calls.rules.handshakes import failed_handshakes
-from cp.diagnosis.calls.rules.regressions import redirected_calls, refused_calls, unanswered_calls
+from cp.diagnosis.calls.rules.regressions import (
+    piled_up_connections,
+    redirected_calls,
+    refused_calls,
+    unanswered_calls,
+)
 
 RULES = (
     failed_calls,
@@ -21,6 +26,7 @@ RULES = (
     refused_calls,
     redirected_calls,
     unanswered_calls,
+    piled_up_connections,
     failed_handshakes,
     empty_connections,
 )

@@ -68,6 +68,23 @@ def unanswered_calls(evidence: Evidence) -> Iterator[ProbableCause]:
             yield _completed(_unanswered(symptom), symptom, Values.unanswered_rate, severity)
 
 
+def piled_up_connections(evidence: Evidence) -> Iterator[ProbableCause]:
+    """Yield a cause for each TCP edge whose callers keep opening connections, none of which ends."""
+    for edge, values in evidence.traffic.calls():
+        if values.rate or not 0 < values.backlog_since <= evidence.traffic.now:
+            continue
+        symptom = Symptom(evidence, *edge, values, Failure(Reason.CANCELLED))
+        detail = f"{edge[0].name} has {values.active:.0f} open connections and opens more, but none ends"
+        problem = symptom.problem("no-response", "may be frozen", detail)
+        # A caller that leaks connections looks the same.
+        cause = ProbableCause(replace(problem, severity="warning"))
+        cause.is_counted = False
+        cause.since = cause.by = values.backlog_since
+        age_s = max(evidence.traffic.now - values.backlog_since, evidence.window_s)
+        cause.calls[call_of(edge)] = Rates(values.active / age_s)
+        yield cause
+
+
 def _if_mostly_refused(symptom: Symptom) -> Severity | None:
     """Judge refusals that have displaced no known successes, such as those of a service that has never worked."""
     edge = symptom.source, symptom.target

@@ -11,6 +11,7 @@ from functools import cache, partial
 from itertools import chain, islice
 
 from cp.observability.traffic import limits
+from cp.observability.traffic.counting.backlogs import follow_backlogs
 from cp.observability.traffic.counting.counts import COUNT_MAX, Sample, Series, Sums, pack_histogram
 from cp.observability.traffic.counting.outcomes import FAILURES, Outcome
 from cp.observability.traffic.counting.reporter import Reporter
@@ -295,6 +296,10 @@ class Collector:
         for shifted in find_shifts(reporter.levels, sums):
             self.table.shifted_at[shifted.key.target.name] = now
         self.table.add(reporter.source, reporter.sample, [each for each, _ in reporter.active])
+        reporter.backlogs = follow_backlogs(reporter.backlogs, reporter.active, reporter.sample)
+        for row, backlog in reporter.backlogs.items():
+            if backlog.is_piling_up:
+                self.table.note_backlog(row, backlog.since, now, reporter.due)
         view = self._view()
         proxy = DATAPLANE.get(view, *reporter.key[1:]) if reporter.source is not None else None
         if proxy is not None and is_on_demand(view, proxy):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from cp.observability.traffic import limits
+from cp.observability.traffic.counting.backlogs import Backlog
 from cp.observability.traffic.counting.counts import Sample, Series, Sums
 from cp.observability.traffic.edges import (
     ProxyKey,
@@ -19,6 +20,7 @@ class Reporter:
     Attributes:
         source: None for a zone proxy.
         active: The open requests or connections of each series.
+        backlogs: By row, how its open TCP connections have grown.
         levels: The counts with which `find_shifts` compares its next report.
         spans: The times that its reports cover.
         series: By the name of a statistic; valid for one `version` of its resource, until `forget_at`.
@@ -29,6 +31,7 @@ class Reporter:
         self.source: Source | None = None
         self.sample: Sample | None = None
         self.active: list[tuple[Series, int]] = []
+        self.backlogs: dict[int, Backlog] = {}
         self.spans: list[Span] = []
         self.series: dict[bytes, tuple[Series, ...]] = {}
         self.levels: Sums = {}

@@ -61,6 +61,7 @@ class Table:
         self._errors_resumed = array("d")  # the first report after a pause within that run
         self._last_notable = array("d")  # see Series.notable
         self._last_drained = array("d")
+        self._backlogs: dict[int, Span] = {}
         self._totals: Totals = {}
         self._counts = Counts(lambda sums: _add_totals(self._totals, sums))
         self._series: dict[Source, WeakValueDictionary[Key, Series]] = {}  # they live as long as their counts
@@ -136,6 +137,12 @@ class Table:
                 self._last_notable[row] = end
         self._counts.add(sample)
         self.histories.add(sample)
+
+    def note_backlog(self, row: int, since: float, now: float, due: float) -> None:
+        """Note that a proxy's connections pile up. That holds until its next report is `due`."""
+        earlier, until = self._backlogs.get(row, (0.0, 0.0))
+        self._backlogs[row] = (min(earlier, since) if until >= now else since), due
+        self._last_notable[row] = now
 
     def degraded(self, since: float) -> Iterator[Edge]:
         """Yield the edges with a failure, a retry or a slow response in a report since a time, or a recent drain."""
@@ -237,6 +244,7 @@ class Table:
         table._errors_since, table._errors_by = self._errors_since[:], self._errors_by[:]
         table._errors_resumed = self._errors_resumed[:]
         table._last_drained = self._last_drained[:]
+        table._backlogs = self._backlogs.copy()
         return table
 
     def respond(
@@ -270,6 +278,8 @@ class Table:
             for row, values in by_row.items():
                 values.last_error = self._last_error[row]
                 values.last_drained = self._last_drained[row]
+                if (backlog := self._backlogs.get(row)) and backlog[0] < end <= backlog[1]:
+                    values.backlog_since = backlog[0]
                 if values.error_rate and self._errors_since[row] <= end:
                     values.errors_since, values.errors_by = self._errors_since[row], self._errors_by[row]
                     values.errors_resumed = self._errors_resumed[row]
@@ -358,6 +368,7 @@ class Table:
             self._last_drained,
         )
         self._totals.pop(row, None)
+        self._backlogs.pop(row, None)
         self.histories.remove(row)
         for column in times:
             column[row : row + 1] = array("d", [0.0])

@@ -1,0 +1,56 @@
+"""Notices TCP connections that pile up at one caller. Pure; times are Unix seconds.
+
+The kernel of a frozen server still accepts connections. When their clients give up, they stay half open, and so are
+never counted. Only the number of open connections shows them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from cp.observability.traffic.counting.counts import Sample, Series
+from cp.observability.traffic.edges import INBOUND
+
+# A pool fills up within a few reports, or by a few connections.
+_RISES_MIN, _ADDED_MIN = 4, 20
+_PAUSE_S_MAX = 20.0
+
+
+class Backlog(NamedTuple):
+    """The open connections of an edge. Since `since` none has ended, and `rises` reports have had `added` more."""
+
+    level: int
+    since: float
+    risen_at: float
+    rises: int = 0
+    added: int = 0
+
+    @property
+    def is_piling_up(self) -> bool:
+        """Whether it has grown for longer, and by more, than a pool usually does."""
+        return self.rises >= _RISES_MIN and self.added >= _ADDED_MIN
+
+
+def follow_backlogs(
+    before: Mapping[int, Backlog], active: Iterable[tuple[Series, int]], report: Sample
+) -> dict[int, Backlog]:
+    """Return the backlogs of a proxy by row, after a report with the open connections `active`."""
+    levels: dict[int, int] = {}
+    for series, level in active:
+        if series.key.target.protocol == "tcp" and series.key.target.kind != INBOUND:
+            levels[series.row] = levels.get(series.row, 0) + level
+    ended = {series.row for series in report.series} if levels else ()
+    return {
+        row: _follow(None if row in ended else before.get(row), level, report)
+        for row, level in levels.items()
+    }
+
+
+def _follow(last: Backlog | None, level: int, report: Sample) -> Backlog:
+    if last is not None and level > last.level:
+        since = last.since if last.rises else report.start
+        return Backlog(level, since, report.end, last.rises + 1, last.added + level - last.level)
+    if last is not None and level == last.level and report.end - last.risen_at < _PAUSE_S_MAX:
+        return last
+    return Backlog(level, report.end, report.end)
