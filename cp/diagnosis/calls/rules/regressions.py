@@ -17,6 +17,7 @@ from cp.diagnosis.calls.explanations.latency import overdue
 from cp.diagnosis.calls.explanations.proxyless import proxyless_closed
 from cp.diagnosis.calls.severity import harm_of
 from cp.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
+from cp.observability.traffic.comparison import Proportion
 from cp.observability.traffic.edges import PASSTHROUGH, UNROUTED, Shares, Values
 from cp.observability.traffic.failures import Failure, Reason, grpc_name, is_throttled
 from mesh.registry import ROUTE_KINDS
@@ -99,7 +100,7 @@ def _if_mostly_refused(symptom: Symptom) -> Severity | None:
 
 def _refused(symptom: Symptom) -> ProbableCause:
     failure = symptom.failure
-    share = _refused_rate(symptom.values) / symptom.values.rate
+    share = Proportion(_refused_rate(symptom.values), symptom.values.rate).share
     status = f"gRPC status {grpc_name(failure.grpc_status)}" if failure.grpc_status else failure.status
     problem = symptom.problem("client-errors", f"responds to {share:.0%} of the calls with {status}", "")
     if symptom.is_remote and symptom.evidence.zone and failure.status in _OF_POLICIES:
