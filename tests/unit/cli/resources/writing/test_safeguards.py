@@ -40,7 +40,7 @@ UNGUARDED_COMMANDS = {
     HELD: "confirm",
 }
 UNGUARDED_MODULES = {
-    TWO_CLUSTERS: "migration/.*|operations/zone(_join)?.py",
+    TWO_CLUSTERS: "migration/.*|operations/multizone/zone(_join)?.py",
     NO_CALLS: "identity/(init|commands).py",
     "without --guard, one deletion is the same request as kumactl's": "resources/delete.py",
     A_GUARD: "resources/writing/safeguards.py",
