@@ -25,6 +25,7 @@ from cp.guards import limits
 from cp.guards.changes import guard_of, later_change, plan_contents, record, rights_of, undo_of
 from cp.guards.measurement import Period, drained_since, exact_window_s, query_of
 from cp.guards.scope import overlaps
+from cp.guards.splits import is_split
 from cp.guards.verdict import ANY_CALLER, Verdict
 from cp.http_errors import Problem
 from cp.observability.drains.counts import last_drained
@@ -97,6 +98,8 @@ class Guards:
         watched = GUARD_PLAN.get(view, guard_id)
         if watched is None or guard.index < first_index(view):
             why = "its plan cannot be read" if watched is None else "the cluster was restored from a backup"
+            if watched is not None and _retreats_after_restore(guard):
+                return self._give_up(view, guard_id, guard, watched, why)
             return self._end(view, guard_id, guard, "inconclusive", f"{why}, so nothing more is written")
         if change := later_change(guard, view, self._live.history):
             return self._end(view, guard_id, guard, "superseded", f"{change}, so nothing more is written")
@@ -288,6 +291,13 @@ class Guards:
             actor,
             is_progress=True,
         )
+
+
+def _retreats_after_restore(guard: Guard) -> bool:
+    """Return whether a guard is a canary that can go back, whatever has happened since the backup."""
+    # The stable version may be gone by now. A split then falls back on the standby, but a restored route would not.
+    has_only_split = all(is_split(guarded.key) for guarded in guard.resources)
+    return guard.canary is not None and guard.canary.share < 100 and has_only_split
 
 
 def _followed_keys(guard: Guard) -> list[ResourceKey]:

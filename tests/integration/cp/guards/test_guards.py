@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from chaos.builders import dataplane, policy
-from cp.guards import limits
+from cp.guards import controller, limits
 from cp.guards.changes import guard_of, later_change
 from cp.pki.encryption.envelope import is_sensitive
 from cp.runtime.view.history import History
@@ -250,6 +250,15 @@ async def canary_after_a_change(api: Api) -> str:
     canary = await api.call("POST", "/canaries", {"service": "backend", "to": "version=v2"})
     await until_there(api, "Config", VERSION_SPLIT.key(split_suffix("default", "backend")).name, "")
     return str(canary.json["guard"]["id"])
+
+
+async def test_a_canary_from_before_a_restore_goes_back(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CHECK_S", 0.1)
+    guard_id = await canary_after_a_change(api)
+    monkeypatch.setattr(controller, "first_index", lambda view: view.index)
+    assert (await ended(api, guard_id))["state"] == "undone"
+    (split,) = VERSION_SPLIT.values(api.worker.live.view)
+    assert split.standby == (("version", "v2"),)
 
 
 async def test_a_canary_ends_with_its_mesh(api: Api) -> None:
