@@ -16,7 +16,9 @@ from mesh.analysis.diagnostic import Diagnostic, about
 from mesh.analysis.registry import Category, Needs, analyzer, verbatim
 from mesh.kinds.base import required
 from mesh.kinds.policy_checks import ineffective_lists
+from mesh.kinds.services.service_key import ServiceKey
 from mesh.kinds.without_effect import EXCEPTIONS, FIELDS
+from mesh.proxies.identity import services_of
 from mesh.reader import Reader
 from mesh.registry import KINDS, POLICY_KINDS
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, Resource
@@ -173,3 +175,23 @@ def _dataplane_selectors(resource: Resource) -> Iterator[tuple[str, Mapping[str,
         selected = getattr(selector, name, None)
         if selected is not None:
             yield f"spec.selector.{path}.matchLabels", selected.match_labels
+
+
+@analyzer("unused-profile", inputs=["MeshServiceProfile"], needs=Needs.VIEW, category=Category.NOTICE)
+def check_profile_name(profile: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a written MeshServiceProfile whose service does not exist."""
+    name = profile.display_name if context.is_global else ServiceKey.from_resource(profile).qualified_name
+    if name not in context.shared(_service_names, profile.mesh):
+        yield about(profile, "unused-profile", f"has no effect until there is a service named {name!r}")
+
+
+def _service_names(context: AnalysisContext, mesh: str) -> set[str]:
+    view = context.view
+    tags = {tag for dataplane in view.list("Dataplane", mesh) for tag in services_of(dataplane)}
+    for ingress in view.list("ZoneIngress"):
+        offered = [service for service in ingress.spec.available_services if service.mesh == mesh]
+        tags.update((service.tags or {}).get(SERVICE_TAG, "") for service in offered)
+    services = [ServiceKey.from_tag(mesh, tag) for tag in tags]
+    for kind in ("MeshService", "MeshExternalService", "MeshMultiZoneService"):
+        services += map(ServiceKey.from_resource, view.list(kind, mesh))
+    return {service.qualified_name for service in services}

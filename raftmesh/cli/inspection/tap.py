@@ -113,7 +113,7 @@ def line_of(request: TappedRequest) -> str:
     if request.grpc_status is not None:
         outcome += f" grpc={request.grpc_status}"
     cells = (
-        request.time[11:23],
+        request.time[11:23].removesuffix("Z").ljust(12),  # the API omits trailing zeros
         request.proxy,
         "in " if request.direction == "inbound" else "out",
         f"{request.caller or '?'} -> {request.destination or '?'}",

@@ -394,6 +394,11 @@ EXAMPLES = {
         "has a certificate that expired",
         trust("old", root(age_s=3 * 86_400).certificate),
     ),
+    "check_profile_name": Example(
+        "unused-profile",
+        "until there is a service named 'bakend",
+        {"type": "MeshServiceProfile", "mesh": "default", "name": "bakend", "spec": {"errorPercentage": 2}},
+    ),
     "check_expirations": Example(
         "authority-expiring", "has a CA that expires", stored=[identity(bundled=inline(root()))]
     ),

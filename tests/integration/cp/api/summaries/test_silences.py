@@ -59,6 +59,12 @@ async def test_only_owners_mute_a_service(make_api: ApiFactory) -> None:
         assert (stored.display_name, stored.namespace) == ("backend", "")
 
 
+async def test_only_a_profile_without_a_service_gets_a_warning(api: Api) -> None:
+    await offline_backend(api)
+    assert "has no effect" not in str((await apply(api, profile("backend"))).json)
+    assert "has no effect" in str((await apply(api, profile("bakend"))).json)
+
+
 async def test_inputs_are_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     problem = await offline_backend(api)
     invalid: list[dict[str, Any]] = [
