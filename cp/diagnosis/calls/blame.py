@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from cp.diagnosis.calls.changes import Noted
 from cp.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, nothing
 
-# For a new configuration to reach the proxies, and to warm up there.
-_PROPAGATION_S = 10.0
+# For a new configuration to reach the proxies, and to warm up there, which Envoy may do for 15 s.
+PROPAGATION_S = 20.0
 # A proxy that has left goes on serving while it drains.
 _DRAIN_S = 120.0
 # After a longer pause in the calls, too much else may have happened.
@@ -56,7 +56,7 @@ def _candidates(evidence: Evidence, cause: ProbableCause, earliest: float) -> It
 
 def _earliest(evidence: Evidence, cause: ProbableCause, onset: Onset) -> float:
     """Return the time before which a change was followed by good calls."""
-    delay_s = cause.delay_s + (_PROPAGATION_S if cause.is_configured else 0.0)
+    delay_s = cause.delay_s + (PROPAGATION_S if cause.is_configured else 0.0)
     return onset.since - min(onset.quiet_s, _QUIET_S_MAX) - evidence.lag_s - delay_s
 
 

@@ -79,8 +79,9 @@ def has_lapsed(evidence: Evidence, cause: ProbableCause) -> bool:
     if call.caller and not evidence.callers(Source(call.caller_mesh, call.caller)):
         return True
     services = evidence.services(call.mesh, call.service)
-    if cause.problem.code == "no-instances" or not services:
-        # It may have been retired, so only the calls that go on count.
+    is_only_slow = cause.problem.code in ("slow-application", "slow-network") and not cause.failed
+    if cause.problem.code == "no-instances" or not services or is_only_slow:
+        # Only the calls that go on count: the service may have been retired, or nobody waits for it any more.
         calls = max(cause.calls[call].total * evidence.window_s, 1.0)
         return idle_s > MISSED_CALLS * period_s / calls
     instances = {

@@ -283,8 +283,9 @@ class _Join:
             if failure.grpc_status:
                 causes += [(cause, rate) for cause, rate in self._causes if is_cut(cause)]
         elif failure.reason == Reason.CONNECTION_FAILED and not failure.status:
-            # A circuit breaker closes a TCP connection before the handshake, for which the caller may log no reason.
-            causes = [(cause, rate) for cause, rate in self._causes if cause.reason == Reason.CIRCUIT_OPEN]
+            # A limit closes a TCP connection before the handshake, for which the caller may log no reason.
+            limits = Reason.CIRCUIT_OPEN, Reason.RATE_LIMITED
+            causes = [(cause, rate) for cause, rate in self._causes if cause.reason in limits]
         else:
             return []
         causes = [

@@ -341,7 +341,8 @@ async def mtls_without_permissions(scene: Scene) -> Steps:
     await scene.at("", "locked").delete("MeshTrafficPermission", "allow-all")
     yield [
         Expected("traffic-denied", "", "locked", "deleted allow-all"),
-        Expected("traffic-denied", "", "locked", "deleted allow-all", severity="warning", zone=EAST),
+        # No call has got worse there, so no change is named.
+        Expected("traffic-denied", "", "locked", severity="warning", zone=EAST),
     ]
     await scene.at("", "locked").allow_all()
 

@@ -95,6 +95,8 @@ def _is_unknown_to_servers(symptom: Symptom, servers: Sequence[Resource]) -> boo
     seconds = duration_s(evidence, values)
     at_servers = sum(map(_unfinished_rate, received)) * seconds
     if symptom.target.protocol == "tcp" and symptom.failure.reason == Reason.CANCELLED:
+        # Only the caller's proxy reports that a connection got no response, so any that has arrived may be one.
+        at_servers = sum(instance.rate for instance in received) * seconds
         # A connection is counted when both ends have closed it, which an application that hangs never does.
         at_servers += sum(inbound.active for inbound in inbounds)
     if not at_servers:

@@ -29,9 +29,8 @@ class Flow:
     @cached_property
     def now(self) -> Sample:
         """The calls in the window, or the last ones if they are rare."""
-        current = [self.evidence.traffic.edges[edge] for edge in self.edges]
-        sample = pool(sample_of(self.evidence, values) for values in current)
-        busiest = max(current, key=lambda values: values.rate)
+        sample = pool(sample_of(self.evidence, values) for values in self._current)
+        busiest = max(self._current, key=lambda values: values.rate)
         return sample._replace(duration_s=max(sample.duration_s, busiest.duration_s))
 
     @cached_property
@@ -41,12 +40,19 @@ class Flow:
 
     def count_now(self, measure: Measure) -> float:
         """Return the number of calls with a symptom in the window."""
-        current = (self.evidence.traffic.edges[edge] for edge in self.edges)
-        return sum(measure(values) * duration_s(self.evidence, values) for values in current)
+        return sum(measure(values) * duration_s(self.evidence, values) for values in self._current)
 
     def count_before(self, measure: Measure) -> float:
         """Return the number of calls with a symptom in the baseline."""
         return sum(measure(usual) * usual.duration_s for usual in self._baselines)
+
+    @cached_property
+    def _current(self) -> list[Values]:
+        """The edges, except those whose last calls stand in for the window although the calls have moved on."""
+        edges = [self.evidence.traffic.edges[edge] for edge in self.edges]
+        newest = max(edges, key=lambda values: values.last_seen)
+        start = newest.last_seen - max(self.evidence.window_s, newest.duration_s)
+        return [values for values in edges if not values.duration_s or values.last_seen > start]
 
     @cached_property
     def _baselines(self) -> list[Values]:

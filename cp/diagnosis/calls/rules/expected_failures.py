@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from http import HTTPStatus
 
+from cp.diagnosis.calls.blame import PROPAGATION_S
 from cp.diagnosis.calls.chains import fails_for_it
 from cp.diagnosis.calls.comparisons.displacement import (
     SINGLE_CALL,
@@ -113,7 +114,7 @@ def _has_lost_a_route(evidence: Evidence, unrouted: Edge, now: Split, before: Sp
         last_call = evidence.traffic.edges[edge].last_seen
         # The change lies between the last call that had the route, and the next one.
         next_call = last_call + _QUIET_CALLS / usual.good_rate.per_second
-        changes = evidence.newest_changes(last_call - evidence.lag_s)
+        changes = evidence.newest_changes(last_call - evidence.lag_s - PROPAGATION_S)
         if any(noted.time_s <= next_call + evidence.lag_s and of_routes(noted) for noted in changes):
             return True
     return False

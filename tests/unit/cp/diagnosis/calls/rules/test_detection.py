@@ -109,6 +109,14 @@ def test_stray_requests_do_not_make_the_loss_of_all_routes_usual() -> None:
     assert brief(site) == ["error no-route"]
 
 
+def test_the_last_calls_to_a_slow_backend_do_not_hide_the_loss_of_its_route() -> None:
+    site = Site(1)
+    site.run(200, (0.5, always(OK)))
+    site.run(60, (0.5, always(SLOW)))
+    site.run(120, (0.5, always(UNROUTED)))
+    assert brief(site) == ["error no-route"]
+
+
 def test_the_first_redirects_of_a_quiet_gateway_are_compared_with_its_routed_calls() -> None:
     networking = {"address": "10.1.0.1", "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "web"}}}
     gateways = [dataplane(name) | {"networking": networking} for name in CALLERS]
