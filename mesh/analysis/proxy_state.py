@@ -15,7 +15,7 @@ from mesh.kinds.security.rollout import rollout_of
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential
-from mesh.proxies.unreachable import unreachable_proxies
+from mesh.proxies.unreachable import is_unreachable, unreachable_proxies
 from mesh.quarantine.failures import failures
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -34,7 +34,8 @@ def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
         yield from _of_service(service)
     for key, proxy in topology.proxies.items():
         yield from _of_proxy(proxy, now_s)
-        yield from _of_omitted_sni(proxy)
+        if proxy.omitted_sni:
+            yield from _of_omitted_sni(proxy)
         yield from _of_credential(proxy, topology.credentials[key])
 
 
@@ -49,7 +50,8 @@ def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -
 
 def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Diagnostic]:
     """Report the unreachable proxies of a zone whose automatic deletion is overdue, but suspended for safety."""
-    for mesh in sorted({key.mesh for key, proxy in topology.proxies.items() if proxy.status == "offline"}):
+    offline = [key for key, proxy in topology.proxies.items() if proxy.status == "offline"]
+    for mesh in sorted({key.mesh for key in offline if is_unreachable(reader, *key)}):
         for key, _, hold in unreachable_proxies(reader, mesh, zone):
             if hold is not None:
                 yield diagnostic(

@@ -47,10 +47,12 @@ _BY_NAME = (
 @analyzer("weakens-binding", "limited-by-binding", inputs=BINDABLE_KINDS, needs=Needs.PROXIES)
 def check_binding_conflicts(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Report the settings that have no effect because they would weaken a binding (mandatory) policy."""
+    if not (conflicts := context.shared(_compare_with_binding, policy.key).conflicts):
+        return
     has_effect = bool(reach_of(policy, context).affected)
     code = "limited-by-binding" if has_effect else "weakens-binding"
     extent = " for some proxies or clients" if has_effect else ""
-    for field, meta in context.shared(_compare_with_binding, policy.key).conflicts[:STATUS_FINDINGS_MAX]:
+    for field, meta in conflicts[:STATUS_FINDINGS_MAX]:
         message = f"has no effect{extent}: {field} would weaken {describe(meta)}"
         name = meta.name if meta.kind == policy.kind else f"{meta.kind}/{meta.name}"
         yield replace(about(policy, code, message), overridden_by=(name,))
@@ -70,7 +72,9 @@ def check_binding_limits(policy: Resource, context: AnalysisContext) -> Iterator
 @analyzer("policy-overridden", "setting-overridden", inputs=KINDS, needs=Needs.PROXIES)
 def check_overrides(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Report a policy, setting or gateway over which another one takes precedence at all its proxies."""
-    yield from reach_of(resource, context).overrides
+    # It is never a mistake to override a default policy, so only its status is worth the matching.
+    if context.counts_proxies or not is_default_policy(resource.kind, resource.mesh, resource.display_name):
+        yield from reach_of(resource, context).overrides
 
 
 @analyzer(*HAZARD_CODES, inputs=hazards.KINDS, needs=Needs.PROXIES)
@@ -92,7 +96,10 @@ def check_chosen_hazards(policy: Resource, context: AnalysisContext) -> Iterator
 @analyzer("selects-no-proxy", inputs=KINDS, needs=Needs.PROXIES)
 def check_selection(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Report a policy or gateway that selects no proxy."""
-    if reach_of(resource, context).selected:
+    target = getattr(resource.spec, "target_ref", None)
+    is_mesh_wide = resource.kind != "MeshGateway" and (target is None or target.kind == "Mesh")
+    # Only a status says that a mesh-wide policy selects none, and finding that out takes a pass over all proxies.
+    if (is_mesh_wide and not context.counts_proxies) or reach_of(resource, context).selected:
         return
     # The author already gets a more precise warning from `check_label_selectors`.
     if context.write is not None and any(selecting_by_tags(resource, context.view)):
@@ -103,8 +110,6 @@ def check_selection(resource: Resource, context: AnalysisContext) -> Iterator[Di
         problem = replace(
             problem, message=message, detail=missing.name, remedy=_hint(missing) or problem.remedy
         )
-    target = getattr(resource.spec, "target_ref", None)
-    is_mesh_wide = resource.kind != "MeshGateway" and (target is None or target.kind == "Mesh")
     if _is_from_global(resource, context):
         yield replace(problem, severity="info", remedy=_OF_GLOBAL)
     elif is_mesh_wide or not _has_proxies(context, resource.mesh):

@@ -30,7 +30,7 @@ _STATES: dict[str, PolicyState] = {
 class Statuses:
     """Computes the statuses of policies, routes and gateways from one snapshot of the resources. Not thread-safe.
 
-    Unless `context.counts_proxies` is set, the numbers in a status only tell whether there are any proxies.
+    `context.counts_proxies` must be set. Otherwise the numbers are too low, and expected findings are missing.
 
     Args:
         work_max: The limit on policy matching for all statuses together, in counted work units of about one CPU
