@@ -23,7 +23,7 @@ from cp.diagnosis.calls.evidence import (
     of_service,
 )
 from cp.diagnosis.calls.rules.handshakes import of_invalid_certificate
-from cp.diagnosis.incremental.change_log import IndexedSuspects
+from cp.diagnosis.incremental.change_log import IndexedSuspects, of_kinds
 from cp.observability.traffic.counting.collector import default_interval_s
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.limits import REPORT_LATE_S
@@ -238,7 +238,7 @@ def _of_mesh(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
     )
     suspects = any_of(
         of_resources(ResourceKey("Mesh", "", mesh)),
-        IndexedSuspects(kinds, lambda noted: noted.change.mesh == mesh and noted.change.type in kinds),
+        of_kinds(kinds, lambda noted: noted.change.mesh == mesh),
     )
     return ProbableCause(
         problem if is_used else replace(problem, severity="warning"), suspects, True, is_counted=False

@@ -29,6 +29,11 @@ class IndexedSuspects:
         return self.selects(noted)
 
 
+def of_kinds(kinds: Sequence[str], condition: Callable[[Noted], bool]) -> IndexedSuspects:
+    """Return a filter for the changes to resources of these kinds that meet a condition."""
+    return IndexedSuspects(kinds, lambda noted: noted.change.type in kinds and condition(noted))
+
+
 @dataclass(frozen=True)
 class ChangeLog:
     """An immutable list of changes, oldest first."""

@@ -29,6 +29,7 @@ from cp.diagnosis.calls.explanations.missing_ingress import missing_ingress
 from cp.diagnosis.calls.explanations.proxyless import proxyless_closed
 from cp.diagnosis.calls.explanations.tls_causes import tls_rule, without_mtls
 from cp.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
+from cp.diagnosis.incremental.change_log import of_kinds
 from cp.observability.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
 from cp.observability.traffic.failures import CALLER, TIMEOUTS, Reason, describe
 from mesh.analysis.analyzers.denied_traffic import denies_everything
@@ -112,8 +113,9 @@ def _no_endpoints(symptom: Symptom) -> ProbableCause | None:
 def of_routes_to(symptom: Symptom) -> Suspects:
     """Return a filter for changes to the caller's routes that mention the destination."""
     of_caller = symptom.evidence.of_policies(ROUTE_KINDS, symptom.callers)
-    return lambda noted: (
-        of_caller(noted) and symptom.target.name in _strings(item_of(noted.versions[-1]).spec)
+    return of_kinds(
+        list(ROUTE_KINDS),
+        lambda noted: of_caller(noted) and symptom.target.name in _strings(item_of(noted.versions[-1]).spec),
     )
 
 
@@ -196,7 +198,7 @@ def _zone_unreachable(symptom: Symptom) -> ProbableCause:
     message = f"cannot be reached through the ingress of zone {symptom.zone}"
     problem = symptom.problem("zone-unreachable", message)
     return ProbableCause(
-        problem, lambda noted: noted.change.type == "ZoneIngress" and noted.versions[-1].zone == symptom.zone
+        problem, of_kinds(["ZoneIngress"], lambda noted: noted.versions[-1].zone == symptom.zone)
     )
 
 

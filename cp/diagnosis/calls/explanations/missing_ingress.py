@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, any_of, of_service
 from cp.diagnosis.calls.symptom import Symptom
+from cp.diagnosis.incremental.change_log import of_kinds
 from cp.observability.traffic.coverage import format_names
 from mesh.analysis.services import service_name
 from mesh.resource import DISPLAY_NAME, Resource
@@ -26,7 +27,7 @@ def missing_ingress(symptom: Symptom) -> ProbableCause | None:
     message = f"only runs in {where.format(format_names(zones))} no ingress"
     suspects = any_of(
         of_service(mesh, symptom.name, "left"),
-        lambda noted: noted.change.type in _ENTRANCES and noted.versions[-1].zone in zones,
+        of_kinds(_ENTRANCES, lambda noted: noted.versions[-1].zone in zones),
     )
     return ProbableCause(symptom.problem("no-ingress", message, ""), suspects, is_configured=True)
 

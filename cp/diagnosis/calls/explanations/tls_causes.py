@@ -11,6 +11,7 @@ from cp.diagnosis.calls.evidence import (
     of_resources,
 )
 from cp.diagnosis.calls.symptom import Symptom
+from cp.diagnosis.incremental.change_log import of_kinds
 from mesh.proxies.selection import is_redirected
 from mesh.resource import ResourceKey
 
@@ -21,7 +22,7 @@ def _of_tls(symptom: Symptom) -> Suspects:
     mesh = symptom.target.mesh
     return any_of(
         of_resources(ResourceKey("Mesh", "", mesh)),
-        lambda noted: noted.change.mesh == mesh and noted.change.type in _IDENTITY_KINDS,
+        of_kinds(_IDENTITY_KINDS, lambda noted: noted.change.mesh == mesh),
         symptom.evidence.of_policies(["MeshTLS"], [*symptom.callers[:1], *symptom.servers[:1]]),
     )
 
