@@ -13,7 +13,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Any, Protocol
 
-from mesh.tasks.concurrency import race
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 from xds.limits import (
     FIRST_REQUEST_CHECKS,
@@ -88,7 +87,18 @@ class HealthStream:
     async def wait(self, reading: asyncio.Future[bytes], timeout_s: float) -> None:
         """Wait until the stream is woken or `reading` is done, at most `timeout_s`. Raises StreamRefused if the
         stream was ended."""
-        await race(self._woken.wait(), reading, timeout_s=timeout_s)
+
+        def on_read(_: object) -> None:
+            self.wake()
+
+        # Every stream of an idle zone comes here regularly, and `race` would start and cancel a task each time.
+        timer = asyncio.get_running_loop().call_later(timeout_s, self.wake)
+        reading.add_done_callback(on_read)
+        try:
+            await self._woken.wait()
+        finally:
+            timer.cancel()
+            reading.remove_done_callback(on_read)
         self._woken.clear()
         if self._refusal is not None:
             raise self._refusal

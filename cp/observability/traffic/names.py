@@ -217,6 +217,7 @@ class NamesCache:
     """The results of Names for the newest view, each up to NAMES_CACHED_S old.
 
     statistics: the collector's results by mesh and name of a statistic, which expire with the others.
+    cleared_at: when the results were last forgotten.
     """
 
     def __init__(self, view: Callable[[], View], zone: str) -> None:
@@ -226,7 +227,7 @@ class NamesCache:
         self._known: dict[tuple[object, ...], Any] = {}
         self._unknown: set[tuple[str, str, str]] = set()  # only while the view stays the same
         self._unknown_index = self._cached_index = 0
-        self._cached_at = 0.0
+        self.cleared_at = 0.0
 
     @property
     def _zone(self) -> str:
@@ -238,10 +239,10 @@ class NamesCache:
         if index != self._unknown_index or is_full:
             self._unknown.clear()
             self._unknown_index = index
-        if is_full or (index != self._cached_index and abs(now - self._cached_at) > limits.NAMES_CACHED_S):
+        if is_full or (index != self._cached_index and abs(now - self.cleared_at) > limits.NAMES_CACHED_S):
             self._known.clear()
             self.statistics.clear()
-            self._cached_at, self._cached_index = now, index
+            self.cleared_at, self._cached_index = now, index
 
     def target(self, mesh: str, cluster: str, locality: str) -> Target | None:
         """As `Names.target`."""

@@ -410,7 +410,9 @@ class Collector:
     def _inbound_aliases(self) -> list[tuple[str, str]]:
         """Return the name of each inbound with each other name that leads to it."""
         view = self._view()
-        inputs = view.index, self.table.added, len(self.reporters), self.clock() // limits.NAMES_CACHED_S
+        # Other writes have no effect on `served_by` until its cache is cleared.
+        versions = [reporter.version for reporter in self.reporters.values()]
+        inputs = versions, self.table.added, self._names.cleared_at
         if inputs != self._aliases_inputs:
             self._aliases_inputs = inputs
             self._aliases = []

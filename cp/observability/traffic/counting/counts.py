@@ -15,15 +15,16 @@ from array import array
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
-from functools import cache
+from functools import cache, lru_cache
 from typing import NamedTuple
 
 import msgspec
 
-from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES
+from cp.observability.traffic.counting.outcomes import ATTEMPTS, FAILURES, Outcome
 from cp.observability.traffic.counting.series import Key
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from cp.observability.traffic.failures import Reason, is_throttled
+from cp.observability.traffic.history.episodes import Signal
 from cp.observability.traffic.limits import RECENT_S, SLOW_MS, STEP_S, STEPS
 
 LANE = (1 << 64) - 1
@@ -63,9 +64,14 @@ class Series:
         self.usual = None
         self.signal = None
         if key.part is None and outcome.shares != ATTEMPTS:
-            self.total = outcome if outcome.failure is None else outcome.without_facts()
-            self.usual = outcome.without_places()
-            self.signal = outcome.signal()
+            self.total, self.usual, self.signal = _generalized(outcome)
+
+
+@lru_cache(maxsize=1024)
+def _generalized(outcome: Outcome) -> tuple[Outcome, Outcome, Signal | None]:
+    """Return `total`, `usual` and `signal` of a Series. Dictionaries find shared objects without comparing fields."""
+    total = outcome if outcome.failure is None else outcome.without_facts()
+    return total, outcome.without_places(), outcome.signal()
 
 
 Sums = dict[Series, int]

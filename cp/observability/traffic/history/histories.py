@@ -65,13 +65,15 @@ class Histories:
         by_row: dict[int, list[tuple[Series, int]]] = defaultdict(list)
         for entry in zip(sample.series, sample.counts, strict=True):
             by_row[entry[0].row].append(entry)
+        sources = set()
         for row, counted in by_row.items():
             key = counted[0][0].key
+            sources.add(key.source)
             if key.target.kind == UNROUTED:
                 self._unrouted.setdefault(key.source, {})[row] = key.target
             else:
                 self._count(row, (key.source, key.target), sample, counted)
-        for source in {counted[0][0].key.source for counted in by_row.values()}:
+        for source in sources:
             if source.kind == "Gateway" or source in self._unrouted:
                 self._count_unrouted(source, sample, by_row)
 
