@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from cp.diagnosis.calls.changes import Noted, changes_in
 from cp.diagnosis.calls.evidence import Evidence
 from cp.diagnosis.calls.problems import diagnose
@@ -37,7 +39,7 @@ from cp.observability.traffic.summary import Summary
 from cp.runtime.reconciliation.stalls import Stalls
 from cp.runtime.view.history import Entry
 from cp.write.analysis import analysis_context
-from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.diagnostic import Diagnostic, by_urgency, diagnostic
 from mesh.analysis.registry import Category
 from mesh.analysis.topology import Topology, topology_of
 from mesh.view import View
@@ -47,7 +49,7 @@ from raftstore.types import Commit
 WINDOW_S, WINDOW_MIN_S = 30.0, 6.0
 # How long the counts of all workers serve all who ask: in a small zone, in a large one, and at most.
 FRESH_S, LARGE_FRESH_S, FRESH_S_MAX = 1.0, 5.0, 12.0
-# If the background has not observed the traffic for this long, requests wait for it.
+# If an observation in the background is overdue by this long, the list says that it may be incomplete.
 STALE_S = 20.0
 # Certificates expire and grace periods end without a write. The background renews a list before it is too old.
 RESULT_AGE_S_MAX, RENEWED_AFTER_S = 15.0, 9.0
@@ -61,6 +63,7 @@ class _Result(NamedTuple):
     view: View = View.empty()
     observation: Observation | None = None
     computed_at: float = -math.inf
+    is_partial: bool = False
 
 
 class Diagnostician:
@@ -93,6 +96,7 @@ class Diagnostician:
         self._looking_back = asyncio.Lock()
 
         self._is_keeper = False
+        self._has_kept_list = False
         self._requests: asyncio.Queue[ProblemsRequest] = asyncio.Queue(1)
         self._encoded = Problems(), NOT_KEPT
 
@@ -125,15 +129,16 @@ class Diagnostician:
                     self._is_keeper = is_in_charge() and self._is_large()
                     if self._is_keeper:
                         await self._refresh()
+                    self._has_kept_list = self._is_keeper
                     await asyncio.sleep(max(self._observed_until - time.monotonic(), FRESH_S))
         finally:
-            self._is_keeper = False
+            self._is_keeper = self._has_kept_list = False
 
     async def _refresh(self) -> None:
         await self._observe()
         # This leaves little to do for a request, however long ago the last one was.
         request = ProblemsRequest(0, with_advice=self._result.observation is None)
-        await self._publish(await self._compute(request, RENEWED_AFTER_S))
+        await self._publish(await self._renew(request))
 
     def respond(self, request: ProblemsRequest) -> bytes:
         """Handle KEPT_PROBLEMS."""
@@ -186,6 +191,8 @@ class Diagnostician:
         rest_s = min(2 * took_s, FRESH_S_MAX)
         if not self._is_large():
             return max(rest_s, FRESH_S)
+        if self._observer.is_behind:
+            return FRESH_S
         # Reports take 28 s there, so the long rounds at the beginning of a wide outage leave little time to rest.
         return max(min(rest_s, FRESH_S_MAX - took_s), LARGE_FRESH_S)
 
@@ -200,28 +207,42 @@ class Diagnostician:
 
     # --- the list --------------------------------------------------------------------------------
 
+    def _is_partial(self) -> bool:
+        return self._observer.is_partial or time.monotonic() > self._observed_until + STALE_S
+
     def _satisfies(self, request: ProblemsRequest, age_s_max: float = RESULT_AGE_S_MAX) -> bool:
         result = self._result
         return (
             result.view.index >= request.index
-            and result.observation is self._observer.latest
+            and (result.is_partial or not self._is_partial())
             and (result.problems.advice is not None or not request.with_advice)
             and time.monotonic() < result.computed_at + age_s_max
         )
 
-    async def _compute(self, request: ProblemsRequest, age_s_max: float = RESULT_AGE_S_MAX) -> Problems:
-        if not self._is_keeper or time.monotonic() > self._observed_until + STALE_S:
+    async def _compute(self, request: ProblemsRequest) -> Problems:
+        if not self._has_kept_list:
             # A cancelled request must not leave an examination half done.
             await asyncio.shield(self._observe())
+        elif self._satisfies(request):
+            # It need not wait while the background adds a newer observation.
+            return self._result.problems
+        return await self._renew(request)
+
+    async def _renew(self, request: ProblemsRequest) -> Problems:
         async with self._computing:
-            if not self._satisfies(request, age_s_max):
-                observation = self._observer.latest
+            observation = self._observer.latest
+            is_partial = self._is_partial()
+            is_current = self._result.observation is observation and self._result.is_partial == is_partial
+            if not (is_current and self._satisfies(request, RENEWED_AFTER_S)):
                 view = await self._note_changes()
                 state = self._state(view, await topology_for(self._worker, view), time.time())
                 problems = await asyncio.get_running_loop().run_in_executor(
                     self._thread, self._diagnose, state, observation, request.with_advice
                 )
-                self._result = _Result(problems, view, observation, time.monotonic())
+                if is_partial:
+                    listed = by_urgency([*problems.listed, _partial_list(state.topology.zone)])
+                    problems = problems._replace(listed=listed)
+                self._result = _Result(problems, view, observation, time.monotonic(), is_partial)
             return self._result.problems
 
     def _diagnose(self, state: ClusterState, observation: Observation, with_advice: bool) -> Problems:
@@ -229,7 +250,7 @@ class Diagnostician:
         state = state._replace(dataplanes=dataplanes, stalled=self._stalled)
         of_state = self._analysis.run(state)
         last = self._result
-        is_same = last.view is state.view and last.observation is observation
+        is_same = last.view is state.view and last.observation is observation and not last.is_partial
         # Time alone can alter the list: a proxy that has just left is not listed yet.
         listed_s = state.now_s - (time.monotonic() - last.computed_at)
         is_in_grace = any(noted.time_s + STOPPED_S > listed_s for noted in self._changes.entries[-1:])
@@ -285,6 +306,12 @@ class Diagnostician:
         for before, entry in commits:
             changes += changes_in(before, entry, is_undoable=self._is_undoable(entry.commit))
         return self._changes.extended(changes)
+
+
+def _partial_list(zone: str) -> Diagnostic:
+    message = "has recent traffic that is not examined yet, so problems may be missing or outdated"
+    problem = diagnostic("traffic-unknown", ("Zone", "", zone, zone), message)
+    return replace(problem, remedy="ask again in a few seconds; if this persists, give the replicas more CPU")
 
 
 class _LatestTopology:

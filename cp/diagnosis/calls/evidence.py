@@ -118,6 +118,7 @@ class ProbableCause:
         covers: The resources whose warnings about references this cause explains, and therefore replaces.
         crosses_zones: Whether only callers in other zones get no response, so that an ingress may be at fault.
         is_outlier: Whether an instance fails while its siblings work, which is listed however few calls it gets.
+        as_of: When it was found, if newer counts are waiting to be examined (ADR 210); otherwise 0.
     """
 
     problem: Diagnostic
@@ -137,6 +138,7 @@ class ProbableCause:
     last_call: float = 0.0
     periods_s: Mapping[Call, float] = field(default_factory=dict)
     is_outlier: bool = False
+    as_of: float = 0.0
 
     @property
     def failed(self) -> float:
@@ -466,7 +468,7 @@ def any_of(*suspects: Suspects) -> Suspects:
     indexed = [each for each in filters if isinstance(each, IndexedSuspects)]
     if len(indexed) < len(filters):
         return selects
-    return IndexedSuspects([term for each in indexed for term in each.terms], selects)
+    return IndexedSuspects(list({term for each in indexed for term in each.terms}), selects)
 
 
 def service_name(target: Target) -> str:

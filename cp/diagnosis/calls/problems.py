@@ -168,7 +168,7 @@ def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
 
 def _is_settling(evidence: Evidence, cause: ProbableCause) -> bool:
     """Return whether it is too early to trust a cause: a report may be missing, or a change may have just fixed it."""
-    now = evidence.traffic.now
+    now = cause.as_of or evidence.traffic.now
     worse_by = cause.worsened.by if cause.worsened else cause.by
     if cause.problem.code == "calls-failing" and now - worse_by < evidence.lag_s:
         return True

@@ -14,15 +14,20 @@ from cp.diagnosis.calls.changes import Noted
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, service_name
 from cp.diagnosis.calls.problems import merge_causes
 from cp.diagnosis.calls.rules.detection import detect
+from cp.diagnosis.calls.severity import severity_of
 from cp.observability.traffic.edges import Edge, Values
 from cp.observability.traffic.summary import Survey
 
 # A round that has fewer due destinations is filled up with those that were examined longest ago.
 ROUND_SIZE = 40
+# Further due destinations wait for the next round, so that the list grows every few seconds.
+ROUND_SIZE_MAX = 100
 # If a change is passing through the windows of more destinations, they are examined again only when it has passed.
 _SETTLING_MAX = 40
 # After more changes, examining a destination costs less than asking whether they concern it.
 _CHANGES_MAX = 200
+# An outage is total if this share of the calls fails.
+_TOTAL_SHARE = 0.95
 
 
 @dataclass
@@ -30,13 +35,15 @@ class _Destination:
     """The last examination of a destination.
 
     Attributes:
-        revision: Its newest entry in `Survey.revisions`.
+        revision: The newest entry of each replica in `Survey.revisions`.
         changed_at: When that last changed, or a resource that its causes suspect.
+        is_explained: Whether it has an error whose cause was observed, and not just inferred.
     """
 
-    revision: float = -1.0
+    revision: dict[str, float] = field(default_factory=dict)
     changed_at: float = 0.0
     is_changed: bool = True
+    is_explained: bool = False
     examined_at: float = -math.inf
     edges: dict[Edge, Values] = field(default_factory=dict)
     causes: list[ProbableCause] = field(default_factory=list)
@@ -68,8 +75,9 @@ class Examinations:
                 destination.is_changed = True
         for name, revision in survey.revisions.items():
             destination = self._destinations.get(name) or self._destinations.setdefault(name, _Destination())
-            if revision != destination.revision:
-                destination.revision = revision
+            # A replica that misses a survey is no shift. Otherwise overload would cause more work.
+            if not revision.items() <= destination.revision.items():
+                destination.revision.update(revision)
                 destination.changed_at = now
                 destination.is_changed = True
         for one, other in survey.aliases:
@@ -90,19 +98,20 @@ class Examinations:
         settling = set()
         for name, destination in self._destinations.items():
             settled_at = destination.changed_at + self._window_s
-            if destination.is_changed or destination.examined_at < settled_at <= now:
-                due.add(name)
-            elif now < settled_at:
+            # As an outage begins, the first report of each caller is another shift, but adds little to a known error.
+            can_wait = destination.is_explained and now < destination.examined_at + self._window_s
+            if now < settled_at and (can_wait or not destination.is_changed):
                 settling.add(name)
+            elif destination.is_changed or destination.examined_at < settled_at:
+                due.add(name)
         return due | settling if len(settling) <= _SETTLING_MAX else due
 
     def next_round(self, now: float) -> frozenset[str]:
         """Return the destinations to examine now."""
-        names = self.due(now)
-        by_age = sorted(
-            self._destinations.keys() - names, key=lambda name: (self._destinations[name].examined_at, name)
-        )
-        names.update(by_age[: max(ROUND_SIZE - len(names), ROUND_SIZE // 4)])
+        due = self.due(now)
+        names = set(self._by_age(due)[:ROUND_SIZE_MAX])
+        others = self._by_age(self._destinations.keys() - names)
+        names.update(others[: max(ROUND_SIZE - len(names), ROUND_SIZE // 4)])
         # Both ends of a call must be examined together.
         unvisited = list(names)
         while unvisited:
@@ -110,6 +119,23 @@ class Examinations:
             names |= aliases
             unvisited += aliases
         return frozenset(names)
+
+    def _by_age(self, names: Iterable[str]) -> list[str]:
+        def turn(name: str) -> tuple[float, str]:
+            # Finding a cause is more urgent than updating a known error.
+            destination = self._destinations[name]
+            return destination.examined_at + (self._window_s if destination.is_explained else 0.0), name
+
+        return sorted(names, key=turn)
+
+    def has_unexamined(self, now: float) -> bool:
+        """Return whether a destination has changed that has no known cause, and no examination within the window."""
+        return any(
+            destination.is_changed
+            and not destination.causes
+            and destination.examined_at < now - self._window_s
+            for destination in self._destinations.values()
+        )
 
     def examine(
         self, evidence: Evidence, names: frozenset[str]
@@ -122,7 +148,6 @@ class Examinations:
         for name, destination in self._destinations.items():
             if name in names:
                 destination.edges = {}
-                destination.causes = []
                 destination.examined_at = traffic.now
                 destination.is_changed = False
             else:
@@ -130,6 +155,8 @@ class Examinations:
                 destination.is_changed |= traffic.warnings != self._warnings
                 _extend_failures(destination.edges.values(), traffic.now - self._last_round)
                 kept.update(destination.edges)
+                for cause in destination.causes if destination.is_changed else ():
+                    cause.as_of = destination.examined_at
         self._last_round = traffic.now
         self._warnings = traffic.warnings
         evidence.other_edges = {edge: values for edge, values in kept.items() if edge not in traffic.edges}
@@ -139,11 +166,29 @@ class Examinations:
                 self._destinations[edge[1].name].edges[edge] = values
         by_name = _causes_by_destination(evidence)
         for name in names:
-            self._destinations[name].causes = merge_causes(by_name[name])
+            destination = self._destinations[name]
+            was_total = _is_total_outage(destination.causes)
+            destination.causes = merge_causes(by_name[name])
+            destination.is_explained = any(map(self._is_certain_error, destination.causes))
+            if len(self) > _SETTLING_MAX and _is_total_outage(destination.causes) and not was_total:
+                # The calls from before the outage have already left the window.
+                destination.changed_at = -math.inf
         causes = [cause for name in sorted(self._destinations) for cause in self._destinations[name].causes]
         # Causes refer to their evidence, which must not keep the edges of all earlier rounds alive.
         evidence.other_edges = {}
         return kept | traffic.edges, causes + by_name[""]
+
+    def _is_certain_error(self, cause: ProbableCause) -> bool:
+        return (
+            not cause.is_inferred and cause.problem.severity == severity_of(cause, self._window_s) == "error"
+        )
+
+
+def _is_total_outage(causes: Sequence[ProbableCause]) -> bool:
+    """Return whether one observed cause makes nearly all its calls fail."""
+    if len(causes) != 1 or causes[0].is_inferred:
+        return False
+    return causes[0].failed > _TOTAL_SHARE * sum(rates.total for rates in causes[0].calls.values())
 
 
 def _causes_by_destination(evidence: Evidence) -> dict[str, list[ProbableCause]]:

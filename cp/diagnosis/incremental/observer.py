@@ -49,12 +49,18 @@ class Observer:
     Args:
         window_s: The length of the window of the rates.
         evidence_for: Returns the current state of the cluster together with a summary of its traffic.
+
+    Attributes:
+        is_behind: Whether more destinations were due than the last round could take.
+        is_partial: Whether problems may be missing for that reason.
     """
 
     def __init__(
         self, traffic: Traffic, window_s: float, evidence_for: Callable[[Summary], Awaitable[Evidence]]
     ) -> None:
         self.latest = Observation(Summary(0.0, 0.0))
+        self.is_behind = False
+        self.is_partial = False
         self._traffic = traffic
         self._window_s = window_s
         self._evidence_for = evidence_for
@@ -76,6 +82,7 @@ class Observer:
         self._examinations = Examinations(self._window_s)
         summary = await self._traffic.summary(self._query())
         self.latest = Observation(summary, None, await self._drained(summary))
+        self.is_behind = self.is_partial = False
 
     async def observe_changes(self, changes: Sequence[Noted]) -> None:
         """Survey the workers, and examine a round of destinations if one is due. `changes` are oldest first."""
@@ -88,14 +95,18 @@ class Observer:
             self._noted_index = new[0].change.index
             self._changed_at = now
         if not self._is_due(survey, now):
+            self.is_behind = self.is_partial = False
             return
         names = self._examinations.next_round(now)
+        self.is_behind = not self._examinations.due(now) <= names
+        self.is_partial |= self.is_behind and self._examinations.has_unexamined(now)
         summary = await self._traffic.summary(replace(query, degraded=names))
         evidence = await self._evidence_for(summary)
         edges, causes = await asyncio.to_thread(self._examinations.examine, evidence, names)
         self.latest = Observation(
             dataclasses.replace(summary, edges=edges), causes, await self._drained(summary)
         )
+        self.is_partial = self.is_behind and self._examinations.has_unexamined(now)
         self._coverage = survey.coverage
 
     def _query(self) -> Query:

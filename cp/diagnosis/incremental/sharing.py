@@ -17,8 +17,8 @@ from raftstore.port import Workers
 
 PENDING = b"pending"
 NOT_KEPT = b""
-# Usually the list is ready within milliseconds, so the pauses between queries begin short, and grow with the wait.
-_PAUSE_S_MIN, _PAUSE_SHARE = 0.005, 0.2
+# Each query interrupts the keeper. So the first pause is about as long as a diagnosis, and they grow with the wait.
+_PAUSE_S_MIN, _PAUSE_SHARE = 0.02, 0.2
 _WAIT_S_MAX = 20.0
 _LATE_S = 1.0
 

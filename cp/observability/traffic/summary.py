@@ -206,13 +206,13 @@ class Survey(NamedTuple):
     """The degraded destinations of a zone, without their rates.
 
     Attributes:
-        revisions: For the name of each, a number that changes when the counts of one of its edges shift.
+        revisions: For the name of each, and by replica, a number that changes when the counts of an edge to it shift.
         aliases: Pairs of names whose edges explain each other, such as an inbound and a service that leads to it.
         coverage: A number that changes when a proxy begins or ceases to report in full.
         is_complete: Whether all workers have responded.
     """
 
-    revisions: Mapping[str, float]
+    revisions: Mapping[str, Mapping[str, float]]
     aliases: set[tuple[str, str]]
     coverage: int
     is_complete: bool
@@ -220,24 +220,28 @@ class Survey(NamedTuple):
 
 def survey_of(answers: Mapping[str, Sequence[bytes]], now: float) -> Survey:
     """Combine the encoded responses of each replica to a query with `finds_degraded`."""
-    parts: list[Part] = []
+    by_replica: dict[str, list[Part]] = {}
     is_complete = True
-    for _, encoded in sorted(answers.items()):
+    for replica, encoded in sorted(answers.items()):
         own = []
         for data in encoded:
             with contextlib.suppress(ValueError):
                 own.append(decode_part(data))
         own = [part for part in own if part.degraded is not None]
         is_complete &= bool(own) and len(own) >= own[0].workers
-        parts += own
+        if own:
+            by_replica[replica] = own
+    parts = list(chain(*by_replica.values()))
     revisions = {}
     for name in {name for part in parts for name in part.degraded or ()}:
-        # An earlier build does not tell shifts, so its destinations always count as changed.
-        revisions[name] = math.fsum(
-            now if part.revisions is None else part.revisions.get(name, 0) for part in parts
-        )
+        revisions[name] = {replica: _revision(own, name, now) for replica, own in by_replica.items()}
     aliases = {pair for part in parts for pair in part.aliases}
     return Survey(revisions, aliases, sum(part.coverage for part in parts), is_complete)
+
+
+def _revision(parts: Sequence[Part], name: str, now: float) -> float:
+    # An earlier build does not tell shifts, so its destinations always count as changed.
+    return math.fsum(now if part.revisions is None else part.revisions.get(name, 0) for part in parts)
 
 
 def _last_seen(edges: Mapping[Edge, Values]) -> dict[Target, dict[Source, float]]:

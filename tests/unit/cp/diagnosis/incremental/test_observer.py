@@ -13,7 +13,7 @@ from cp.diagnosis.calls.evidence import Evidence
 from cp.diagnosis.calls.problems import diagnose
 from cp.diagnosis.incremental import examinations, observer
 from cp.observability.traffic.service import Traffic
-from cp.observability.traffic.summary import Summary
+from cp.observability.traffic.summary import Summary, Survey
 from cp.runtime.settings.schema import Config
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.topology import topology_of
@@ -59,14 +59,14 @@ class World:
         self._topology = topology_of(self.zone.view, "default")
         traffic = Traffic(Config(), lambda: self.zone.view, clock=lambda: self.zone.now, saves=False)
         self.zone.collector = traffic.collector
-        self._observer = observer.Observer(traffic, WINDOW_S, self._evidence_for)
+        self.observer = observer.Observer(traffic, WINDOW_S, self._evidence_for)
 
-    def _evidence(self, traffic: Summary) -> Evidence:
+    def evidence(self, traffic: Summary) -> Evidence:
         return Evidence(self.zone.view, self._topology, "default", traffic, WINDOW_S, traffic.baselines())
 
     async def _evidence_for(self, traffic: Summary) -> Evidence:
         self.examined += [target.name for (_, target), _ in traffic.calls()]
-        return self._evidence(traffic)
+        return self.evidence(traffic)
 
     async def report(self, times: int = 1, load: float = 1.0) -> None:
         for _ in range(times):
@@ -82,14 +82,14 @@ class World:
                 if name not in self.silent:
                     reports[f"{name}app"] = report_of(*inbounds)
             self.zone.count(INTERVAL_S, web=report_of(*calls), **reports)
-            await self._observer.observe_changes([])
+            await self.observer.observe_changes([])
 
     def kept(self) -> set[Diagnostic]:
-        latest = self._observer.latest
-        return set(diagnose(self._evidence(latest.traffic), [], latest.causes))
+        latest = self.observer.latest
+        return set(diagnose(self.evidence(latest.traffic), [], latest.causes))
 
     def from_scratch(self) -> set[Diagnostic]:
-        return set(diagnose(self._evidence(self.zone.summary(WINDOW_S, with_history=True)), []))
+        return set(diagnose(self.evidence(self.zone.summary(WINDOW_S, with_history=True)), []))
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -119,6 +119,36 @@ async def test_in_a_total_outage_only_a_destination_that_changes_is_examined() -
     world.faults["s3"] = "many errors"
     await world.report()
     assert world.examined == ["s3"]
+
+
+async def test_a_wide_outage_is_listed_in_bounded_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(examinations, "ROUND_SIZE_MAX", 8)
+    monkeypatch.setattr(examinations, "_SETTLING_MAX", 0)
+    world = World()
+    await world.report(10)
+    world.faults = dict.fromkeys(NAMES, "refused")
+    await world.report()
+    assert (len(world.kept()), world.observer.is_partial) == (4, True)
+    await world.report(8)
+    assert (world.kept(), world.observer.is_partial) == (world.from_scratch(), False)
+    assert len(world.examined) <= 2 * len(NAMES)
+    world.faults = dict.fromkeys(NAMES, "none")
+    await world.report(8)
+    assert not world.kept()
+
+
+async def test_a_replica_that_misses_a_survey_causes_no_examination() -> None:
+    kept = examinations.Examinations(WINDOW_S)
+    world = World()
+    now = world.zone.now
+    complete = Survey({"s0": {"n1": 1.0, "n2": 2.0}}, set(), 0, True)
+    kept.note_survey(complete, now - WINDOW_S)
+    kept.examine(world.evidence(Summary(0.0, now)), kept.next_round(now))
+    kept.note_survey(Survey({"s0": {"n1": 1.0}}, set(), 0, False), now)
+    kept.note_survey(complete, now)
+    assert not kept.due(now)
+    kept.note_survey(Survey({"s0": {"n1": 3.0}}, set(), 0, False), now)
+    assert kept.due(now) == {"s0"}
 
 
 async def test_throttling_is_listed_although_the_baseline_has_it() -> None:
