@@ -71,7 +71,9 @@ async def send(
     try:
         async with asyncio.timeout(PATIENCE_S):
             with await connect() as connection:
-                response = await _CLIENTS[protocol](host, connection, named)
+                # grpclib cancels the task whose stream is reset. Before Python 3.11.3, each later timeout of that task
+                # would then raise CancelledError, so every call has its own.
+                response = await asyncio.ensure_future(_CLIENTS[protocol](host, connection, named))
     except TimeoutError:
         response = Response(SILENT)
     except _BROKEN as error:
