@@ -22,7 +22,7 @@ from raftmesh.cli.processes import transparent_proxy
 # Each is a setting; tests/unit/cli/processes/test_transparent_proxy.py changes them all.
 OF_REDIRECTION = frozenset(flag.parameter for flag in transparent_proxy.FLAGS)
 # The names of the variables that hold a dataclass of flags.
-HOLDERS = (("flags",), ("signing",), ("part",), ("connection",))
+HOLDERS = (("flags",), ("signing",), ("part",), ("connection",), ("safeguards",))
 
 
 def reads_of(handler: Any) -> set[str]:
@@ -43,7 +43,9 @@ def reads_of(handler: Any) -> set[str]:
         elif isinstance(value, FunctionType) and value.__module__.startswith("raftmesh.cli"):
             pending += [cell.cell_contents for cell in value.__closure__ or ()]
             for code in _nested(value.__code__):
-                is_method = value.__qualname__.partition(".")[0].endswith(("Flags", "Connection"))
+                is_method = value.__qualname__.partition(".")[0].endswith(
+                    ("Flags", "Connection", "Safeguards")
+                )
                 reads |= _reads(code, (*HOLDERS, ("self",)) if is_method else HOLDERS)
                 pending += _referred_to(code, value.__globals__)
     return reads

@@ -160,6 +160,7 @@ WATCHED = {
     "cp/runtime/background_tasks.py": "where they are started",
     "cp/net/listener.py": "a proxy's connection is closed unless its task has joined it to gRPC's",
     "cp/auth/pod_tokens.py": "the streams of a pod await the review of its token",
+    "cp/diagnosis/diagnostician.py": "its task group fails with it, and is restarted as a background task",
     "cp/pki/certificates/issuer.py": "",
     "cp/api/administration/checks.py": "the replica that asked polls for the result or the error",
     "raftmesh/compose/scenarios.py": "the wait for recovery raises the error of the check's task",

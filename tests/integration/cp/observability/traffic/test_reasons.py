@@ -268,11 +268,12 @@ async def test_attempts_that_a_retry_hides_are_counted_with_their_reason(shop: S
     def holds(shown: Json) -> bool:
         """The reason is unknown until the destination has reported, too."""
         reasons = [(each["reason"], each["instance"]) for each in shown.get("retried", ())]
-        return shown["retriedRate"] == shown["rate"] > 0 and reasons == [("application-error", "server")]
+        # The first report may also have calls from before the policy, which have failed.
+        is_hidden = shown["retriedRate"] == shown["rate"] > 0 and not shown["errorRate"]
+        return is_hidden and reasons == [("application-error", "server")]
 
     async with shop.policy("MeshRetry", to("api", {"http": {"numRetries": 1, "retryOn": ["5xx"]}})):
-        edge = await shop.shows("api", shop.get("api", "/flaky"), holds)
-    assert not edge["errorRate"]
+        await shop.shows("api", shop.get("api", "/flaky"), holds)
 
 
 async def test_a_rate_limit_is_an_error_of_the_caller(shop: Shop) -> None:

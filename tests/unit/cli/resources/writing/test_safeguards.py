@@ -49,6 +49,7 @@ UNGUARDED_ROUTES = {
     NO_RESOURCES: "/cluster/.*|/silences.*",
     CREDENTIALS: "/tokens/.*|/login/.*|/logout|/meshes/{mesh}/revoked-instances.*",
     A_GUARD: "/guards.*|/canaries",
+    "it only ends a canary's standby; the guarded way to return to a version is a canary": "/canaries/.+",
     A_ROLLOUT: "/meshes/{mesh}/rollout.*",
     TWO_CLUSTERS: "/zone-name|/zone-links/.*|/global-link.*",
     HELD: "/confirmations",
