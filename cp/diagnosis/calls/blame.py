@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from cp.diagnosis.calls.changes import Noted
 from cp.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, nothing
+from mesh.registry import KINDS
 
 # For a new configuration to reach the proxies, and to warm up there, which Envoy may do for 15 s.
 PROPAGATION_S = 20.0
@@ -23,7 +24,7 @@ def began_with(evidence: Evidence, cause: ProbableCause) -> Noted | None:
     if not cause.since:
         return _without_counts(evidence, cause)
     onsets = [onset for onset in (cause.worsened, Onset(cause.since, cause.by)) if onset is not None]
-    earliest = min(_earliest(evidence, cause, onset) for onset in onsets) - _DRAIN_S
+    earliest = min(_earliest(evidence, cause, onset) for onset in onsets) - PROPAGATION_S - _DRAIN_S
     overwritten = set()
     for noted in _candidates(evidence, cause, earliest):
         # The problem has outlasted a resource's later change, so an undo of the earlier one would not help.
@@ -55,14 +56,15 @@ def _candidates(evidence: Evidence, cause: ProbableCause, earliest: float) -> It
 
 
 def _earliest(evidence: Evidence, cause: ProbableCause, onset: Onset) -> float:
-    """Return the time before which a change was followed by good calls."""
-    delay_s = cause.delay_s + (PROPAGATION_S if cause.is_configured else 0.0)
-    return onset.since - min(onset.quiet_s, _QUIET_S_MAX) - evidence.lag_s - delay_s
+    """Return the time before which a change with immediate effect was followed by good calls."""
+    return onset.since - min(onset.quiet_s, _QUIET_S_MAX) - evidence.lag_s - cause.delay_s
 
 
 def _precedes(evidence: Evidence, cause: ProbableCause, noted: Noted, onset: Onset) -> bool:
     earliest = _earliest(evidence, cause, onset)
     latest = onset.by or math.inf
+    if cause.is_configured or KINDS[noted.change.type].is_policy:
+        earliest -= PROPAGATION_S
     if noted.change.action == "left" and cause.is_configured:
         earliest -= _DRAIN_S
         # Callers notice a crash before the control plane does.
