@@ -10,7 +10,7 @@ from cp.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, nothing
 from mesh.registry import KINDS
 
 # For a new configuration to reach the proxies, and to warm up there, which Envoy may do for 15 s.
-PROPAGATION_S = 20.0
+PROPAGATION_S = 15.0
 # A proxy that has left goes on serving while it drains.
 _DRAIN_S = 120.0
 # After a longer pause in the calls, too much else may have happened.

@@ -25,6 +25,7 @@ import aiohttp
 import pytest
 import yaml
 
+from cp.diagnosis.calls.blame import PROPAGATION_S
 from dp.ports import free_port
 from mesh.analysis.codes import CODES
 from raftmesh.demo.processes import Process
@@ -42,8 +43,8 @@ SHORTENED = {
     "RAFTMESH_TRAFFIC_REPORT_INTERVAL": "2s",
     "RAFTMESH_XDS_SERVER_DATAPLANE_STATUS_FLUSH_INTERVAL": "1s",
 }
-# For so long all calls succeed before the outages begin, so that the start of a proxy is not taken for their cause.
-HEALTHY_S = 30.0 if IN_REAL_TIME else 10.0
+# For so long all calls succeed before the outages begin, so that their set-up is not taken for their cause.
+HEALTHY_S = PROPAGATION_S + (30.0 if IN_REAL_TIME else 10.0)
 COMMANDS_FOR_ONE_IN = 8  # of the problems; for the others, the request that the commands make is enough
 # Envoy's names of clusters, listeners and statistics.
 ENVOYS_NAMES = re.compile(r"kri_|localhost[_:]\d|_msvc_|-[0-9a-f]{16}\b|upstream_|self_inbound")
