@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 from cp.diagnosis.calls.changes import Noted
 from cp.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, nothing
-from mesh.registry import KINDS
 
 # For a new configuration to reach the proxies, and to warm up there, which Envoy may do for 15 s.
 PROPAGATION_S = 15.0
@@ -63,7 +62,7 @@ def _earliest(evidence: Evidence, cause: ProbableCause, onset: Onset) -> float:
 def _precedes(evidence: Evidence, cause: ProbableCause, noted: Noted, onset: Onset) -> bool:
     earliest = _earliest(evidence, cause, onset)
     latest = onset.by or math.inf
-    if cause.is_configured or KINDS[noted.change.type].is_policy:
+    if cause.is_configured or noted.change.action not in ("joined", "left"):
         earliest -= PROPAGATION_S
     if noted.change.action == "left" and cause.is_configured:
         earliest -= _DRAIN_S

@@ -116,7 +116,10 @@ async def application_fails_its_probe(scene: Scene) -> Steps:
     instance = await scene.service("mail", inbound={"serviceProbe": probe})
     yield []
     await instance.server.aclose()
-    yield [Expected("no-healthy-endpoint", "mail", "not ready", "updated mail-1", ("mail-1",))]
+    # The probe may only notice it after the first calls have failed, and then its write is no cause.
+    yield [
+        Expected("no-healthy-endpoint", "mail", "not ready", instances=("mail-1",), may_name="updated mail-1")
+    ]
     await instance.listen()
 
 
