@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from cp.diagnosis.calls.changes import Noted
 from cp.diagnosis.calls.comparisons.flows import flow_of
 from cp.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, call_of, of_service
 from cp.observability.traffic.edges import Edge, Source, Values
@@ -51,11 +52,21 @@ def date_cause(evidence: Evidence, cause: ProbableCause, edge: Edge, symptom: Fa
         cause.worsened = Onset(
             first.worse_since, first.worse_by, first.quiet_s or _quiet_s(evidence, edge, first)
         )
+        cause.recovering_since = _recovering_since(evidence, episodes)
     if symptom.reason in _REPORTED_LATE:
         cause.delay_s += (values.percentile_ms(0.99) or 0.0) / 1000
     if values.duration_s:
         cause.last_call = values.last_seen
         cause.periods_s = {call_of(edge): values.duration_s}
+
+
+def _recovering_since(evidence: Evidence, episodes: Sequence[Episode]) -> float:
+    """Return the end of the last report with a symptom, if only good calls have followed it; otherwise 0."""
+    if not all(episode.later_calls and not episode.later_affected for episode in episodes):
+        return 0.0
+    last_affected = max(episode.last_affected for episode in episodes)
+    # Until then, a proxy whose calls still fail may not have reported again.
+    return last_affected if evidence.traffic.now - last_affected >= evidence.lag_s else 0.0
 
 
 def _quiet_s(evidence: Evidence, edge: Edge, episode: Episode) -> float:
@@ -95,8 +106,14 @@ def _has_changed(evidence: Evidence, mesh: str, service: str, since: float) -> b
     return any(evidence.suspected(of_service(mesh, service), since - evidence.lag_s))
 
 
-def may_be_repaired(evidence: Evidence, cause: ProbableCause) -> bool:
-    """Return whether a change may have removed a cause, and no call has been made since."""
-    if not cause.last_call or evidence.traffic.now - cause.last_call < evidence.window_s:
-        return False
-    return any(evidence.suspected(cause.suspects, cause.last_call))
+def possible_repair(evidence: Evidence, cause: ProbableCause) -> Noted | None:
+    """Return the last change that concerns a cause, if no call is known to have failed after it."""
+    # The calls also succeed while their callers avoid an instance that is still broken.
+    if cause.recovering_since and not cause.is_outlier:
+        # The report with the last failures may also cover the change.
+        after = cause.recovering_since - evidence.lag_s
+    elif cause.last_call and evidence.traffic.now - cause.last_call >= evidence.window_s:
+        after = cause.last_call
+    else:
+        return None
+    return next(evidence.suspected(cause.suspects, after), None)

@@ -114,6 +114,7 @@ class ProbableCause:
         has_worked: Whether its calls are known to have been normal once.
         last_call: If it rests on calls from before the window, the Unix time of the last one; else 0.
         periods_s: For such calls, the time that they cover. Their rates are counts divided by the window.
+        recovering_since: If its calls have only succeeded for a while, the Unix time of its last failures; else 0.
         delay_s: How long a change can take to have this effect, in addition to the delay of traffic reports.
         covers: The resources whose warnings about references this cause explains, and therefore replaces.
         crosses_zones: Whether only callers in other zones get no response, so that an ingress may be at fault.
@@ -137,6 +138,7 @@ class ProbableCause:
     has_worked: bool = False
     last_call: float = 0.0
     periods_s: Mapping[Call, float] = field(default_factory=dict)
+    recovering_since: float = 0.0
     is_outlier: bool = False
     as_of: float = 0.0
 
@@ -175,7 +177,13 @@ class ProbableCause:
             self.worsened = effect.worsened
         self.delay_s = max(self.delay_s, effect.delay_s)
         self.has_worked |= effect.has_worked
-        self.last_call = max(self.last_call, effect.last_call) if self.last_call and effect.last_call else 0.0
+        self.last_call = _later_of_both(self.last_call, effect.last_call)
+        self.recovering_since = _later_of_both(self.recovering_since, effect.recovering_since)
+
+
+def _later_of_both(first: float, second: float) -> float:
+    """Return the later of two Unix times, or 0 if either is 0."""
+    return max(first, second) if first and second else 0.0
 
 
 class Setting(NamedTuple):

@@ -16,7 +16,7 @@ from cp.diagnosis.calls import effects, state
 from cp.diagnosis.calls.blame import began_with
 from cp.diagnosis.calls.chains import fold_chains
 from cp.diagnosis.calls.comparisons.siblings import with_detail, with_version
-from cp.diagnosis.calls.continuity import may_be_repaired
+from cp.diagnosis.calls.continuity import possible_repair
 from cp.diagnosis.calls.evidence import (
     Evidence,
     ProbableCause,
@@ -144,10 +144,13 @@ def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
         problem = with_version(evidence, problem)
     if cause.is_counted and severity == "unknown":
         problem = with_detail(problem, "inconclusive, because too few calls have been reported so far")
-    if may_be_repaired(evidence, cause):
-        severity = "unknown"
-        problem = with_detail(problem, "a change may have repaired it, but there has been no call since")
     noted = began_with(evidence, cause)
+    if repair := possible_repair(evidence, cause):
+        severity = "unknown"
+        problem = with_detail(problem, "a change may have repaired it, but too few calls have been made since")
+        if noted is repair:
+            # An undo could bring the outage back.
+            noted = None
     calls = []
     for call, rates in cause.calls.items():
         factor = evidence.window_s / max(cause.periods_s.get(call, 0.0), evidence.window_s)

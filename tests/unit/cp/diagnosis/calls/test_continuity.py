@@ -291,6 +291,23 @@ def test_what_ends_a_problem_whose_calls_have_ceased(
     assert [problem.severity for problem in cluster.problems()] == severities
 
 
+@pytest.mark.parametrize(("is_changed", "severity"), [(True, "unknown"), (False, "error")])
+def test_a_few_successes_after_a_repair_are_inconclusive(
+    cluster: Cluster, is_changed: bool, severity: str
+) -> None:
+    cluster.run(60, answered(10))
+    if is_changed:
+        # The policy is written and repaired within one report.
+        cluster.update("Dataplane", "api")
+        cluster.update("Dataplane", "api")
+    cluster.run(15, answered(30), answered(10, 500))
+    cluster.run(45, answered(1))
+    (problem,) = cluster.problems()
+    assert (problem.severity, problem.change) == (severity, None)
+    cluster.run(15, answered(1, 500))
+    assert [problem.severity for problem in cluster.problems()] == ["error"]
+
+
 @pytest.mark.parametrize(
     ("before", "between", "is_named"),
     [
