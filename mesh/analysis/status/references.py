@@ -64,7 +64,9 @@ class References:
         """Yield the unresolved references in a policy's `to`, `from` and `rules`, or in a MeshGateway's listeners."""
         item = item_of(stored)
         if stored.kind == "MeshGateway":
-            yield from self._certificates(item)
+            # A zone does not send its Secrets to Global.
+            if self._zone or stored.origin != "zone":
+                yield from self._certificates(item)
             return
         for at, entry in enumerate(elements(item, "to")):
             yield from self._destination(item, entry["targetRef"], f"spec.to[{at}].targetRef")

@@ -20,6 +20,7 @@ from tests.support.mesh.analysis.running import (
     context_of,
     matching_problems,
 )
+from tests.support.mesh.gateways import mesh_gateway
 from tests.support.xds.envoy.worlds import Json, resource
 
 HTTP = {"kuma.io/protocol": "http"}
@@ -293,3 +294,15 @@ def test_the_remedy_names_the_criterion_that_decides(
     view, _ = world().with_changes(2, changes)
     status = status_of(view, {"type": "MeshTLS", "name": "b"})
     assert status.state == "Overridden" and reason in status.findings[0].remedy
+
+
+@pytest.mark.parametrize(
+    ("zone", "origin", "is_listed"), [("east", "zone", True), ("", "global", True), ("", "zone", False)]
+)
+def test_global_cannot_miss_the_secret_of_a_zones_gateway(zone: str, origin: str, is_listed: bool) -> None:
+    tls = {"mode": "TERMINATE", "certificates": [{"secret": "shop"}]}
+    gateway = resource(mesh_gateway("default", "edge", [{"port": 443, "protocol": "HTTPS", "tls": tls}]))
+    gateway = replace(gateway, labels={**gateway.labels, "kuma.io/origin": origin})
+    view, _ = world().with_changes(2, [(gateway.key, gateway)])
+    codes = [problem.code for problem in matching_problems(view, zone) if problem.name == "edge"]
+    assert ("unresolved-reference" in codes) == is_listed
