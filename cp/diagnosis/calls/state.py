@@ -27,12 +27,13 @@ from cp.diagnosis.incremental.change_log import IndexedSuspects, of_kinds
 from cp.observability.traffic.counting.collector import default_interval_s
 from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.limits import REPORT_LATE_S
+from cp.services.services import MANAGER as SERVICE_GENERATOR
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxies import ProxySummary
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.proxies.serving import has_deregistered
 from mesh.registry import POLICY_KINDS
-from mesh.resource import CANARY, LEAVING, ResourceKey, is_proxyless
+from mesh.resource import CANARY, MANAGED_BY, Resource, ResourceKey, is_proxyless
 
 # A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
 FIRST_REPORT_S = 30.0
@@ -108,9 +109,13 @@ def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
         service.role == "multizone" for service in evidence.services(problem.mesh, problem.name)
     )
     is_wanted = not is_multizone and _is_named_by_outbound(evidence, problem.mesh, problem.name)
-    return not is_wanted and any(
-        each is not None and (LEAVING in each.labels or CANARY in each.labels) for each in resources
-    )
+    return not is_wanted and any(resource is not None and _is_leftover(resource) for resource in resources)
+
+
+def _is_leftover(service: Resource) -> bool:
+    """Return whether a MeshService without proxies is one that no user has asked for."""
+    # The label of its grace period comes a moment later, and does not reach Global.
+    return service.labels.get(MANAGED_BY) == SERVICE_GENERATOR or CANARY in service.labels
 
 
 def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -> Iterator[ProbableCause]:

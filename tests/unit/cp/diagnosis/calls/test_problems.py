@@ -18,6 +18,7 @@ from cp.observability.traffic.edges import INBOUND, TAGGED, Edge, Reporting, Sou
 from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
 from cp.runtime.view.history import Entry
+from cp.services.services import MANAGER
 from mesh.admission.defaults import default_documents
 from mesh.analysis.analyzers.outbounds import check_egress
 from mesh.analysis.codes import CODES
@@ -25,7 +26,7 @@ from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.proxy_state import diagnose_topology
 from mesh.analysis.topology import topology_of
 from mesh.documents.codec import rfc3339
-from mesh.resource import CANARY, DISPLAY_NAME, LEAVING, PROXYLESS, ZONE
+from mesh.resource import CANARY, DISPLAY_NAME, MANAGED_BY, PROXYLESS, ZONE
 from raftmesh.api.problems import Change
 from tests.support.mesh.analysis.documents import (
     MESH,
@@ -317,7 +318,7 @@ def test_a_restarted_proxy_has_time_for_its_first_report(age_s: float, expected:
 
 
 def test_a_retired_service_is_no_problem_unless_it_is_wanted() -> None:
-    retired, caller = mesh_service("x") | {"labels": {LEAVING: "1"}}, proxy("a-1", a="Ready")
+    retired, caller = mesh_service("x") | {"labels": {MANAGED_BY: MANAGER}}, proxy("a-1", a="Ready")
     assert problems({}, retired) == problems({}, retired | {"labels": {CANARY: "x"}}) == []
     assert brief(problems({}, mesh_service("x"))) == ["warning no-proxies x"]
     caller["networking"]["outbound"] = [
