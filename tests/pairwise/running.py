@@ -26,7 +26,7 @@ from tests.pairwise.dimensions import Case, Proxy
 from tests.pairwise.dimensions import Path as Via
 from tests.pairwise.kubernetes import ACCOUNT
 from tests.pairwise.rules import Rule
-from tests.pairwise.scene import Declined, Scene, Target, Violated, ask
+from tests.pairwise.scene import Declined, Party, Scene, Target, Violated, ask
 from tests.pairwise.services import EAST, NAMESPACE, WEST, Json
 from tests.pairwise.site import Site, with_origin
 from tests.pairwise.world import SIDECARS, World
@@ -35,6 +35,7 @@ from tests.support.protocols.protocol import Protocol
 
 IN_A_ROW = 4  # calls to each service that must succeed before a case begins
 CALLS_AROUND_A_STOP = 20
+CALLS_FOR_RECOVERY = 30
 
 
 @dataclass
@@ -160,11 +161,9 @@ async def _until_reached(scene: Scene) -> None:
 
 async def _has_no_warning(scenes: Sequence[Scene]) -> None:
     """All proxies of a world run, and its policies are gone: while calls succeed, no control plane lists a problem."""
-    world, calling, problems = (
-        scenes[0].world,
-        {(each.caller, each.target): each for each in scenes},
-        list[Json](),
-    )
+    world = scenes[0].world
+    calling = {(scene.caller, target): scene for scene in scenes for target in scene.targets}
+    problems: list[Json] = []
     zones = [each for each in ("", EAST, WEST) if each in ("", *world.zones)]
 
     def is_warning(problem: Json) -> bool:
@@ -180,10 +179,18 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
             and (problem["type"] != "Zone" or not meshes or world.mesh in meshes)
         )
 
+    async def call(caller: Party, target: Target, count: int) -> None:
+        for _ in range(count):
+            if (await ask(calling[caller, target], target)).status != 200:
+                del calling[caller, target]  # a later case has changed its path
+                return
+
     async def is_silent() -> bool:
-        for key, scene in list(calling.items()):
-            if (await ask(scene, scene.target)).status != 200:
-                del calling[key]  # a later case has changed its path
+        # The cases have made some calls fail, and it takes many successes to show that this is over (ADR 207).
+        failed = {entry["service"] for problem in problems for entry in problem.get("calls", ())}
+        for caller, target in list(calling):
+            is_suspected = not failed.isdisjoint({target.name, target.service_name, *target.sort.hosts})
+            await call(caller, target, CALLS_FOR_RECOVERY if is_suspected else 1)
         lists = [
             await (await world.site.zone(each)).call("GET", f"/problems?mesh={world.mesh}") for each in zones
         ]
