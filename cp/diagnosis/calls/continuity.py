@@ -10,11 +10,13 @@ from cp.diagnosis.calls.evidence import Evidence, Onset, ProbableCause, call_of,
 from cp.observability.traffic.edges import Edge, Source, Values
 from cp.observability.traffic.failures import TIMEOUTS, Failure, Reason
 from cp.observability.traffic.history.episodes import RETRIED, SLOW, Episode, Signal
-from cp.observability.traffic.limits import MISSED_CALLS
+from cp.observability.traffic.limits import MISSED_CALLS, RELAPSE_S
 from mesh.kinds.proxies.pods import name_in_zone
 
 # A call is reported when it ends, which for these is long after its cause.
 _REPORTED_LATE = (*TIMEOUTS, Reason.CANCELLED, Reason.CONNECTION_FAILED, SLOW.reason, RETRIED.reason)
+# Calls have ceased, and failures have subsided, after a pause of this many times their own duration.
+_OVERDUE, _SUBSIDED = 1.5, 3.0
 
 
 def episodes_of(values: Values, symptom: Failure | Signal) -> list[Episode]:
@@ -39,6 +41,15 @@ def is_ongoing(episodes: Sequence[Episode]) -> bool:
     return any(episode.is_confirmed and not episode.ended for episode in episodes)
 
 
+def has_recurred(values: Values) -> bool:
+    """Return whether an edge has significant errors or retries, or has had them in the last minutes."""
+    return any(
+        episode.is_confirmed and episode.signal.is_error
+        for episode in values.episodes
+        if not episode.ended or episode.ended > values.last_seen - RELAPSE_S
+    )
+
+
 def date_cause(evidence: Evidence, cause: ProbableCause, edge: Edge, symptom: Failure | Signal) -> None:
     """Set when a cause began, and when its calls got worse. Without an episode, its `since` and `by` are kept."""
     values = evidence.traffic.edges[edge]
@@ -55,6 +66,11 @@ def date_cause(evidence: Evidence, cause: ProbableCause, edge: Edge, symptom: Fa
         cause.recovering_since = _recovering_since(evidence, episodes)
     if symptom.reason in _REPORTED_LATE:
         cause.delay_s += (values.percentile_ms(0.99) or 0.0) / 1000
+    note_past_calls(cause, edge, values)
+
+
+def note_past_calls(cause: ProbableCause, edge: Edge, values: Values) -> None:
+    """Note in a cause if the last calls of its edge stand in for the window."""
     if values.duration_s:
         cause.last_call = values.last_seen
         cause.periods_s = {call_of(edge): values.duration_s}
@@ -89,6 +105,9 @@ def has_lapsed(evidence: Evidence, cause: ProbableCause) -> bool:
         return True
     if call.caller and not evidence.callers(Source(call.caller_mesh, call.caller)):
         return True
+    # A single burst, such as a port scan, lapses at once, and a periodic caller only when it is overdue.
+    if cause.lapses_when_idle and idle_s > _OVERDUE * min(period_s, cause.last_call - cause.since):
+        return True
     services = evidence.services(call.mesh, call.service)
     is_only_slow = cause.problem.code in ("slow-application", "slow-network") and not cause.failed
     if cause.problem.code == "no-instances" or not services or is_only_slow:
@@ -106,10 +125,22 @@ def _has_changed(evidence: Evidence, mesh: str, service: str, since: float) -> b
     return any(evidence.suspected(of_service(mesh, service), since - evidence.lag_s))
 
 
+def has_subsided(evidence: Evidence, cause: ProbableCause) -> bool:
+    """Return whether calls have succeeded for much longer than they had failed, though too few to end the episode."""
+    if not _is_recovering(cause):
+        return False
+    lasted_s = cause.recovering_since - cause.since
+    return evidence.traffic.now - cause.recovering_since > max(evidence.window_s, _SUBSIDED * lasted_s)
+
+
+def _is_recovering(cause: ProbableCause) -> bool:
+    # The calls also succeed while their callers avoid an instance that is still broken.
+    return bool(cause.recovering_since) and not cause.is_outlier
+
+
 def possible_repair(evidence: Evidence, cause: ProbableCause) -> Noted | None:
     """Return the last change that concerns a cause, if no call is known to have failed after it."""
-    # The calls also succeed while their callers avoid an instance that is still broken.
-    if cause.recovering_since and not cause.is_outlier:
+    if _is_recovering(cause):
         # The report with the last failures may also cover the change.
         after = cause.recovering_since - evidence.lag_s
     elif cause.last_call and evidence.traffic.now - cause.last_call >= evidence.window_s:

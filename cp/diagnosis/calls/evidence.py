@@ -114,6 +114,7 @@ class ProbableCause:
         has_worked: Whether its calls are known to have been normal once.
         last_call: If it rests on calls from before the window, the Unix time of the last one; else 0.
         periods_s: For such calls, the time that they cover. Their rates are counts divided by the window.
+        lapses_when_idle: Whether it ends when its calls cease, because no success would show its repair.
         recovering_since: If its calls have only succeeded for a while, the Unix time of its last failures; else 0.
         delay_s: How long a change can take to have this effect, in addition to the delay of traffic reports.
         covers: The resources whose warnings about references this cause explains, and therefore replaces.
@@ -138,6 +139,7 @@ class ProbableCause:
     has_worked: bool = False
     last_call: float = 0.0
     periods_s: Mapping[Call, float] = field(default_factory=dict)
+    lapses_when_idle: bool = False
     recovering_since: float = 0.0
     is_outlier: bool = False
     as_of: float = 0.0

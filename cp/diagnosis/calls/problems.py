@@ -16,7 +16,7 @@ from cp.diagnosis.calls import effects, state
 from cp.diagnosis.calls.blame import began_with
 from cp.diagnosis.calls.chains import fold_chains
 from cp.diagnosis.calls.comparisons.siblings import with_detail, with_version
-from cp.diagnosis.calls.continuity import possible_repair
+from cp.diagnosis.calls.continuity import has_subsided, possible_repair
 from cp.diagnosis.calls.evidence import (
     Evidence,
     ProbableCause,
@@ -147,10 +147,15 @@ def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
     noted = began_with(evidence, cause)
     if repair := possible_repair(evidence, cause):
         severity = "unknown"
-        problem = with_detail(problem, "a change may have repaired it, but too few calls have been made since")
+        problem = with_detail(
+            problem, "a change may have repaired it, but too few calls have been made since"
+        )
         if noted is repair:
             # An undo could bring the outage back.
             noted = None
+    elif has_subsided(evidence, cause):
+        severity = "unknown"
+        problem = with_detail(problem, "the latest calls have succeeded, but are too few to show a recovery")
     calls = []
     for call, rates in cause.calls.items():
         factor = evidence.window_s / max(cause.periods_s.get(call, 0.0), evidence.window_s)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from chaos.builders import TRANSPARENT, dataplane, mesh_service
@@ -60,6 +60,7 @@ class Site:
 
     Attributes:
         frozen: The proxies that no longer report.
+        ejected: The servers that random calls avoid.
     """
 
     def __init__(self, seed: int, *documents: Json) -> None:
@@ -79,6 +80,7 @@ class Site:
         self._random = random.Random(seed)
         self._unreported: dict[str, list[Report]] = defaultdict(list)
         self.frozen: set[str] = set()
+        self.ejected: set[str] = set()
 
     def run(self, seconds: int, *clients: tuple[float, Behavior]) -> None:
         """Let clients make calls at random times. Each has a mean rate per second."""
@@ -87,7 +89,7 @@ class Site:
             for rate, behavior in clients:
                 elapsed_s = self._random.expovariate(rate)
                 while elapsed_s < 1:
-                    self._call(behavior)
+                    self.call(behavior)
                     elapsed_s += self._random.expovariate(rate)
             name = list(_ADDRESSES)[int(self._zone.now) % _INTERVAL_S]
             if name not in self.frozen:
@@ -101,9 +103,11 @@ class Site:
         evidence = Evidence(zone.view, self._topology, "default", traffic, _WINDOW_S, traffic.baselines())
         return [problem for problem in diagnose(evidence, []) if problem.severity in ("error", "warning")]
 
-    def _call(self, behavior: Behavior) -> None:
+    def call(self, behavior: Behavior, servers: Sequence[str] = ()) -> None:
+        """Make one call, which tries `servers` in turn; by default, in a random order."""
         caller = self._random.choice(CALLERS)
-        for attempts, server in enumerate(self._random.sample(SERVERS, len(SERVERS)), 1):
+        available = [server for server in SERVERS if server not in self.ejected]
+        for attempts, server in enumerate(servers or self._random.sample(available, len(available)), 1):
             call = behavior(caller, server)
             seen = call.at_caller
             if call.at_server is not None:

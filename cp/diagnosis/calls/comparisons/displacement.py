@@ -26,7 +26,7 @@ HALVED = 0.6
 _DISPLACED = 0.6
 # For a rate that falls while far more bad calls appear, as when clients repeat their requests.
 _FALLEN = Margin(0.25, 0.5)
-_ANY_FALL = Margin(0.0, 0.5)
+ANY_FALL = Margin(0.0, 0.5)
 # The share has already passed the strict test.
 _ALPHA_OF_RATE = 0.01
 _ALPHA_OF_NEW = 0.01
@@ -99,7 +99,7 @@ def harm_since(now: Split, before: Split) -> Harm:
         return None
     if harm == "warning":
         # A few successes less are chance, and may coincide with a crawler.
-        has_fallen = compare_rates(now.good_rate, before.good_rate, _ANY_FALL, _ALPHA_OF_RATE).is_worse
+        has_fallen = compare_rates(now.good_rate, before.good_rate, ANY_FALL, _ALPHA_OF_RATE).is_worse
         return harm if has_fallen else None
     return harm
 

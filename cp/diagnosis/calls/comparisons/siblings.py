@@ -12,7 +12,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cp.diagnosis.calls.comparisons.displacement import (
+    ANY_FALL,
     HALVED,
+    SINGLE_CALL,
     Harm,
     Split,
     harm_by_share,
@@ -21,7 +23,15 @@ from cp.diagnosis.calls.comparisons.displacement import (
 )
 from cp.diagnosis.calls.comparisons.flows import Measure, flow_of, inbound_flow, inbounds_of, sample_of
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, of_resources
-from cp.observability.traffic.comparison import ALPHA, Proportion, Sample, compare_proportions, pool
+from cp.observability.traffic.comparison import (
+    ALPHA,
+    Proportion,
+    Rate,
+    Sample,
+    compare_proportions,
+    compare_rates,
+    pool,
+)
 from cp.observability.traffic.edges import Edge, Values
 from cp.observability.traffic.names import version_of
 from mesh.analysis.diagnostic import Diagnostic
@@ -148,7 +158,7 @@ def outliers_by(evidence: Evidence, edge: Edge, measure: Measure) -> Outliers:
     return evidence.once(("outliers", edge[1], measure), find)
 
 
-def fails_alone(evidence: Evidence, edge: Edge, name: str, failed: float) -> bool:
+def fails_alone(evidence: Evidence, edge: Edge, name: str, failed: float, *, is_known: bool = False) -> bool:
     """Return whether an instance fails most of its attempts, unlike its siblings or the baseline.
 
     Retries and outlier detection hide such an instance from the share of failed calls.
@@ -156,6 +166,7 @@ def fails_alone(evidence: Evidence, edge: Edge, name: str, failed: float) -> boo
     Args:
         name: The stored name of its Dataplane.
         failed: The number of attempts at it that have failed in the window.
+        is_known: Whether earlier calls have shown that the edge's failures are no accident.
     """
     instances = instances_of(evidence, edge)
     busiest = evidence.once(
@@ -170,6 +181,9 @@ def fails_alone(evidence: Evidence, edge: Edge, name: str, failed: float) -> boo
     key = "Dataplane", edge[1].mesh, name
     if evidence.view.get(*key) is None or not evidence.reports_reasons(key):
         return False  # its successes are unknown
+    if is_known and not served and busiest.successes > SINGLE_CALL:
+        # An ejected instance is tried so rarely that one window has too few failures for a test.
+        return True
     received = instances[name].sample.calls if name in instances else 0.0
     own = Split(failed, served, max(failed + served, received), evidence.window_s)
     reference = Split(busiest.failures, busiest.successes, busiest.calls, evidence.window_s)
@@ -200,11 +214,19 @@ def starved_instances(evidence: Evidence, edge: Edge) -> list[Resource]:
             ):
                 continue  # it is starting or stopping
             calls = instances[dataplane.name].sample.calls if dataplane.name in instances else 0.0
-            if any(calls + 0.5 < _BACKGROUND * most[version] for version in _versions(dataplane)):
+            if any(_is_far_less(calls, most[version]) for version in _versions(dataplane)):
                 starved.append(dataplane)
         return starved
 
     return evidence.once(("starved", edge[1]), find)
+
+
+def _is_far_less(calls: float, most: float) -> bool:
+    """Return whether an instance has far fewer calls than the busiest one in the same time."""
+    if calls + 0.5 < _BACKGROUND * most:
+        return True
+    is_fewer = compare_rates(Rate(calls, 1.0), Rate(most, 1.0), ANY_FALL, _ALPHA_OF_NAMED).is_worse
+    return is_fewer and calls < _AVOIDED * most
 
 
 def _versions(dataplane: Resource) -> set[str]:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from cp.diagnosis.calls.comparisons.flows import Flow, duration_s, flow_of, inbounds_of
+from cp.diagnosis.calls.continuity import note_past_calls
 from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, call_of
 from cp.diagnosis.calls.symptom import Symptom
 from cp.observability.traffic.comparison import Margin, Proportion, compare_with_limit
@@ -42,7 +43,7 @@ def _at_caller(evidence: Evidence, edge: Edge, values: Values) -> Iterator[Proba
     if as_http.now.calls or as_http.before.calls or values.active:
         return
     as_tcp = [evidence.traffic.edges[other] for other in edges if other[1].protocol == "tcp"]
-    if any(other.rate and other.last_seen > values.last_seen + evidence.lag_s for other in as_tcp):
+    if any(other.last_seen > values.last_seen + evidence.lag_s for other in as_tcp):
         return  # the declaration has been corrected
     if as_tcp or _are_many(evidence, values):
         yield _cause(evidence, edge, values, Rates(values.empty_rate, values.empty_rate))
@@ -75,4 +76,6 @@ def _cause(
     cause.since = as_http.first_seen
     cause.by = as_http.first_seen + evidence.lag_s
     cause.delay_s = _CLIENT_TIMEOUT_S
+    cause.lapses_when_idle = True
+    note_past_calls(cause, edge, evidence.traffic.edges[edge])
     return cause

@@ -18,7 +18,7 @@ from cp.diagnosis.calls.comparisons.siblings import (
     outliers_by,
     starved_instances,
 )
-from cp.diagnosis.calls.continuity import date_cause, episodes_of, is_ongoing
+from cp.diagnosis.calls.continuity import date_cause, episodes_of, has_recurred, is_ongoing
 from cp.diagnosis.calls.evidence import (
     Call,
     Evidence,
@@ -115,6 +115,10 @@ def _of_edge(
             cause.problem = replace(cause.problem, severity=mildest(cause.problem.severity, limit))
         if failure.reason in EXPECTED and not cause.problem.instances:
             outliers_by(evidence, edge, failing_for(failure.reason)).name_in(cause)
+        if cause.problem.code == "called-by-address":
+            # All such calls of that client fail, however many others the service has.
+            rates = Rates(rates.failed, rates.failed)
+        cause.lapses_when_idle = failure.reason == Reason.CALLER_WITHOUT_MTLS
         cause.is_outlier = is_outlier or _is_down(evidence, edge, failure)
         cause.calls[call_of(edge)] = rates
         cause.since, cause.by = values.errors_since, values.errors_by or values.last_error
@@ -135,7 +139,12 @@ def _outliers(
     for failure, rates in shares:
         if failure.instance and not failure.via:
             attempts[failure.instance] += (rates.failed + rates.retried) * seconds
-    return {name for name, count in attempts.items() if fails_alone(evidence, edge, name, count)}
+    is_known = has_recurred(values)
+    return {
+        name
+        for name, count in attempts.items()
+        if fails_alone(evidence, edge, name, count, is_known=is_known)
+    }
 
 
 def _is_down(evidence: Evidence, edge: Edge, failure: Failure) -> bool:

@@ -13,7 +13,7 @@ from cp.observability.traffic.failures import (
     Reason,
     grpc_name,
 )
-from cp.observability.traffic.history.episodes import RETRIED, Signal
+from cp.observability.traffic.history.episodes import EMPTY, RETRIED, Signal
 from xds.envoy.policies import revocation
 
 FAILURES, SUSPECTS, ATTEMPTS = "failures", "suspects", "attempts"
@@ -130,6 +130,8 @@ class Outcome(NamedTuple):
     def signal(self) -> Signal | None:
         """Return its symptom; None for a plain success, and for a drain, which is over at once."""
         failure = self.failure
+        if failure is None and self.is_empty:
+            return EMPTY
         if failure is None:
             return RETRIED if self.retried else None
         if failure.reason == Reason.DRAINED:

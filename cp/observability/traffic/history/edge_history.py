@@ -15,7 +15,7 @@ from cp.observability.traffic.counting.outcomes import FAILURES, Outcome
 from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from cp.observability.traffic.failures import DESTINATION, Failure
 from cp.observability.traffic.history.baseline import ROUTED, Baseline
-from cp.observability.traffic.history.episodes import SLOW, Episode, Signal
+from cp.observability.traffic.history.episodes import EMPTY, SLOW, Episode, Signal
 
 _K = TypeVar("_K")
 _V = TypeVar("_V")
@@ -100,6 +100,9 @@ class EdgeHistory:
             total += count
         if total >= self.baseline.slow_count and (slow := self._slow_in(total, calls)):
             affected[SLOW] = slow
+        if EMPTY in affected and (calls or self.baseline.calls()):
+            # These are the spare connections of a pool.
+            del affected[EMPTY]
         if affected or self.episodes:
             if self._repeats_total_outage(start, affected, calls):
                 return
@@ -288,4 +291,5 @@ def _is_real(episode: Episode) -> bool:
 
 
 def _is_failure(signal: Signal) -> bool:
-    return signal.is_error or signal.status >= HTTPStatus.BAD_REQUEST or signal.grpc_status > 1
+    is_refusal = signal.status >= HTTPStatus.BAD_REQUEST or signal.grpc_status > 1
+    return signal.is_error or is_refusal or signal == EMPTY

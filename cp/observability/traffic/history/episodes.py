@@ -26,7 +26,7 @@ _FEW_CALLS = 3
 
 
 class Signal(NamedTuple):
-    """A symptom that proxies count: the reason and statuses of a Failure, or SLOW or RETRIED.
+    """A symptom that proxies count: the reason and statuses of a Failure, or SLOW, RETRIED or EMPTY.
 
     Attributes:
         is_error: Whether it is a failure that no client can be at fault for, unlike a 404 or a cancellation.
@@ -40,6 +40,8 @@ class Signal(NamedTuple):
 
 SLOW = Signal("slow")
 RETRIED = Signal("retried", is_error=True)
+EMPTY = Signal("empty")
+"""An HTTP connection that has carried no request."""
 
 
 class Episode(msgspec.Struct, array_like=True, gc=False):

@@ -18,6 +18,8 @@ _OUTDATED_S = 3_600.0
 # Any caller's success disproves these.
 _OF_ALL_CALLERS = (Reason.NO_ENDPOINTS, Reason.CONNECTION_REFUSED)
 _OF_APPLICATION = (Reason.APPLICATION_REFUSED, Reason.APPLICATION_UNREACHABLE, Reason.APPLICATION_ERROR)
+# Only an inbound can tell these: its callers may have no proxy, or see only a closed TCP connection.
+_OF_INBOUNDS = (*_OF_APPLICATION, Reason.CALLER_WITHOUT_MTLS)
 # A rate that lets a past failure explain a caller's, but is too low to be a problem itself.
 _TRACE = 1e-9
 _OUTAGE_SHARE = 0.25
@@ -45,8 +47,7 @@ def merge_histories(edges: dict[Edge, Values]) -> None:
         if (last_calls := _last_calls(edges[edge], histories)) is None:
             continue
         if edge[1].kind == INBOUND:
-            # Its callers may have no proxy, or see only a closed TCP connection.
-            if any(failure.reason in _OF_APPLICATION for failure, _ in last_calls.failures):
+            if any(failure.reason in _OF_INBOUNDS for failure, _ in last_calls.failures):
                 edges[edge] = last_calls
             continue
         # A repair can move the calls to another edge: to another protocol, zone, or backend of a route.
@@ -119,7 +120,7 @@ def _is_open(episode: Episode) -> bool:
 def _last_calls(values: Values, histories: Sequence[History]) -> Values | None:
     """Return `values` with the counts of the last calls instead of the window's; None unless they are more."""
     parts = [history.last_calls for history in histories if history.last_calls is not None]
-    if not parts or sum(part.rate for part in parts) <= values.rate:
+    if not parts or sum(map(_activity, parts)) <= _activity(values):
         return None
     total = Values(values.first_seen, 0.0, active=values.active, baseline=values.baseline)
     for part in parts:
@@ -131,6 +132,11 @@ def _last_calls(values: Values, histories: Sequence[History]) -> Values | None:
     total.errors_since, total.errors_by = values.errors_since, values.errors_by
     total.last_error = total.last_seen if total.error_rate else values.last_error
     return total
+
+
+def _activity(values: Values) -> float:
+    """Return the rate of an edge's calls, or of its empty connections if it has no calls."""
+    return values.rate or values.empty_rate
 
 
 def _has_recovered(last_calls: Values, inbounds: Sequence[History]) -> bool:

@@ -10,6 +10,7 @@ from cp.diagnosis.calls.evidence import Evidence
 from cp.diagnosis.calls.problems import diagnose
 from mesh.analysis.topology import topology_of
 from tests.support.cp.observability.traffic.zone import API, Zone, load
+from tests.support.mesh.analysis.documents import insight
 from xds.server.load_reports import FailedProbe
 from xds.server.stat_reports import Report
 
@@ -77,13 +78,38 @@ def test_the_clients_of_a_gateway(
 
 @pytest.mark.parametrize(
     ("empty", "earlier_requests", "requests", "is_listed"),
-    [(5, 0, 0, True), (1, 0, 0, False), (50, 0, 1, False), (50, 5, 0, False)],
+    [(5, 0, 0, True), (1, 0, 0, True), (50, 0, 1, False), (50, 5, 0, False)],
 )
 def test_empty_connections(empty: int, earlier_requests: int, requests: int, is_listed: bool) -> None:
     zone = Zone()
     for count in [earlier_requests] * 4 + [requests] * 3:
         zone.count(web=report_of(sent(API, count), counter(f"empty.k.out;{API}", empty)))
     assert problems(zone) == ["error wrong-protocol"] * is_listed
+
+
+def rare_calls(zone: Zone, count: int, **reports: Report) -> list[list[str]]:
+    """Send these reports once a minute, and empty ones in between. Return the problems after each report."""
+    lists = []
+    for number in range(4 * count):
+        zone.count(**(reports if number % 4 == 0 else dict.fromkeys(reports, report_of())))
+        lists.append(problems(zone))
+    return lists
+
+
+def test_rare_empty_connections_stay_a_problem_until_they_cease() -> None:
+    zone = Zone(insight("web"))
+    rare_calls(zone, 3, web=counter(f"cx.k.out;{API};{API};,,default;;0;-;-;1;-", 1))
+    assert rare_calls(zone, 4, web=counter(f"empty.k.out;{API}", 1))[4:] == [["error wrong-protocol"]] * 12
+    assert rare_calls(zone, 6, web=report_of())[-1] == []
+
+
+def test_a_rare_client_without_a_certificate_stays_a_problem_but_a_port_scan_does_not() -> None:
+    zone = Zone()
+    port = port_of_api(zone)
+    plain_text = f"reject.k.in;{port};;;192.0.2.7;0;-;-;0;SSL_routines:OPENSSL_internal:HTTP_REQUEST"
+    rare_calls(zone, 3, api=received(port, 10, peer=WEB))
+    assert rare_calls(zone, 1, api=counter(plain_text, 20))[-1] == []
+    assert rare_calls(zone, 5, api=counter(plain_text, 1))[8:] == [["error clients-turned-away"]] * 12
 
 
 @pytest.mark.parametrize("has_caller", [True, False])

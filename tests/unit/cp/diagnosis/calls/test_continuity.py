@@ -301,11 +301,21 @@ def test_a_few_successes_after_a_repair_are_inconclusive(
         cluster.update("Dataplane", "api")
         cluster.update("Dataplane", "api")
     cluster.run(15, answered(30), answered(10, 500))
-    cluster.run(45, answered(1))
+    cluster.run(30, answered(1))
     (problem,) = cluster.problems()
     assert (problem.severity, problem.change) == (severity, None)
     cluster.run(15, answered(1, 500))
     assert [problem.severity for problem in cluster.problems()] == ["error"]
+
+
+@pytest.mark.parametrize(("lasted_s", "severity"), [(15, "unknown"), (120, "error")])
+def test_a_short_burst_of_failures_is_inconclusive_soon_after(
+    cluster: Cluster, lasted_s: int, severity: str
+) -> None:
+    cluster.run(60, answered(10))
+    cluster.run(lasted_s, answered(30), answered(10, 500))
+    cluster.run(90, answered(1))
+    assert [problem.severity for problem in cluster.problems()] == [severity]
 
 
 @pytest.mark.parametrize(

@@ -149,6 +149,21 @@ def test_a_retry_that_fails_does_not_hide_the_first_fault() -> None:
     ]
 
 
+def test_an_ejected_instance_stays_listed_although_it_is_rarely_tried() -> None:
+    site = Site(1)
+    site.run(60, (1, always(OK)))
+    firewall = only_at(NOT_CONNECTED._replace(is_retried=True), "shop-2")
+    site.run(20, (1, firewall))
+    site.ejected.add("shop-2")
+    for _ in range(5):
+        site.call(firewall, ["shop-2", "shop-1"])
+        site.run(25, (1, always(OK)))
+        assert brief(site) == ["warning instance-unreachable shop-2"]
+    site.ejected.clear()
+    site.run(30, (1, always(OK)))
+    assert brief(site) == []
+
+
 def test_a_failing_instance_does_not_hide_a_slow_one() -> None:
     calls = {"shop-1": responds(500), "shop-2": SLOW}
     assert after_fault(Site(1), lambda caller, server: calls.get(server, OK)) == [
