@@ -17,7 +17,7 @@ from pathlib import Path
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.proxies import INBOUND_PORTS
 from chaos.processes.namespaces import Network
-from chaos.trials import RigFailed, path_of
+from chaos.trials import RigFailed, path_of, until
 from tests.pairwise import parties
 from tests.pairwise.behaviours import BEHAVIOURS
 from tests.pairwise.behaviours.assertions import SERVED, identities, outcome, sees
@@ -26,7 +26,7 @@ from tests.pairwise.dimensions import Case, Proxy
 from tests.pairwise.dimensions import Path as Via
 from tests.pairwise.kubernetes import ACCOUNT
 from tests.pairwise.rules import Rule
-from tests.pairwise.scene import Declined, Party, Scene, Target, Violated, ask
+from tests.pairwise.scene import Declined, Scene, Target, Violated, ask
 from tests.pairwise.services import EAST, NAMESPACE, WEST, Json
 from tests.pairwise.site import Site, with_origin
 from tests.pairwise.world import SIDECARS, World
@@ -36,6 +36,7 @@ from tests.support.protocols.protocol import Protocol
 IN_A_ROW = 4  # calls to each service that must succeed before a case begins
 CALLS_AROUND_A_STOP = 20
 CALLS_FOR_RECOVERY = 30
+RECOVERY_S = 150.0  # the window of the diagnosis, and the time for these calls on a busy machine
 
 
 @dataclass
@@ -179,30 +180,39 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
             and (problem["type"] != "Zone" or not meshes or world.mesh in meshes)
         )
 
-    async def call(caller: Party, target: Target, count: int) -> None:
-        for _ in range(count):
-            if (await ask(calling[caller, target], target)).status != 200:
-                del calling[caller, target]  # a later case has changed its path
-                return
+    async def is_served(scene: Scene, target: Target, calls: int) -> bool:
+        for _ in range(calls):
+            if (await ask(scene, target)).status != 200:
+                return False
+        return True
 
     async def is_silent() -> bool:
-        # The cases have made some calls fail, and it takes many successes to show that this is over (ADR 207).
-        failed = {entry["service"] for problem in problems for entry in problem.get("calls", ())}
-        for caller, target in list(calling):
-            is_suspected = not failed.isdisjoint({target.name, target.service_name, *target.sort.hosts})
-            await call(caller, target, CALLS_FOR_RECOVERY if is_suspected else 1)
+        suspected = {name for problem in problems for name in _callees(problem)}
+        failing: set[str] = set()
+        for (_, target), scene in calling.items():
+            names = {target.name, target.service_name, *target.sort.hosts}
+            # The cases have made some calls fail, and it takes many successes to show that this is over (ADR 207).
+            if not await is_served(scene, target, CALLS_FOR_RECOVERY if names & suspected else 1):
+                failing |= names  # a later case has changed its path
         lists = [
             await (await world.site.zone(each)).call("GET", f"/problems?mesh={world.mesh}") for each in zones
         ]
-        problems[:] = [each for found in lists for each in found["items"] if is_warning(each)]
+        listed = (problem for found in lists for problem in found["items"])
+        problems[:] = [
+            problem for problem in listed if is_warning(problem) and not _callees(problem) & failing
+        ]
         if problems:
             await asyncio.sleep(2)
         return not problems
 
     try:
-        await scenes[0].until("a healthy mesh has no warning", is_silent)
-    except Violated as error:
+        await until("a healthy mesh has no warning", is_silent, RECOVERY_S)
+    except RigFailed as error:
         raise Violated(f"{error}: {problems}") from None
+
+
+def _callees(problem: Json) -> set[str]:
+    return {call["service"] for call in problem.get("calls", ())}
 
 
 async def _inspect(scene: Scene) -> None:
