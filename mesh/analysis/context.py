@@ -49,6 +49,7 @@ class AnalysisContext:
         uses_roles: Whether the setting `access.type` gives AccessRoles an effect.
         write: The transaction, or None if stored resources are analyzed.
         counts_proxies: Whether to count the proxies that a policy affects. Otherwise, matching stops early.
+        is_for_status: Whether expected findings are wanted too, such as that a default policy is overridden.
         now_s: The time in Unix seconds, which a write must give. Only notices may use it: other results are cached.
     """
 
@@ -58,6 +59,7 @@ class AnalysisContext:
     uses_roles: bool = True
     write: Write | None = None
     counts_proxies: bool = False
+    is_for_status: bool = False
     now_s: float | None = None
     _results: dict[Hashable, Any] = field(default_factory=dict, init=False, repr=False)
 

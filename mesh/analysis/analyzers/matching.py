@@ -73,7 +73,7 @@ def check_binding_limits(policy: Resource, context: AnalysisContext) -> Iterator
 def check_overrides(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Report a policy, setting or gateway over which another one takes precedence at all its proxies."""
     # It is never a mistake to override a default policy, so only its status is worth the matching.
-    if context.counts_proxies or not is_default_policy(resource.kind, resource.mesh, resource.display_name):
+    if context.is_for_status or not is_default_policy(resource.kind, resource.mesh, resource.display_name):
         yield from reach_of(resource, context).overrides
 
 
@@ -99,7 +99,7 @@ def check_selection(resource: Resource, context: AnalysisContext) -> Iterator[Di
     target = getattr(resource.spec, "target_ref", None)
     is_mesh_wide = resource.kind != "MeshGateway" and (target is None or target.kind == "Mesh")
     # Only a status says that a mesh-wide policy selects none, and finding that out takes a pass over all proxies.
-    if (is_mesh_wide and not context.counts_proxies) or reach_of(resource, context).selected:
+    if (is_mesh_wide and not context.is_for_status) or reach_of(resource, context).selected:
         return
     # The author already gets a more precise warning from `check_label_selectors`.
     if context.write is not None and any(selecting_by_tags(resource, context.view)):

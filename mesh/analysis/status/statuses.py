@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Literal
 
 from mesh.analysis.analyzers import matching
@@ -30,7 +31,7 @@ _STATES: dict[str, PolicyState] = {
 class Statuses:
     """Computes the statuses of policies, routes and gateways from one snapshot of the resources. Not thread-safe.
 
-    `context.counts_proxies` must be set. Otherwise the numbers are too low, and expected findings are missing.
+    Unless `context.counts_proxies` is set, the numbers in a status only tell whether there are any proxies.
 
     Args:
         work_max: The limit on policy matching for all statuses together, in counted work units of about one CPU
@@ -38,7 +39,7 @@ class Statuses:
     """
 
     def __init__(self, context: AnalysisContext, work_max: int = STATUSES_WORK_MAX) -> None:
-        self._context = context
+        self._context = replace(context, is_for_status=True)
         self._budget = Budget(work_max)
         # Costly regular expressions must not make the state of other policies unknown.
         self._document_budget = Budget(work_max)

@@ -306,3 +306,9 @@ def test_global_cannot_miss_the_secret_of_a_zones_gateway(zone: str, origin: str
     view, _ = world().with_changes(2, [(gateway.key, gateway)])
     codes = [problem.code for problem in matching_problems(view, zone) if problem.name == "edge"]
     assert ("unresolved-reference" in codes) == is_listed
+
+
+def test_a_status_without_counts_says_that_a_mesh_has_no_proxies() -> None:
+    stored = resource(timeout("all"))
+    context = replace(context_of(View.of([resource(mesh()), stored], 1)), counts_proxies=False)
+    assert Statuses(context).status(stored).state == "NoProxies"
