@@ -12,7 +12,8 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from cp.diagnosis.calls.evidence import Evidence, ProbableCause, Rates
+from cp.diagnosis.calls.blame import PROPAGATION_S
+from cp.diagnosis.calls.evidence import Call, Evidence, ProbableCause, Rates, call_of
 from cp.observability.traffic.edges import INBOUND, Edge, Source, Values
 from cp.observability.traffic.failures import Reason
 
@@ -33,10 +34,10 @@ def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> lis
     """Merge the failures of each service into the cause of its failing upstream calls, and return the root causes."""
     if not any(cause.problem.code in PASSED_ON for cause in probable_causes):
         return probable_causes
-    by_caller: dict[_Caller, list[tuple[ProbableCause, Rates]]] = defaultdict(list)
+    by_caller: dict[_Caller, list[tuple[ProbableCause, Call]]] = defaultdict(list)
     for probable_cause in probable_causes:
-        for call, rates in probable_cause.calls.items():
-            by_caller[call.caller_mesh, call.caller].append((probable_cause, rates))
+        for call in probable_cause.calls:
+            by_caller[call.caller_mesh, call.caller].append((probable_cause, call))
     passes_on = _passing_on(evidence)
 
     causes: dict[int, ProbableCause] = {}
@@ -47,16 +48,18 @@ def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> lis
         verdicts = {passes_on[each] for each in callers if each in passes_on}
         is_excused = problem.code in _OF_INBOUNDS and verdicts == {True}
         affected = 0.0 if is_excused else _affected_rate(effect)
+        upstream = [entry for caller in callers for entry in by_caller.get(caller, ())]
         candidates = [
-            (rates.failed, cause)
-            for caller in callers
-            for cause, rates in by_caller.get(caller, ())
-            if cause is not effect and _explains(cause, rates, problem.code, affected)
+            (cause.calls[call].failed, cause)
+            for cause, call in upstream
+            if cause is not effect
+            and _explains(cause, cause.calls[call], problem.code, affected)
+            and not _was_tolerated(evidence, cause, call, effect)
         ]
         if candidates:
             causes[id(effect)] = max(candidates, key=lambda each: each[0])[1]
         elif is_excused and not any(
-            cause is effect for each in callers for cause, _ in by_caller.get(each, ())
+            cause is effect or _was_tolerated(evidence, cause, call, effect) for cause, call in upstream
         ):
             effect.problem = replace(problem, severity="unknown", detail="its own calls failed at that time")
 
@@ -114,6 +117,39 @@ def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> b
     if code == "slow-application" and cause.problem.code in _DELAYS:
         return True
     return bool(rates.failed) and rates.failed >= failed * EXPLAINED_SHARE
+
+
+def _was_tolerated(evidence: Evidence, cause: ProbableCause, call: Call, effect: ProbableCause) -> bool:
+    """Return whether a service went on working while an upstream call was as bad as it is now.
+
+    Then that dependency is optional, and its problem, which may be silenced, must not hide the service's own.
+    """
+    onset = effect.worsened
+    if onset is None or not effect.has_worked:
+        return False
+    if cause.problem.code in _DELAYS and not cause.calls[call].failed:
+        return False  # a growing delay has no onset
+    # The reports of the two calls may be a window apart, and a caller may wait long before it gives up.
+    worked_at = onset.since - onset.quiet_s - effect.delay_s - evidence.window_s
+    if not cause.calls[call].total:
+        # No proxy counts calls without a listener, so only a change tells when they began to fail.
+        return not any(evidence.suspected(cause.suspects, worked_at - PROPAGATION_S))
+    return 0 < _last_onsets(evidence).get(call, 0.0) < worked_at
+
+
+def _last_onsets(evidence: Evidence) -> dict[Call, float]:
+    """Map each call with an open episode to the Unix time by which it last got worse."""
+
+    def collect() -> dict[Call, float]:
+        onsets: dict[Call, float] = {}
+        for edge, values in evidence.traffic.outbounds():
+            for episode in values.episodes:
+                if not episode.ended:
+                    call = call_of(edge)
+                    onsets[call] = max(onsets.get(call, 0.0), episode.worse_by)
+        return onsets
+
+    return evidence.once("onsets", collect)
 
 
 def _passing_on(evidence: Evidence) -> dict[_Caller, bool]:

@@ -1,0 +1,72 @@
+"""`web` calls `api`, which calls `next`. A problem that `api` has lived with does not explain its later outage."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.builders import TRANSPARENT, dataplane
+from chaos.traffic_reports import received, report_of, sent
+from cp.diagnosis.calls.evidence import Evidence
+from cp.diagnosis.calls.problems import diagnose
+from mesh.analysis.topology import topology_of
+from tests.support.cp.observability.traffic.zone import API, HTTP, Zone
+from tests.support.mesh.analysis.documents import Json, insight
+
+NEXT = "default_next___msvc_80"
+CALLS = 30
+pytestmark = pytest.mark.slow
+
+
+def zone_with(networking: Json) -> Zone:
+    api = dataplane("api", address="10.0.0.3", tags=HTTP, networking=networking)
+    return Zone(api, *map(insight, ("web", "api", "next")))
+
+
+def run(zone: Zone, seconds: int, of_api: int, of_next: int = 0) -> None:
+    """Report calls with these statuses. Without a status, the service is not called."""
+    for _ in range(seconds // 15):
+        to_api = CALLS if of_api else 0
+        to_next = CALLS if of_next else 0
+        zone.count(
+            web=report_of(sent(API, to_api, status=of_api)),
+            api=report_of(received(80, to_api, status=of_api), sent(NEXT, to_next, status=of_next)),
+            next=report_of(received(80, to_next, status=of_next)),
+        )
+
+
+def errors(zone: Zone) -> set[str]:
+    traffic = zone.summary(30, with_history=True)
+    topology = topology_of(zone.view, "default")
+    evidence = Evidence(zone.view, topology, "default", traffic, 30, traffic.baselines())
+    return {
+        f"{problem.code} {problem.service}"
+        for problem in diagnose(evidence, [])
+        if problem.severity == "error"
+    }
+
+
+@pytest.mark.parametrize(("status", "code"), [(500, "application-errors"), (404, "client-errors")])
+def test_a_tolerated_failure_does_not_hide_a_later_outage(status: int, code: str) -> None:
+    zone = zone_with(TRANSPARENT)
+    run(zone, 120, 200, 200)
+    run(zone, 120, 200, status)
+    run(zone, 45, 500, status)
+    assert errors(zone) == {f"{code} next", "application-errors api"}
+
+
+def test_an_unused_outbound_does_not_hide_a_later_outage() -> None:
+    outbound = {"port": 10001, "backendRef": {"kind": "MeshService", "name": "retired", "port": 80}}
+    zone = zone_with({"outbound": [outbound]})
+    run(zone, 120, 200)
+    run(zone, 45, 500)
+    assert errors(zone) == {"unknown-destination api", "application-errors api"}
+
+
+@pytest.mark.parametrize("idle_s", [0, 300])
+def test_a_dependency_explains_failures_from_the_next_call_on(idle_s: int) -> None:
+    zone = zone_with(TRANSPARENT)
+    run(zone, 120, 200, 200)
+    run(zone, idle_s, 0, 500)
+    for _ in range(10):
+        run(zone, 45, 500, 500)
+        assert errors(zone) == {"application-errors next"}
