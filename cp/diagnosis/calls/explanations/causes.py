@@ -58,6 +58,8 @@ def cause_of(symptom: Symptom) -> ProbableCause:
     """Return the probable cause of a failure. The caller fills in the affected calls and the start time."""
     if symptom.target.kind == PASSTHROUGH:
         address, since = symptom.failure.address, symptom.values.errors_since
+        if cause := destinations.unknown_port(symptom.evidence, symptom.source, address):
+            return cause
         if gone := destinations.former_destination(symptom.evidence, symptom.source, address, since):
             return destinations.without_instances(symptom.evidence, gone)
     symptom = while_connecting(symptom) or symptom

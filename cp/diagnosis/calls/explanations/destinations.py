@@ -28,7 +28,7 @@ from cp.observability.traffic.names import Names
 from mesh.analysis.diagnostic import diagnostic
 from mesh.analysis.services import service_name as name_of_resource
 from mesh.kinds.proxies.dataplane_networking import Outbound
-from mesh.kinds.proxies.pods import name_in_zone, parse_service_tag
+from mesh.kinds.proxies.pods import is_of_headless, name_in_zone, parse_service_tag
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
@@ -285,6 +285,42 @@ def former_destination(
         if source in callers and str(target.port) in ("0", port) and evidence.service(target) is None
     }
     return min(distances, key=distances.__getitem__, default=None)
+
+
+def unknown_port(evidence: Evidence, source: Source, address: str) -> ProbableCause | None:
+    """Return a cause if a caller dials the virtual IP of a service at a port without a listener; otherwise None.
+
+    Args:
+        address: The "ip:port" of the connections that were passed through, and failed.
+    """
+    host, _, port = address.rpartition(":")
+    services = evidence.once(("by vip", source.mesh), lambda: _by_virtual_ip(evidence.view, source.mesh))
+    service = services.get(host.strip("[]"))
+    if service is None or not port.isdigit():
+        return None
+    name = name_of_resource(service)
+    fault = _fault(evidence, source.mesh, {"kind": service.kind, "port": int(port)}, [service])
+    subject = "Service", source.mesh, source.name, evidence.zone or service.zone
+    message = f"calls {name} at port {port}, which leads nowhere"
+    problem = diagnostic("unknown-destination", subject, message, fault, source.name)
+    if fault:
+        problem = replace(problem, remedy="call one of the service's ports, or add this port to the service")
+    else:
+        # The port may just have been restored, and no later success can be matched with these calls.
+        detail = "the service has this port, but the caller's proxy did not know it"
+        remedy = "if this lasts, check that the proxy is connected, and that its reachableBackends include the port"
+        problem = replace(problem, detail=detail, remedy=remedy)
+    return ProbableCause(problem, of_service(source.mesh, name), is_configured=True)
+
+
+def _by_virtual_ip(view: Reader, mesh: str) -> dict[str, Resource]:
+    services = {}
+    for kind in ("MeshService", "MeshMultiZoneService"):
+        for service in view.list(kind, mesh):
+            # A headless service has the addresses of its pods, which may be called at any port.
+            if service.status is not None and not is_of_headless(service.labels):
+                services.update({vip.ip: service for vip in service.status.vips})
+    return services
 
 
 def _declared(

@@ -259,6 +259,17 @@ def test_a_service_that_has_left_is_an_error_only_if_it_is_still_looked_up_or_di
     assert brief(problems(edges)) == ["error no-instances x"]
 
 
+def test_a_wrong_port_of_a_service_is_no_address_outside_the_mesh() -> None:
+    (((source, _), values),) = call("ax", Failure(Reason.CONNECTION_FAILED, address="241.0.0.7:81")).items()
+    edges = {(source, Target("Passthrough", "default", "passthrough", protocol="tcp")): values}
+    service = builders.mesh_service("b", vip="241.0.0.7")
+    found = problems(edges, service, changes=((BEGAN, "MeshService", "b"),))
+    (problem,) = (problem for problem in found if problem.severity == "error")
+    assert (problem.code, problem.name) == ("unknown-destination", "a")
+    assert problem.detail == "MeshService b has no port 81, only 80"
+    assert problem.change is not None and problem.change.name == "b"
+
+
 def test_each_cause_of_failing_calls_is_documented() -> None:
     sources = "".join(path.read_text() for path in (ROOT / "cp/diagnosis/calls").glob("*.py"))
     page = (ROOT / "docs/observability/troubleshooting.md").read_text()
