@@ -25,6 +25,7 @@ from cp.diagnosis.calls.evidence import (
 )
 from cp.diagnosis.calls.explanations.destinations import dead_ends
 from cp.diagnosis.calls.explanations.drains import drained_connections
+from cp.diagnosis.calls.explanations.lost_listeners import lost_listeners
 from cp.diagnosis.calls.rules.detection import detect
 from cp.diagnosis.calls.severity import severity_of
 from cp.observability.traffic.coverage import format_names
@@ -48,7 +49,8 @@ def diagnose(
         detected: The causes that the rules have found earlier, which are not changed. By default, the rules run now.
     """
     counted = merge_causes(detect(evidence) if detected is None else map(ProbableCause.copy, detected))
-    causes = merge_causes([*state.probable_causes(evidence, of_state), *dead_ends(evidence), *counted])
+    uncounted = [*state.probable_causes(evidence, of_state), *dead_ends(evidence), *lost_listeners(evidence)]
+    causes = merge_causes([*uncounted, *counted])
     causes = fold_chains(evidence, effects.fold(evidence, causes))
     causes.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
     problems = [problem for each in causes if (problem := _problem(evidence, each))]

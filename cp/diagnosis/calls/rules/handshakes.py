@@ -46,14 +46,14 @@ def failed_handshakes(evidence: Evidence) -> Iterator[ProbableCause]:
         detail = _WITHOUT_ALERT if failure.reason == Reason.CANCELLED else describe(failure)
         message = f"has clients that cannot establish TLS at port {edge[1].port}"
         problem = Symptom(evidence, *edge, values, failure).problem("handshakes-failing", message, detail)
-        suspects = _of_certificates(_gateway_of(evidence, edge[0]))
+        suspects = of_certificates(gateway_of(evidence, edge[0]))
         cause = ProbableCause(replace(problem, severity=severity), suspects, is_configured=True)
         cause.calls[call_of(edge)] = Rates(values.rate, _unused_rate(values))
         date_cause(evidence, cause, edge, failure)
         yield cause
 
 
-def _gateway_of(evidence: Evidence, source: Source) -> Resource | None:
+def gateway_of(evidence: Evidence, source: Source) -> Resource | None:
     """Return the MeshGateway that configures the connected proxies of a service, or None."""
     for dataplane in evidence.callers(source)[:1]:
         if meta := proxy_in(evidence.view, dataplane).gateway_meta:
@@ -111,11 +111,11 @@ def of_invalid_certificate(holder: Resource | None, expired: str) -> Suspects:
         expired: Its expiry in RFC 3339, or "" if it is not valid yet.
     """
     expired_s = datetime.fromisoformat(expired).timestamp() if expired else 0.0
-    of_holder = _of_certificates(holder)
+    of_holder = of_certificates(holder)
     return lambda noted: noted.time_s >= expired_s and of_holder(noted)
 
 
-def _of_certificates(holder: Resource | None) -> Suspects:
+def of_certificates(holder: Resource | None) -> Suspects:
     """Return a filter for changes to a resource, and to the Secrets that it names."""
     if holder is None:
         return nothing

@@ -457,6 +457,45 @@ def test_a_tcp_listener_that_loses_its_route_while_it_is_used_is_an_error() -> N
     assert problems(used, *stored) == []
 
 
+def https_gateway(**listener: Any) -> Json:
+    tls = {"mode": "TERMINATE", "certificates": [{"secret": "shop"}]}
+    return mesh_gateway("default", "e", [{"port": 443, "protocol": "HTTPS", "tls": tls} | listener])
+
+
+@pytest.mark.parametrize(
+    ("present", "changed", "detail"),
+    [
+        (https_gateway(port=8443), https_gateway(), "it no longer accepts HTTPS at port 443"),
+        (https_gateway(protocol="HTTP", tls=None), https_gateway(), "it no longer accepts HTTPS at port 443"),
+        (
+            https_gateway(),
+            builders.secret("shop", b"pem"),
+            "the Secret shop with its certificate was deleted",
+        ),
+        (https_gateway(hostname="shop.test"), https_gateway(), ""),
+    ],
+)
+def test_a_gateway_whose_calls_cease_with_a_listener_is_an_error(
+    present: Json, changed: Json, detail: str
+) -> None:
+    networking = {"address": "10.0.0.9", "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "e"}}}
+    view = view_of([MESH, proxy("e-1") | {"networking": networking}, insight("e-1"), present], "east")
+    key = changed["type"], "default", changed["name"]
+    former = view_of([MESH, changed], "east").get(*key)
+    noted = Noted(Change(1, NOON, "updated", *key, "alice", True), BEGAN, (former,))
+
+    def diagnosed(last_call: float) -> list[tuple[str, str, Change | None]]:
+        edge = Source("default", "e", kind="Gateway"), Target(TAGGED, "default", "b", zone="east")
+        traffic = Summary(0, NOW, edges={edge: Values(0, last_call)})
+        evidence = Evidence(view, topology_of(view, "east"), "east", traffic, 30, {}, [noted])
+        found = (problem for problem in diagnose(evidence, []) if problem.severity == "error")
+        return [(problem.code, problem.detail, problem.change) for problem in found]
+
+    assert diagnosed(BEGAN + 5) == ([("gateway-closed", detail, noted.change)] if detail else [])
+    assert diagnosed(BEGAN - 60) == []  # it was idle before
+    assert diagnosed(BEGAN + 65) == diagnosed(NOW) == []  # the clients have moved
+
+
 def test_a_gateway_that_loses_its_listeners_while_it_is_used_is_an_error() -> None:
     tags = {"kuma.io/service": "e"}
     edge = proxy("e-1") | {
