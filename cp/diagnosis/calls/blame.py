@@ -14,6 +14,8 @@ PROPAGATION_S = 15.0
 _DRAIN_S = 120.0
 # After a longer pause in the calls, too much else may have happened.
 _QUIET_S_MAX = 3_600.0
+# These responses are the application's own choice. Unlike overload, they do not follow from the loss of an instance.
+_OF_RESPONSES = ("client-errors", "endless-redirects")
 
 
 def began_with(evidence: Evidence, cause: ProbableCause) -> Noted | None:
@@ -48,6 +50,8 @@ def _without_counts(evidence: Evidence, cause: ProbableCause) -> Noted | None:
 def _candidates(evidence: Evidence, cause: ProbableCause, earliest: float) -> Iterator[Noted]:
     """Yield the changes since a time that concern a cause, newest first."""
     for noted in evidence.suspected(cause.suspects, earliest):
+        if noted.change.action == "left" and cause.problem.code in _OF_RESPONSES:
+            continue
         # Before a service existed, calls to it were no better.
         is_new_service = noted.change.action == "created" and noted.change.type.endswith("Service")
         if cause.has_worked or not is_new_service:

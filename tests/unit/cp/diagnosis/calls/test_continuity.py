@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from chaos.traffic_reports import DENIED, REFUSED, received, report_of, sent
-from cp.diagnosis.calls.changes import Noted
+from cp.diagnosis.calls.changes import Action, Noted
 from cp.diagnosis.calls.evidence import Evidence
 from cp.diagnosis.calls.problems import diagnose
 from cp.observability.traffic.comparison import Sample, slower_than
@@ -91,8 +91,8 @@ class Cluster(Zone):
                 for saved in msgspec.json.decode(message, type=list[SavedHistory]):
                     worker.table.restore(saved)
 
-    def update(self, kind: str, name: str) -> None:
-        change = Change(len(self.changes), NOON, "updated", kind, "default", name, "alice", True)
+    def update(self, kind: str, name: str, action: Action = "updated") -> None:
+        change = Change(len(self.changes), NOON, action, kind, "default", name, "alice", True)
         self.changes.append(Noted(change, self.now, (self.view.get(kind, "default", name),)))
 
     def traffic(self) -> Summary:
@@ -344,3 +344,12 @@ def test_a_change_is_named_although_a_few_calls_have_always_failed(cluster: Clus
     cluster.run(60, answered(60, 500))
     (problem,) = cluster.problems()
     assert problem.change is not None
+
+
+def test_a_rollout_blames_the_instance_that_joined_and_not_the_one_that_left(cluster: Cluster) -> None:
+    cluster.run(60, answered(60))
+    cluster.update("Dataplane", "api", "joined")
+    cluster.update("Dataplane", "api", "left")
+    cluster.run(45, answered(60, 404))
+    (problem,) = cluster.problems()
+    assert problem.change is not None and problem.change.action == "joined"
