@@ -59,7 +59,10 @@ def date_cause(evidence: Evidence, cause: ProbableCause, edge: Edge, symptom: Fa
     cause.has_worked = edge in evidence.usual
     if episodes:
         first = min(episodes, key=lambda episode: episode.since)
-        cause.since, cause.by = first.since, first.by
+        earliest = first
+        if cause.problem.code == "slow-application":
+            earliest = _slowdown_before(evidence, values, first) or first
+        cause.since, cause.by = earliest.since, earliest.by
         cause.worsened = Onset(
             first.worse_since, first.worse_by, first.quiet_s or _quiet_s(evidence, edge, first)
         )
@@ -67,6 +70,15 @@ def date_cause(evidence: Evidence, cause: ProbableCause, edge: Edge, symptom: Fa
     if symptom.reason in _REPORTED_LATE:
         cause.delay_s += (values.percentile_ms(0.99) or 0.0) / 1000
     note_past_calls(cause, edge, values)
+
+
+def _slowdown_before(evidence: Evidence, values: Values, timeouts: Episode) -> Episode | None:
+    """Return the episode of slow calls that has led to one of timeouts, and so is the same problem; or None."""
+    for episode in values.episodes:
+        is_earlier = episode.signal == SLOW and episode.is_confirmed and episode.since < timeouts.since
+        if is_earlier and episode.last_affected > timeouts.since - evidence.window_s:
+            return episode
+    return None
 
 
 def note_past_calls(cause: ProbableCause, edge: Edge, values: Values) -> None:

@@ -353,3 +353,17 @@ def test_a_rollout_blames_the_instance_that_joined_and_not_the_one_that_left(clu
     cluster.run(45, answered(60, 404))
     (problem,) = cluster.problems()
     assert problem.change is not None and problem.change.action == "joined"
+
+
+@pytest.mark.slow
+def test_a_slowdown_keeps_its_beginning_and_its_change_when_calls_time_out(cluster: Cluster) -> None:
+    gave_up = {"status": 0, "flags": "DC", "details": "downstream_remote_disconnect"}
+    abandoned = "web", sent(API, 60, **gave_up), received(PORT, 60, peer="spiffe://default/web", **gave_up)
+    cluster.run(60, answered(60))
+    began = cluster.now
+    cluster.update("Dataplane", "api")
+    cluster.run(120, answered(60, ms=3000))
+    assert cluster.brief() == [("warning", "slow-application", began)]
+    cluster.run(120, abandoned)
+    assert cluster.brief() == [("error", "slow-application", began)]
+    assert cluster.problems()[0].change is not None
