@@ -77,11 +77,14 @@ def splits_of(flow: Flow, measure: Measure) -> tuple[Split, Split]:
     return now, before
 
 
-def harm_by_share(observed: Split, reference: Split, alpha: float = ALPHA) -> Harm:
+def alpha_for(baseline: Split, alpha: float = ALPHA) -> float:
+    """Return the significance level for a symptom: `alpha` if a baseline has it, and else a more lenient one."""
+    # The strict level is for a constant background, which has a chance of a false alarm in every window.
+    return alpha if baseline.bad else max(alpha, _ALPHA_OF_NEW)
+
+
+def harm_by_share(observed: Split, reference: Split, alpha: float) -> Harm:
     """Return "error" if a symptom has halved the share of successes, and "warning" if it has lowered it less."""
-    if not reference.bad:
-        # The strict level is for a constant background, which has a chance of a false alarm in every window.
-        alpha = max(alpha, _ALPHA_OF_NEW)
     found = compare_proportions(observed.proportion, reference.proportion, STATUS_MARGIN, alpha)
     if not found.is_worse:
         return None
@@ -94,7 +97,7 @@ def harm_since(now: Split, before: Split) -> Harm:
     # Without siblings to confirm it, two such calls may be a visitor who reloads a dead link.
     if has_ceased(now, before) and now.bad > SINGLE_CALL + 1:
         return "error"
-    harm = harm_by_share(now, before)
+    harm = harm_by_share(now, before, alpha_for(before))
     if harm is None or not has_displaced(now, before):
         return None
     if harm == "warning":
@@ -114,6 +117,9 @@ def has_displaced(now: Split, before: Split) -> bool:
     gained = now.bad_rate.per_second - before.bad_rate.per_second
     if gained <= before.bad_rate.per_second / 2:
         return False  # the users have gone to bed, and the crawlers have not
+    has_risen = compare_rates(before.bad_rate, now.bad_rate, ANY_FALL, _ALPHA_OF_RATE).is_worse
+    if before.bad and not has_risen:
+        return False  # the few calls of a crawler vary by chance
     lost = before.good_rate.per_second - now.good_rate.per_second
     if lost >= _DISPLACED * gained:
         return True

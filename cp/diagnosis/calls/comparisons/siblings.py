@@ -17,6 +17,7 @@ from cp.diagnosis.calls.comparisons.displacement import (
     SINGLE_CALL,
     Harm,
     Split,
+    alpha_for,
     harm_by_share,
     has_ceased,
     splits_of,
@@ -144,8 +145,11 @@ def outliers_by(evidence: Evidence, edge: Edge, measure: Measure) -> Outliers:
 
     def judge(group: Sequence[Instance], reference: Sequence[Instance], alpha: float) -> Harm:
         own, others = split(group), split(reference)
-        if has_ceased(own, others) and has_ceased(own, splits_of(inbound_flow(evidence, edge), measure)[1]):
+        _, usual = splits_of(inbound_flow(evidence, edge), measure)
+        if has_ceased(own, others) and has_ceased(own, usual):
             return "error"
+        # The others were selected for lacking the symptom, so only the baseline tells whether it is new.
+        alpha = alpha if others.bad else alpha_for(usual, alpha)
         # With sticky sessions a crawler stays at one instance, which still serves its users.
         serves_as_many = own.good / len(group) > HALVED * others.good / len(reference)
         gets_more = own.proportion.trials / len(group) * HALVED > others.proportion.trials / len(reference)

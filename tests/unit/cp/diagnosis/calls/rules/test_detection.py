@@ -102,6 +102,15 @@ def test_noise_is_no_problem_even_if_it_outnumbers_the_users(burst: Call) -> Non
             assert brief(site) == []
 
 
+@pytest.mark.parametrize(("seed", "users"), [(1, 0.1), (2, 0.1), (3, 0.1), (1, 0.01), (2, 0.01), (3, 0.01)])
+def test_noise_is_no_error_after_the_users_have_left(seed: int, users: float) -> None:
+    site = Site(seed)
+    site.run(400, (2, always(OK)), *NOISE)
+    for _ in range(90):
+        site.run(10, (users, always(OK)), *NOISE)
+        assert [problem.code for problem in site.problems() if problem.severity == "error"] == []
+
+
 def test_stray_requests_do_not_make_the_loss_of_all_routes_usual() -> None:
     site = Site(1)
     site.run(100, (3, always(OK)), *NOISE)
