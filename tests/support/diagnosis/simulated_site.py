@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import NamedTuple
 
 from chaos.builders import TRANSPARENT, dataplane, mesh_service
@@ -96,12 +96,12 @@ class Site:
                 report = decode_report(encode_report(report_of(*self._unreported.pop(name, ()))))
                 self._zone.collector.receive(NodeInfo(f"default.{name}"), _INTERVAL_S, report)
 
-    def problems(self) -> list[Diagnostic]:
-        """Return the errors and warnings."""
+    def problems(self, severities: Container[str] = ("error", "warning")) -> list[Diagnostic]:
+        """Return the problems that have one of some severities."""
         zone = self._zone
         traffic = zone.summary(_WINDOW_S, with_history=True)
         evidence = Evidence(zone.view, self._topology, "default", traffic, _WINDOW_S, traffic.baselines())
-        return [problem for problem in diagnose(evidence, []) if problem.severity in ("error", "warning")]
+        return [problem for problem in diagnose(evidence, []) if problem.severity in severities]
 
     def call(self, behavior: Behavior, servers: Sequence[str] = ()) -> None:
         """Make one call, which tries `servers` in turn; by default, in a random order."""

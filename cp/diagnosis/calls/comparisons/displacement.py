@@ -33,7 +33,7 @@ _ALPHA_OF_NEW = 0.01
 SINGLE_CALL = 1.5  # counts are estimates, and not whole numbers
 _MAJORITY = Margin(0.5, 0.5)
 
-Harm = Literal["error", "warning"] | None
+Harm = Literal["error", "warning", "unknown"] | None
 
 
 class Split(NamedTuple):
@@ -93,7 +93,10 @@ def harm_by_share(observed: Split, reference: Split, alpha: float) -> Harm:
 
 
 def harm_since(now: Split, before: Split) -> Harm:
-    """Return how much a symptom has displaced the successes of a baseline, like `harm_by_share`."""
+    """Return how much a symptom has displaced the successes of a baseline, like `harm_by_share`.
+
+    It is "unknown" if the successes per second have fallen by about as much, but too little to rule out chance.
+    """
     # Without siblings to confirm it, two such calls may be a visitor who reloads a dead link.
     if has_ceased(now, before) and now.bad > SINGLE_CALL + 1:
         return "error"
@@ -103,7 +106,7 @@ def harm_since(now: Split, before: Split) -> Harm:
     if harm == "warning":
         # A few successes less are chance, and may coincide with a crawler.
         has_fallen = compare_rates(now.good_rate, before.good_rate, ANY_FALL, _ALPHA_OF_RATE).is_worse
-        return harm if has_fallen else None
+        return harm if has_fallen else "unknown"
     return harm
 
 

@@ -111,6 +111,19 @@ def test_noise_is_no_error_after_the_users_have_left(seed: int, users: float) ->
         assert [problem.code for problem in site.problems() if problem.severity == "error"] == []
 
 
+@pytest.mark.parametrize("bad", [ABANDONED, responds(404)])
+def test_the_loss_of_a_third_of_few_calls_is_at_least_inconclusive(bad: Call) -> None:
+    site = Site(1)
+    for _ in range(60):
+        site.call(always(OK), SERVERS[:1])
+        site.run(1)
+    for round_ in range(30):
+        for call in (OK, OK, bad):
+            site.call(always(call), SERVERS[:1])
+            site.run(1)
+        assert round_ < 12 or site.problems(("warning", "unknown"))
+
+
 def test_stray_requests_do_not_make_the_loss_of_all_routes_usual() -> None:
     site = Site(1)
     site.run(100, (3, always(OK)), *NOISE)
