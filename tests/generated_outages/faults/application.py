@@ -169,6 +169,15 @@ async def sends_huge_headers(scene: Scene) -> list[Expected]:
     return [Expected(Cause(("request-rejected",), "header"), (scene.service, scene.caller_name))]
 
 
+@fault(workloads=TRANSPARENT, rates=FREQUENT)
+async def calls_wrong_port(scene: Scene) -> list[Expected]:
+    await scene.run_healthy()
+    scene.alter_request(port=80)
+    return [
+        Expected(Cause(("unknown-destination",), f"{scene.service} has no port 80"), (scene.caller_name,))
+    ]
+
+
 @fault(workloads=TRANSPARENT)
 async def calls_old_host_name(scene: Scene) -> list[Expected]:
     """The old name resolves to the instance's own address."""
