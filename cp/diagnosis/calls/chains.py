@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 from itertools import chain
+from operator import attrgetter
 
 from msgspec.structs import replace
 
@@ -16,11 +17,13 @@ from cp.diagnosis.calls.blame import PROPAGATION_S
 from cp.diagnosis.calls.evidence import Call, Evidence, ProbableCause, Rates, call_of
 from cp.observability.traffic.edges import INBOUND, Edge, Source, Values
 from cp.observability.traffic.failures import Reason
+from cp.observability.traffic.history.episodes import Episode
 
 # A service's failures are put down to those of its own calls, if these are at least this share of them.
 EXPLAINED_SHARE = 0.5
 # A service is rarely listed as slow unless this share of its calls is slow.
 _SLOW_SHARE_MIN = 0.1
+_NEARLY_ALL = 0.9
 # What an application does when a call of its own fails or takes long. Its own proxy counts the first three as failures.
 _OF_INBOUNDS = ("application-errors", "grpc-errors", "application-resets")
 PASSED_ON = (*_OF_INBOUNDS, "slow-application", "no-response", "calls-failing", "client-errors")
@@ -124,32 +127,34 @@ def _was_tolerated(evidence: Evidence, cause: ProbableCause, call: Call, effect:
 
     Then that dependency is optional, and its problem, which may be silenced, must not hide the service's own.
     """
-    onset = effect.worsened
-    if onset is None or not effect.has_worked:
+    if effect.worsened is None or not effect.has_worked:
         return False
-    if cause.problem.code in _DELAYS and not cause.calls[call].failed:
+    rates = cause.calls[call]
+    if cause.problem.code in _DELAYS and not rates.failed:
         return False  # a growing delay has no onset
+    upstream = _newest_episodes(evidence).get(call)
+    # Failures of only some calls pause and return by chance, and at other times than those upstream.
+    is_total = effect.failed > _NEARLY_ALL * sum(own.total for own in effect.calls.values())
+    is_steady = is_total and (upstream is None or upstream.share > _NEARLY_ALL)
+    began_at = effect.worsened.since if is_steady else effect.since
     # The reports of the two calls may be a window apart, and a caller may wait long before it gives up.
-    worked_at = onset.since - onset.quiet_s - effect.delay_s - evidence.window_s
-    if not cause.calls[call].total:
+    worked_at = began_at - effect.worsened.quiet_s - effect.delay_s - evidence.window_s
+    if not rates.total:
         # No proxy counts calls without a listener, so only a change tells when they began to fail.
         return not any(evidence.suspected(cause.suspects, worked_at - PROPAGATION_S))
-    return 0 < _last_onsets(evidence).get(call, 0.0) < worked_at
+    return upstream is not None and upstream.worse_by < worked_at
 
 
-def _last_onsets(evidence: Evidence) -> dict[Call, float]:
-    """Map each call with an open episode to the Unix time by which it last got worse."""
+def _newest_episodes(evidence: Evidence) -> dict[Call, Episode]:
+    """Map each call to the open episode with which it last got worse."""
 
-    def collect() -> dict[Call, float]:
-        onsets: dict[Call, float] = {}
+    def collect() -> dict[Call, Episode]:
+        episodes: dict[Call, list[Episode]] = defaultdict(list)
         for edge, values in evidence.traffic.outbounds():
-            for episode in values.episodes:
-                if not episode.ended:
-                    call = call_of(edge)
-                    onsets[call] = max(onsets.get(call, 0.0), episode.worse_by)
-        return onsets
+            episodes[call_of(edge)] += (episode for episode in values.episodes if not episode.ended)
+        return {call: max(own, key=attrgetter("worse_by")) for call, own in episodes.items() if own}
 
-    return evidence.once("onsets", collect)
+    return evidence.once("newest episodes", collect)
 
 
 def _passing_on(evidence: Evidence) -> dict[_Caller, bool]:

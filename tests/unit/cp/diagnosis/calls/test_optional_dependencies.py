@@ -70,3 +70,22 @@ def test_a_dependency_explains_failures_from_the_next_call_on(idle_s: int) -> No
     for _ in range(10):
         run(zone, 45, 500, 500)
         assert errors(zone) == {"application-errors next"}
+
+
+def test_failures_that_pause_by_chance_are_still_those_of_the_dependency() -> None:
+    zone = zone_with(TRANSPARENT)
+    run(zone, 120, 200, 200)
+    for _ in range(5):
+        # The requests that do not need `next` succeed, and sometimes they are the only ones.
+        run(zone, 45, 200)
+        run(zone, 15, 500, 500)
+        assert errors(zone) == {"application-errors next"}
+
+
+def test_a_short_burst_of_errors_does_not_hide_the_outage_that_follows() -> None:
+    zone = zone_with(TRANSPARENT)
+    run(zone, 120, 200, 200)
+    run(zone, 15, 500, 500)
+    run(zone, 120, 200, 500)
+    run(zone, 45, 500, 500)
+    assert errors(zone) == {"application-errors next", "application-errors api"}
