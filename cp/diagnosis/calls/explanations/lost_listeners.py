@@ -14,6 +14,8 @@ from cp.observability.traffic.edges import Source
 from mesh.analysis.diagnostic import diagnostic
 from mesh.resource import Resource
 
+# A shorter pause in the calls of a gateway may be chance.
+_PAUSE_S_MAX = 300.0
 _MESSAGE = "has had no calls since it lost a listener"
 _REMEDY = "undo the change, or move the clients and load balancers to another listener"
 
@@ -31,14 +33,22 @@ def lost_listeners(evidence: Evidence) -> Iterator[ProbableCause]:
         for noted in evidence.suspected(of_certificates(gateway), earliest):
             was_in_use = noted.time_s < last_call + evidence.window_s
             if was_in_use and (loss := _loss(evidence, gateway, noted)):
-                subject = "Service", source.mesh, source.name, evidence.zone or gateway.zone
-                problem = replace(
-                    diagnostic("gateway-closed", subject, _MESSAGE, loss, source.name), remedy=_REMEDY
-                )
-                yield ProbableCause(
-                    problem, noted.__eq__, is_configured=True, is_counted=False, covers={gateway.key}
-                )
+                yield _cause(evidence, source, gateway, noted, loss, last_call)
                 break
+
+
+def _cause(
+    evidence: Evidence, source: Source, gateway: Resource, noted: Noted, loss: str, last_call: float
+) -> ProbableCause:
+    subject = "Service", source.mesh, source.name, evidence.zone or gateway.zone
+    problem = replace(diagnostic("gateway-closed", subject, _MESSAGE, loss, source.name), remedy=_REMEDY)
+    has_other_listener = noted.change.type == "MeshGateway" and _sockets(noted.versions[0]) & _sockets(
+        gateway
+    )
+    if has_other_listener and evidence.traffic.now < last_call + _PAUSE_S_MAX:
+        # The lost listener may have been unused, and the gateway may be a quiet one.
+        problem = replace(problem, severity="unknown")
+    return ProbableCause(problem, noted.__eq__, is_configured=True, is_counted=False, covers={gateway.key})
 
 
 def _last_calls(evidence: Evidence) -> dict[Source, float]:

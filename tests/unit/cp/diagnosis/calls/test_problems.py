@@ -457,6 +457,21 @@ def test_a_tcp_listener_that_loses_its_route_while_it_is_used_is_an_error() -> N
     assert problems(used, *stored) == []
 
 
+def after_gateway_change(
+    present: Json, changed: Json, changed_at: float, last_call: float
+) -> list[Diagnostic]:
+    """Return the problems of a gateway. `changed` is a resource as it was before its change."""
+    networking = {"address": "10.0.0.9", "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "e"}}}
+    view = view_of([MESH, proxy("e-1") | {"networking": networking}, insight("e-1"), present], "east")
+    key = changed["type"], "default", changed["name"]
+    former = view_of([MESH, changed], "east").get(*key)
+    noted = Noted(Change(1, NOON, "updated", *key, "alice", True), changed_at, (former,))
+    edge = Source("default", "e", kind="Gateway"), Target(TAGGED, "default", "b", zone="east")
+    traffic = Summary(0, NOW, edges={edge: Values(0, last_call)})
+    evidence = Evidence(view, topology_of(view, "east"), "east", traffic, 30, {}, [noted])
+    return [problem for problem in diagnose(evidence, []) if problem.code != "traffic-unknown"]
+
+
 def https_gateway(**listener: Any) -> Json:
     tls = {"mode": "TERMINATE", "certificates": [{"secret": "shop"}]}
     return mesh_gateway("default", "e", [{"port": 443, "protocol": "HTTPS", "tls": tls} | listener])
@@ -478,22 +493,20 @@ def https_gateway(**listener: Any) -> Json:
 def test_a_gateway_whose_calls_cease_with_a_listener_is_an_error(
     present: Json, changed: Json, detail: str
 ) -> None:
-    networking = {"address": "10.0.0.9", "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "e"}}}
-    view = view_of([MESH, proxy("e-1") | {"networking": networking}, insight("e-1"), present], "east")
-    key = changed["type"], "default", changed["name"]
-    former = view_of([MESH, changed], "east").get(*key)
-    noted = Noted(Change(1, NOON, "updated", *key, "alice", True), BEGAN, (former,))
+    found = after_gateway_change(present, changed, BEGAN, BEGAN + 5)
+    assert brief(found) == (["error gateway-closed e"] if detail else [])
+    assert all(problem.detail == detail and problem.change is not None for problem in found)
+    # It was idle before, or its clients have moved.
+    for last_call in (BEGAN - 60, BEGAN + 65, NOW):
+        assert after_gateway_change(present, changed, BEGAN, last_call) == []
 
-    def diagnosed(last_call: float) -> list[tuple[str, str, Change | None]]:
-        edge = Source("default", "e", kind="Gateway"), Target(TAGGED, "default", "b", zone="east")
-        traffic = Summary(0, NOW, edges={edge: Values(0, last_call)})
-        evidence = Evidence(view, topology_of(view, "east"), "east", traffic, 30, {}, [noted])
-        found = (problem for problem in diagnose(evidence, []) if problem.severity == "error")
-        return [(problem.code, problem.detail, problem.change) for problem in found]
 
-    assert diagnosed(BEGAN + 5) == ([("gateway-closed", detail, noted.change)] if detail else [])
-    assert diagnosed(BEGAN - 60) == []  # it was idle before
-    assert diagnosed(BEGAN + 65) == diagnosed(NOW) == []  # the clients have moved
+@pytest.mark.parametrize(("pause_s", "severity"), [(100, "unknown"), (400, "error")])
+def test_a_gateway_with_another_listener_may_only_be_quiet(pause_s: float, severity: str) -> None:
+    former = https_gateway()
+    former["conf"]["listeners"].append({"port": 80, "protocol": "HTTP"})
+    found = after_gateway_change(https_gateway(), former, NOW - pause_s, NOW - pause_s)
+    assert brief(found) == [f"{severity} gateway-closed e"]
 
 
 def test_a_gateway_that_loses_its_listeners_while_it_is_used_is_an_error() -> None:
