@@ -169,7 +169,8 @@ async def sends_huge_headers(scene: Scene) -> list[Expected]:
     return [Expected(Cause(("request-rejected",), "header"), (scene.service, scene.caller_name))]
 
 
-@fault(workloads=TRANSPARENT, rates=FREQUENT)
+# A proxy that loads destinations on demand closes such connections without counting them.
+@fault(workloads=[Workload.REDIRECTED], rates=FREQUENT)
 async def calls_wrong_port(scene: Scene) -> list[Expected]:
     await scene.run_healthy()
     scene.alter_request(port=80)
