@@ -15,7 +15,8 @@ import msgspec
 _RECOVERY_LOG_RATIO = math.log(100)
 # Shares are kept this far from 0 and 1, where a single call would be infinite evidence.
 _SHARE_MIN = 0.001
-_UNCONFIRMED_SHARE_MAX = 1 / 3
+# The share of one bad instance among a few.
+_PARTIAL_SHARE = 1 / 3
 # Older calls lose weight beyond this number, so that the share of an episode follows its course.
 _CALLS_MAX = 200
 # An episode has escalated if a report exceeds its highest share by this much, with this many affected calls.
@@ -124,7 +125,11 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
         share = self.share
         if not (self.is_confirmed or self.usual_share or self.signal.is_error):
             # One of a few instances may be at fault. If the next success ended this, the baseline would learn it.
-            share = min(share, _UNCONFIRMED_SHARE_MAX)
+            share = min(share, _PARTIAL_SHARE)
+        elif _PARTIAL_SHARE < share < 1:
+            # Few calls can overstate the share, and then a lucky run would pass for a recovery.
+            standard_error = math.sqrt(share * (1 - share) / self.calls)
+            share = max(share - standard_error, _PARTIAL_SHARE)
         share = min(max(share, usual + _SHARE_MIN), 1 - _SHARE_MIN)
         return affected * math.log(usual / share) + (calls - affected) * math.log((1 - usual) / (1 - share))
 

@@ -226,6 +226,15 @@ def test_a_dead_application_that_is_called_once_a_minute_stays_one_problem(
         assert cluster.minute(calls) == [expected] * 4
 
 
+def test_a_lucky_run_does_not_end_the_failures_of_a_quiet_service(cluster: Cluster) -> None:
+    cluster.run(60, answered(3))
+    cluster.run(45, answered(1), answered(1, 500))
+    cluster.run(60, answered(2))
+    assert [problem.severity for problem in cluster.problems()] == ["error"]
+    cluster.run(60, answered(2))
+    assert cluster.problems() == []
+
+
 def test_long_polls_that_end_after_the_first_fast_calls_are_normal(cluster: Cluster) -> None:
     cluster.run(15, answered(40))
     cluster.run(300, answered(40), answered(20, ms=20_000))
