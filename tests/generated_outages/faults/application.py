@@ -169,8 +169,7 @@ async def sends_huge_headers(scene: Scene) -> list[Expected]:
     return [Expected(Cause(("request-rejected",), "header"), (scene.service, scene.caller_name))]
 
 
-# A proxy that loads destinations on demand closes such connections without counting them.
-@fault(workloads=[Workload.REDIRECTED], rates=FREQUENT)
+@fault(workloads=TRANSPARENT, rates=FREQUENT)
 async def calls_wrong_port(scene: Scene) -> list[Expected]:
     await scene.run_healthy()
     scene.alter_request(port=80)

@@ -74,6 +74,12 @@ def count_traffic(
         _append(listener, "access_log", _of_empty_connections(counting, side, name))
 
 
+def count_rejections(listener: Draft, counting: Counting, side: str) -> None:
+    """Add only `reject`, to a listener that serves no connection itself."""
+    if counting:
+        _append(listener, "access_log", _of_rejections(counting, side, ""))
+
+
 def count_handshakes(listener: Draft, counting: Counting, port: int) -> None:
     """Add `tls` to a gateway's listener if it terminates TLS: the connections of its clients, when they close."""
     terminates_tls = any("transport_socket" in chain for chain in listener["filter_chains"])

@@ -71,7 +71,7 @@ def loaded_of(ctx: Context, facts: DataplaneFacts, client: Client, profile: Prof
         return Loaded(caller and DesiredMode(caller, learned.is_observed))
     scope = (profile, reach, facts.transparent.ipv6)
     socket = client.socket(f"on-demand-{zlib.crc32(f'{mesh}.{facts.name}'.encode()):08x}")
-    items = [Item(LISTENER, on_demand.WAY_BACK, on_demand.way_back.query(socket))]
+    items = [Item(LISTENER, on_demand.WAY_BACK, on_demand.way_back.query(socket, profile.counting))]
     asked = []
     for request in demand.addresses:
         places = places_at(ctx, mesh, zone, request.subject)

@@ -16,10 +16,11 @@ from xds import demand_requests
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
 from xds.envoy.draft import Draft, Fields, named_extension, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm
+from xds.envoy.messages import cluster, hcm, traffic_stats
 from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.destinations import at_cluster_ip, at_vips, service_items
 from xds.model.inputs.addresses.kubernetes import Reach
+from xds.model.inputs.client import Counting
 from xds.model.loading import ports_in, tagged_addresses
 from xds.types import CLUSTER, LISTENER, Encoded
 
@@ -67,7 +68,7 @@ def without_listeners(ctx: Context, group: Query) -> tuple[Item, ...]:
 
 
 @derivation
-def way_back(ctx: Context, socket: str) -> Encoded:
+def way_back(ctx: Context, socket: str, counting: Counting) -> Encoded:
     """Return the listener that hands a held connection to the listener of its address, or else closes it."""
     draft = {
         "name": WAY_BACK,
@@ -75,8 +76,10 @@ def way_back(ctx: Context, socket: str) -> Encoded:
         "stat_prefix": WAY_BACK,
         "use_original_dst": wrap_value(True),
         "listener_filters": [named_extension("envoy.filters.listener.proxy_protocol", _PROXY_PROTOCOL)],
-        "filter_chains": [{"filters": []}],
+        # A listener needs a chain. None matches this one, so Envoy logs each connection that it closes as rejected.
+        "filter_chains": [{"filter_chain_match": {"transport_protocol": "none"}}],
     }
+    traffic_stats.count_rejections(draft, counting, traffic_stats.PASSTHROUGH)
     return encode(LISTENER, WAY_BACK, serialized(hcm.LISTENER, draft))
 
 
