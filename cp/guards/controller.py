@@ -53,7 +53,10 @@ log = logging.getLogger(__name__)
 class _Run:
     """The present step of a guard, in times of the event loop.
 
-    written: the guard's last change, by which a new step is told. harm_at: since when it waits for a newer guard.
+    Attributes:
+        written: The index of the guard's last change, by which a new step is told.
+        harm_at: Since when the guard waits for a newer one.
+        restarts: How often the step has begun anew after the undo of another guard.
     """
 
     written: int
@@ -62,6 +65,7 @@ class _Run:
     saved_at: float
     watched_s: float
     harm_at: float | None = None
+    restarts: int = 0
 
 
 def time_limit_s(guard: Guard) -> float:
@@ -202,11 +206,14 @@ class Guards:
     def _restart_others(self, guard_id: str, scope: Sequence[Call]) -> None:
         """After an undo, let the guards of the same calls begin anew: what they have seen may have been its fault."""
         now, view = asyncio.get_running_loop().time(), self._live.view
-        for each, run in list(self._runs.items()):
-            other = GUARD_PLAN.get(view, each)
-            if each != guard_id and other is not None and overlaps(scope, other.scope):
+        for other_id, run in list(self._runs.items()):
+            if run.restarts >= limits.RESTARTS_MAX:
+                # Otherwise, a user who keeps aborting guards could prevent the undo of somebody else's change.
+                continue
+            other = GUARD_PLAN.get(view, other_id)
+            if other_id != guard_id and other is not None and overlaps(scope, other.scope):
                 at = now + other.interval_s
-                self._runs[each] = _Run(run.written, at, at, now, 0.0)
+                self._runs[other_id] = _Run(run.written, at, at, now, 0.0, restarts=run.restarts + 1)
 
     # --- writing ------------------------------------------------------------------------------
 

@@ -36,6 +36,8 @@ SPLIT_IDLE_S = 60.0
 SAVE_S = 15.0
 # A step is extended by its duration, but at least by this, while proxies do not report.
 EXTENSION_S_MIN = 60.0
+# How often a step begins anew because another guard of its calls has undone a change. Any tenant can cause that.
+RESTARTS_MAX = 2
 # A new leader does not act on a guard that is this much older than it could be: its baseline means nothing any more.
 OVERDUE_S = 3_600.0
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -134,6 +135,17 @@ async def test_a_guard_from_before_a_restore_writes_nothing(
     guard = await aborted(api, guard_id)
     assert guard["state"] == "inconclusive" and "restored" in guard["message"]
     assert await seconds_of(api, "a") == 9
+
+
+async def test_the_aborts_of_other_guards_cannot_postpone_a_verdict_for_good(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "INTERVAL_S_UNKNOWN", 0.05)
+    await api.mesh()
+    guard_id = (await api.call("POST", "/guards?duration=500ms", [timeout("a", 9)])).json["guard"]["id"]
+    async with asyncio.timeout(20):
+        while (await api.get(f"/guards/{guard_id}")).json["state"] == "watching":
+            await aborted(api, await started(api, timeout("b", 9)))
 
 
 async def test_a_retry_starts_one_guard_and_a_write_without_a_change_none(api: Api) -> None:
