@@ -98,7 +98,8 @@ async def list_commits(request: web.Request, context: Context) -> JsonReply[Comm
             return JsonReply({"items": items, "older": commit.index})
         for transaction, events in listed:
             item = _commit(request, context, events, entries[-1].view if entries else base)
-            item |= _guard(request, view, transaction)
+            # The view of an older page lacks a rescue that a newer page lists.
+            item |= _guard(request, context.live.view, transaction)
             # The control plane would write again what it wrote.
             is_by_user = item["actor"] != ACTOR and not item["actor"].startswith(OTHER_CLUSTERS)
             is_undoable = is_by_user and not _may_belong_to_rescue(item) and not why_not_undoable(commit)

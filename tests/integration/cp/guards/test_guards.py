@@ -99,6 +99,14 @@ async def test_each_route_starts_a_guard_whose_rescue_is_not_offered_for_undo(ap
     assert "brings back" not in (await api.get(f"/history/rollback?undo={earlier['index']}")).text
 
 
+async def test_an_older_page_of_the_history_knows_that_a_guard_has_gone_back(api: Api) -> None:
+    await api.mesh()
+    await aborted(api, await started(api, timeout("a", 9)))
+    newest = (await api.get("/history/commits?automatic=false&size=1")).json
+    (change,) = (await api.get(f"/history/commits?automatic=false&size=1&at={newest['older']}")).json["items"]
+    assert (change["guard"]["state"], change["undoable"]) == ("aborted", False)
+
+
 @pytest.mark.parametrize("later", ["other content", "same content", "deletion"])
 async def test_a_later_change_of_one_resource_ends_the_guard(api: Api, later: str) -> None:
     await api.mesh()
