@@ -126,11 +126,13 @@ class RollbackProposal(Model, frozen=True, omit_defaults=True):
 
     Attributes:
         opens_access: The resources whose earlier version may open access that is closed now.
+        overrides_guards: The ids of the guards that have reverted a change which these operations bring back.
     """
 
     operations: list[Operation]
     warnings: list[str]
     opens_access: tuple[str, ...] = ()
+    overrides_guards: tuple[str, ...] = ()
 
 
 GET_HISTORY = Endpoint("GET /history", NO_BODY, HistoryPage)

@@ -80,11 +80,11 @@ async def plan_rollback(request: web.Request, context: Context) -> Reply[Rollbac
         shown = old if old is None or with_keys(old) else redact_resource(old)
         operations.append(_operation(key, shown, now.get(*key)))
     later = context.live.history.between(then.index, now.index)
-    for guard_id in await asyncio.to_thread(list, reverted_rescues(later, then.index, set(keys))):
-        warnings.append(f"this brings back a change that guard {guard_id} has reverted")
+    rescuers = await asyncio.to_thread(list, reverted_rescues(later, then, set(keys)))
+    warnings += [f"this brings back a change that guard {guard_id} has reverted" for guard_id in rescuers]
     opening = opening_access(now, then, keys)
     warnings += [f"reverting {name} may open access that is closed now" for name in opening]
-    return Reply(RollbackProposal(operations, warnings, tuple(opening)), with_keys=True)
+    return Reply(RollbackProposal(operations, warnings, tuple(opening), tuple(rescuers)), with_keys=True)
 
 
 def _without_copies(

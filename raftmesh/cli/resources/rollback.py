@@ -102,7 +102,7 @@ def undo(
 
     Repeat it to go further back. To redo a change, undo the index of its undo. Without INDEX, it skips changes of
     secrets and roles, such as revocations, and a guard's rescue with the change that it reverted. Nor does --yes
-    then confirm an undo that may open access.
+    then confirm an undo that may open access, or that has the same effect as such a change.
     """
     exclusive({"INDEX": index, "--mesh or --actor": mesh or actor})
     client = connection.client()
@@ -192,6 +192,11 @@ def _restore(
     if is_unseen and (opening := proposal.opens_access):
         raise CommandError(
             f"reverting {opening[0]} may open access; if you mean to, run `raftmesh undo {query['undo']} --yes`"
+        )
+    if is_unseen and (guard_ids := proposal.overrides_guards):
+        raise CommandError(
+            f"this would bring back a change that guard {guard_ids[0]} has reverted; "
+            f"if you mean to, run `raftmesh undo {query['undo']} --yes`"
         )
     planned = client.plan(operations)
     with narration(output):

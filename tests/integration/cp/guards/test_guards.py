@@ -96,7 +96,22 @@ async def test_each_route_starts_a_guard_whose_rescue_is_not_offered_for_undo(ap
     assert [commit["undoable"] for commit in (rescue, change, earlier)] == [False, False, True]
     assert "brings back" in (await api.get(f"/history/rollback?undo={rescue['index']}")).text
     assert "brings back" in (await api.get(f"/history/rollback?to={change['index']}")).text
-    assert "brings back" not in (await api.get(f"/history/rollback?undo={earlier['index']}")).text
+    # The undo of the creation deletes the resource, too.
+    proposal = await api.get(f"/history/rollback?undo={earlier['index']}")
+    assert ("brings back" in proposal.text) == (method == "DELETE")
+
+
+async def test_undo_does_not_repeat_a_deletion_that_a_guard_has_reverted(api: Api, cli: Cli) -> None:
+    await api.mesh()
+    await apply(api, timeout("a", 1))
+    guard_id = (await api.call("DELETE", PATH + "a?guard=10m")).json["guard"]["id"]
+    await aborted(api, guard_id)
+    refusal = (await cli("undo", "--yes", api=api)).err
+    assert f"would bring back a change that guard {guard_id} has reverted" in refusal
+    assert await seconds_of(api, "a") == 1
+
+    await cli(*refusal.split("`")[1].split()[1:], api=api)
+    assert await seconds_of(api, "a") is None
 
 
 async def test_an_older_page_of_the_history_knows_that_a_guard_has_gone_back(api: Api) -> None:
