@@ -16,15 +16,13 @@ from cp.guards import limits
 from cp.guards.samples import Counted, choose_baseline, choose_rate, to_stored
 from cp.guards.scope import is_within
 from cp.guards.untrusted_clients import Refusal, UntrustedClients, is_refusal, served_rates, without_failures
-from cp.guards.verdict import ANY_CALLER, HARM, Verdict, compare_calls, in_order
+from cp.guards.verdict import ANY_CALLER, HARM, NAMELESS, Verdict, compare_calls, in_order
 from cp.guards.versions import may_be_health_checked, version_of
 from cp.observability.drains.counts import count_drained
 from cp.observability.traffic import comparison
 from cp.observability.traffic.comparison import Rate
 from cp.observability.traffic.edges import (
     INBOUND,
-    PASSTHROUGH,
-    UNROUTED,
     Edge,
     Query,
     Target,
@@ -44,8 +42,6 @@ from mesh.records.guards import Call, GuardPlan
 from mesh.resource import Resource
 from mesh.view import View
 from raftmesh.api.guards import Canary, Evidence, Sample
-
-_NAMELESS = {PASSTHROUGH: "addresses outside the mesh", UNROUTED: "paths without a route"}
 
 
 class Part(NamedTuple):
@@ -169,7 +165,7 @@ class Period:
         summary = self._summary
         for (source, target), values in chain(summary.outbounds(), summary.inbounds(), summary.handshakes()):
             caller = ANY_CALLER if target.kind == INBOUND else source.name
-            call = Call(source.mesh, caller, _NAMELESS.get(target.kind, self._name(target)))
+            call = Call(source.mesh, caller, NAMELESS.get(target.kind, self._name(target)))
             if self._canary and self._canary.service in map(self._name, values.serves):
                 # An inbound need not have the name of the MeshService that selects it.
                 call = call if is_within(self._scope, call) else call._replace(service=self._canary.service)

@@ -17,13 +17,15 @@ from cp.guards.samples import Counted, gained_rate, reference_rate, to_counts, t
 from cp.observability.drains.counts import format_drained
 from cp.observability.traffic import comparison
 from cp.observability.traffic.comparison import ALPHA, Difference, Margin, Proportion, Rate
-from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
+from cp.observability.traffic.edges import LATENCY_BOUNDS_MS, PASSTHROUGH, UNROUTED
 from mesh.formats.durations import format_latency
 from mesh.records.guards import Call
 from raftmesh.api.guards import Evidence, Finding, Sample
 
 ANY_CALLER = "*"
 """The caller of what the proxies of a service received, also from other zones and from outside the mesh."""
+NAMELESS = {PASSTHROUGH: "addresses outside the mesh", UNROUTED: "paths without a route"}
+"""The names of the destinations that are no service, by their kind."""
 HARM = ("errors", "latency", "vanished")
 _ORDER = get_args(Finding)
 _STATUS_WORDING = {
@@ -170,6 +172,8 @@ def compare_calls(
         if call in observed_s:
             made = Rate(counted.sample.calls + gained[caller] * observed_s[call], observed_s[call])
             found += _assess_rate(baseline, made, pause_s, len(calls))
+        if call not in before and baseline.calls:
+            found += _assess_new_destination(call, counted)
         finding, detail = min(found, key=lambda assessment: _ORDER.index(assessment.finding))
         if finding == "ok" and normal and call in normal:
             finding, detail = _assess_recovery(normal[call], counted)
@@ -252,6 +256,17 @@ def _assess_rate(before: Sample, made: Rate, pause_s: float, comparisons: int) -
         return []
     detail = f"they have stopped, with {drop.observed:.1f} per second against {drop.reference:.1f}"
     return [Assessment("vanished" if drop.is_worse and made.duration_s >= pause_s else "doubtful", detail)]
+
+
+def _assess_new_destination(call: Call, after: Counted) -> list[Assessment]:
+    """Return an assessment if a service that the caller did not call before has rejected all of its calls."""
+    if after.sample.calls or after.sample.refused < limits.RARE_CALLS or call.service in NAMELESS.values():
+        return []
+    # A route may have moved a few users there, or only a crawler. Anybody can be that crawler, so it is no harm.
+    detail = (
+        f"they began after the change, and all {after.sample.refused} were rejected{_format_reason(after)}"
+    )
+    return [Assessment("doubtful", detail)]
 
 
 def _has_stopped(rates: Difference) -> bool:

@@ -116,6 +116,14 @@ def test_calls_that_a_route_moves_are_compared_with_their_former_destination() -
     assert compare_calls(before, {V2: counted(600, ms={300: 600})}, observed).evidence[0].verdict == "latency"
 
 
+@pytest.mark.parametrize(("service", "is_verified"), [("wrong", False), ("paths without a route", True)])
+def test_a_new_destination_that_rejects_all_calls_is_not_verified(service: str, is_verified: bool) -> None:
+    after = {BACKEND: counted(560), BACKEND._replace(service=service): Counted(Sample(refused=60))}
+    verdict = compare_calls({BACKEND: counted(600).sample}, after, {})
+    assert verdict.is_harmless == is_verified
+    assert not verdict.is_harmful
+
+
 def test_callers_outside_the_mesh_count_at_the_destination() -> None:
     inbound = BACKEND._replace(caller=ANY_CALLER)
     verdict = compare_calls({inbound: counted(600).sample}, {inbound: counted(60, 30)}, {})
