@@ -154,6 +154,7 @@ def compare_calls(
     calls = sorted(before.keys() | after.keys())
     substitutes = _substitute_baselines(before)
     gained = _gained_rates(before, after)
+    successors = _new_destinations(before, after)
     crawled = set() if is_concurrent else set(_calls_with_added_statuses(before, after))
     evidence = []
     for call in calls:
@@ -169,6 +170,9 @@ def compare_calls(
         else:
             margin = limits.MOVED_STATUS_MARGIN
         found = [assess(baseline, counted, len(calls), margin)]
+        seems_worse = call in before and found[0].finding in (*HARM, "doubtful")
+        if seems_worse and _is_harmless_remainder(baseline, counted, successors[caller], len(calls)):
+            found = [Assessment("too-few", "most of them now go to another service")]
         if call in observed_s:
             made = Rate(counted.sample.calls + gained[caller] * observed_s[call], observed_s[call])
             found += _assess_rate(baseline, made, pause_s, len(calls))
@@ -245,6 +249,31 @@ def _gained_rates(
         now = Rate(counted.sample.calls, to_counts(counted.sample).duration_s)
         gained[call.mesh, call.caller] += gained_rate(now, before.get(call, Sample()).rate)
     return gained
+
+
+def _new_destinations(
+    before: Mapping[Call, Sample], after: Mapping[Call, Counted]
+) -> dict[tuple[str, str], list[Sample]]:
+    """Return each caller's calls to the services that it did not call before."""
+    samples: dict[tuple[str, str], list[Sample]] = defaultdict(list)
+    for call, counted in after.items():
+        if call not in before and call.caller != ANY_CALLER and counted.sample.calls:
+            samples[call.mesh, call.caller].append(counted.sample)
+    return samples
+
+
+def _is_harmless_remainder(
+    before: Sample, after: Counted, successors: Sequence[Sample], comparisons: int
+) -> bool:
+    """Return whether a route has moved a call to other services, and the sum of all is as good as before.
+
+    Requests that fail before they are routed stay with the former service, and are then most of its calls.
+    """
+    if not successors or after.sample.rate > before.rate * limits.VANISHED_SHARE:
+        return False
+    pooled = comparison.pool(map(to_counts, (after.sample, *successors)))
+    together = after._replace(sample=to_stored(pooled, after.sample.refused))
+    return assess(before, together, comparisons, limits.MOVED_STATUS_MARGIN).finding == "ok"
 
 
 def _assess_rate(before: Sample, made: Rate, pause_s: float, comparisons: int) -> list[Assessment]:

@@ -116,6 +116,12 @@ def test_calls_that_a_route_moves_are_compared_with_their_former_destination() -
     assert compare_calls(before, {V2: counted(600, ms={300: 600})}, observed).evidence[0].verdict == "latency"
 
 
+def test_the_usual_failures_that_stay_with_the_former_destination_are_no_harm() -> None:
+    before, observed = {BACKEND: counted(600, 12).sample}, {BACKEND: 60.0}
+    assert compare_calls(before, {BACKEND: counted(12, 12), V2: counted(588)}, observed).is_harmless
+    assert compare_calls(before, {BACKEND: counted(50, 50), V2: counted(550, 11)}, observed).is_harmful
+
+
 @pytest.mark.parametrize(("service", "is_verified"), [("wrong", False), ("paths without a route", True)])
 def test_a_new_destination_that_rejects_all_calls_is_not_verified(service: str, is_verified: bool) -> None:
     after = {BACKEND: counted(560), BACKEND._replace(service=service): Counted(Sample(refused=60))}
