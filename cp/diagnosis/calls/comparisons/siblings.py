@@ -262,19 +262,36 @@ def bystanders(evidence: Evidence, edge: Edge, failed: Mapping[str, float]) -> s
 
 
 def with_version(evidence: Evidence, problem: Diagnostic) -> Diagnostic:
-    """Add the version to a problem's detail if it names all instances of one version, and the service has others."""
+    """Add the version to a problem's detail if it names all instances of one version, and others serve calls."""
     if not problem.instances or problem.type != "Service":
         return problem
     named = set(problem.instances)
     affected: set[str] = set()
     spared: set[str] = set()
+    is_other_serving = False
     for service in evidence.services(problem.mesh, problem.service):
         for dataplane in evidence.dataplanes(service):
             versions = affected if name_in_zone(dataplane) in named else spared
             versions.update(_versions(dataplane))
-    if len(affected) != 1 or "" in affected or not spared or affected & spared:
+            # A version on standby has no failures only because it has no calls.
+            is_other_serving |= versions is spared and (dataplane.mesh, dataplane.name) in _serving(evidence)
+    if len(affected) != 1 or "" in affected or not is_other_serving or affected & spared:
         return problem
     return with_detail(problem, f"only version {affected.pop()} is affected")
+
+
+def _serving(evidence: Evidence) -> set[tuple[str, str]]:
+    """Return the mesh and the stored name of each Dataplane that has served a call in the window."""
+
+    def collect() -> set[tuple[str, str]]:
+        serving = set()
+        for (source, _), values in evidence.traffic.inbounds():
+            serving |= {
+                (source.mesh, name) for name, own in values.instances.items() if own.rate > own.error_rate
+            }
+        return serving
+
+    return evidence.once("serving", collect)
 
 
 def with_detail(problem: Diagnostic, detail: str) -> Diagnostic:

@@ -201,6 +201,14 @@ def test_a_version_that_has_never_worked_is_named() -> None:
     assert problem.detail == "only version v2 is affected"
 
 
+def test_a_version_without_calls_is_not_said_to_be_spared() -> None:
+    site = Site(1)
+    site.ejected.update(("shop-1", "shop-2"))
+    site.run(45, (USERS, always(responds(500))))
+    (problem,) = site.problems()
+    assert "only version" not in problem.detail
+
+
 def test_a_frozen_proxy_is_no_slow_application() -> None:
     site = Site(1)
     site.run(60, (USERS, always(OK)))
