@@ -30,6 +30,8 @@ ANY_FALL = Margin(0.0, 0.5)
 # The share has already passed the strict test.
 _ALPHA_OF_RATE = 0.01
 _ALPHA_OF_NEW = 0.01
+# A symptom that the baseline lacks has few chances to coincide with a dip.
+_ALPHA_OF_NEW_RATE = 0.05
 SINGLE_CALL = 1.5  # counts are estimates, and not whole numbers
 _MAJORITY = Margin(0.5, 0.5)
 
@@ -105,7 +107,8 @@ def harm_since(now: Split, before: Split) -> Harm:
         return None
     if harm == "warning":
         # A few successes less are chance, and may coincide with a crawler.
-        has_fallen = compare_rates(now.good_rate, before.good_rate, ANY_FALL, _ALPHA_OF_RATE).is_worse
+        alpha = _ALPHA_OF_RATE if before.bad else _ALPHA_OF_NEW_RATE
+        has_fallen = compare_rates(now.good_rate, before.good_rate, ANY_FALL, alpha).is_worse
         return harm if has_fallen else "unknown"
     return harm
 
