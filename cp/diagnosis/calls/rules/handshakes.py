@@ -49,6 +49,8 @@ def failed_handshakes(evidence: Evidence) -> Iterator[ProbableCause]:
         suspects = of_certificates(gateway_of(evidence, edge[0]))
         cause = ProbableCause(replace(problem, severity=severity), suspects, is_configured=True)
         cause.calls[call_of(edge)] = Rates(values.rate, _unused_rate(values))
+        # It may be a scanner on a quiet night, when no user would show the recovery.
+        cause.lapses_when_idle = True
         date_cause(evidence, cause, edge, failure)
         yield cause
 

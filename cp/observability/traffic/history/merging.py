@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from cp.observability.traffic import limits
-from cp.observability.traffic.edges import INBOUND, Edge, History, Target, Values
+from cp.observability.traffic.edges import INBOUND, Edge, History, Target, Values, is_gateway_listener
 from cp.observability.traffic.failures import Reason
 from cp.observability.traffic.history.episodes import Episode
 from cp.observability.traffic.joining import join_zone
@@ -47,7 +47,8 @@ def merge_histories(edges: dict[Edge, Values]) -> None:
         if (last_calls := _last_calls(edges[edge], histories)) is None:
             continue
         if edge[1].kind == INBOUND:
-            if any(failure.reason in _OF_INBOUNDS for failure, _ in last_calls.failures):
+            is_unseen_by_callers = any(failure.reason in _OF_INBOUNDS for failure, _ in last_calls.failures)
+            if is_unseen_by_callers or is_gateway_listener(*edge):
                 edges[edge] = last_calls
             continue
         # A repair can move the calls to another edge: to another protocol, zone, or backend of a route.

@@ -103,6 +103,16 @@ def test_rare_empty_connections_stay_a_problem_until_they_cease() -> None:
     assert rare_calls(zone, 6, web=report_of())[-1] == []
 
 
+def test_the_rare_clients_of_a_gateway_are_judged_together_but_a_scan_lapses() -> None:
+    zone = Zone(GATEWAY)
+    empty = f"tls.k.443;{CLIENTS['empty']}"
+    served = counter(f"tls.k.443;{CLIENTS['served']}", 10)
+    rare_calls(zone, 3, edge=served)
+    assert rare_calls(zone, 5, edge=counter(empty, 1))[8:] == [["error handshakes-failing"]] * 12
+    assert rare_calls(zone, 10, edge=served)[-1] == []
+    assert rare_calls(zone, 1, edge=counter(empty, 50))[-1] == []
+
+
 def test_a_rare_client_without_a_certificate_stays_a_problem_but_a_port_scan_does_not() -> None:
     zone = Zone()
     port = port_of_api(zone)
