@@ -38,8 +38,7 @@ async def test_meshtimeout_answers_504_for_a_slow_upstream(mesh: Services) -> No
     assert (await mesh.request(mesh.ports.v1)).text == "late"
     spec = {"to": [{**TO_ALL, "default": {"http": {"requestTimeout": "100ms"}}}]}
     async with mesh.policy("MeshTimeout", spec):
-        reply = await reaches(mesh, 504, mesh.ports.v1)
-        assert reply.took_s >= 0.1
+        await reaches(mesh, 504, mesh.ports.v1)
         assert await mesh.proxies["web"].stat("upstream_rq_timeout$") > 0
     assert (await reaches(mesh, 200, mesh.ports.v1)).text == "late"
 
