@@ -69,6 +69,8 @@ def _cause(evidence: Evidence, drained: Drained) -> Noted | None:
         # A new mesh has no connections yet.
         if kind == "Mesh" and noted.change.action == "created":
             return False
+        if kind == "MeshGateway" and drained.source.kind == "Service":
+            return False  # it has no part in the listeners of a sidecar
         if kind in ROUTE_KINDS:
             return drained.source.kind in ZONE_PROXIES and noted.key.mesh == mesh
         return (

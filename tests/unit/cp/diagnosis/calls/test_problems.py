@@ -832,7 +832,12 @@ def test_a_drain_is_no_error_and_names_the_change_of_one_drain_time_earlier(
     (problem,) = problems(
         call("ab", Failure(Reason.DRAINED, seen_by=DESTINATION)),
         *policies,
-        changes=((at - 33, "MeshTLS", "cause"), (at - 10, "MeshTLS", "later")),
+        mesh_gateway("default", "other", [{"port": 80, "protocol": "HTTP"}]),
+        changes=(
+            (at - 33, "MeshTLS", "cause"),
+            (at - 32, "MeshGateway", "other"),
+            (at - 10, "MeshTLS", "later"),
+        ),
         drained=(Drained(Source("default", "b"), Target(INBOUND, "default", "b", port=80), 2, at),),
     )
     assert (brief([problem]), problem.detail) == ([f"{severity} connections-drained b"], "2 to b:80")
