@@ -14,7 +14,10 @@ from cp.observability.traffic.edges import INBOUND
 
 # A pool fills up within a few reports, or by a few connections.
 _RISES_MIN, _ADDED_MIN = 4, 20
-_PAUSE_S_MAX = 20.0
+# Fewer rises suffice if the edge's connections used to end about as often as new ones now stay open.
+_RARE_RISES_MIN, _USUAL_SHARE = 3, 0.5
+# A backlog is over after this many of its usual pauses without a rise, within these bounds.
+_PAUSES, _PAUSE_S_MIN, _PAUSE_S_MAX = 3, 20.0, 120.0
 
 
 class Backlog(NamedTuple):
@@ -26,10 +29,20 @@ class Backlog(NamedTuple):
     rises: int = 0
     added: int = 0
 
+    def is_piling_up(self, usual_rate: float) -> bool:
+        """Return whether it has grown unlike a pool, given how many of the edge's connections usually end per second."""
+        if self.rises >= _RISES_MIN and self.added >= _ADDED_MIN:
+            return True
+        usual_ends = usual_rate * (self.risen_at - self.since)
+        return self.rises >= _RARE_RISES_MIN and usual_ends >= _USUAL_SHARE * self.added
+
     @property
-    def is_piling_up(self) -> bool:
-        """Whether it has grown for longer, and by more, than a pool usually does."""
-        return self.rises >= _RISES_MIN and self.added >= _ADDED_MIN
+    def patience_s(self) -> float:
+        """The time after its last rise for which it waits for another."""
+        if self.rises < 2:
+            return _PAUSE_S_MAX
+        pause_s = (self.risen_at - self.since) / (self.rises - 1)
+        return min(max(_PAUSES * pause_s, _PAUSE_S_MIN), _PAUSE_S_MAX)
 
 
 def follow_backlogs(
@@ -51,6 +64,6 @@ def _follow(last: Backlog | None, level: int, report: Sample) -> Backlog:
     if last is not None and level > last.level:
         since = last.since if last.rises else report.start
         return Backlog(level, since, report.end, last.rises + 1, last.added + level - last.level)
-    if last is not None and level == last.level and report.end - last.risen_at < _PAUSE_S_MAX:
+    if last is not None and level == last.level and report.end - last.risen_at < last.patience_s:
         return last
     return Backlog(level, report.end, report.end)

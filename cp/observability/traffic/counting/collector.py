@@ -298,7 +298,7 @@ class Collector:
         self.table.add(reporter.source, reporter.sample, [each for each, _ in reporter.active])
         reporter.backlogs = follow_backlogs(reporter.backlogs, reporter.active, reporter.sample)
         for row, backlog in reporter.backlogs.items():
-            if backlog.is_piling_up:
+            if backlog.rises and backlog.is_piling_up(self.table.histories.usual_rate(row)):
                 self.table.note_backlog(row, backlog.since, now, reporter.due)
         view = self._view()
         proxy = DATAPLANE.get(view, *reporter.key[1:]) if reporter.source is not None else None

@@ -111,6 +111,13 @@ class Histories:
         self._abnormal.pop(row, None)
         self._unshared.pop(row, None)
 
+    def usual_rate(self, row: int) -> float:
+        """Return the calls per second in the baseline of a row; 0 if it has none."""
+        history = self._by_row.get(row)
+        if history is None or not history.baseline.duration_s:
+            return 0.0
+        return history.baseline.calls() / history.baseline.duration_s
+
     def is_unresolved(self, row: int, now: float) -> bool:
         """Return whether the last calls of a row were bad, and may be followed by more."""
         if (edge := self._abnormal.get(row)) is None:

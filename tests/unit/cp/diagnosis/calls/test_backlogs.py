@@ -12,8 +12,17 @@ from cp.diagnosis.calls.problems import diagnose
 from mesh.analysis.topology import topology_of
 from tests.support.cp.observability.traffic.zone import API, DB, Zone
 from tests.support.mesh.analysis.documents import insight
+from xds.server.stat_reports import Report
 
 RISING = range(1, 70, 10)
+
+
+def problems(zone: Zone) -> list[tuple[str, str]]:
+    traffic = zone.summary(30, with_history=True)
+    evidence = Evidence(
+        zone.view, topology_of(zone.view, "default"), "default", traffic, 30, traffic.baselines()
+    )
+    return [(problem.code, problem.service) for problem in diagnose(evidence, [])]
 
 
 @pytest.mark.parametrize(
@@ -31,10 +40,17 @@ def test_connections_that_pile_up(cluster: str, levels: Iterable[int], is_listed
     zone = Zone(*map(insight, ("web", "api", "db")))
     for level in levels:
         zone.count(5, web=report_of(still_open(cluster, level)), api=report_of(), db=report_of())
-    traffic = zone.summary(30, with_history=True)
-    evidence = Evidence(
-        zone.view, topology_of(zone.view, "default"), "default", traffic, 30, traffic.baselines()
-    )
-    problems = [(problem.code, problem.service) for problem in diagnose(evidence, [])]
-    assert problems == ([("no-response", "db")] if is_listed else [])
+    assert problems(zone) == ([("no-response", "db")] if is_listed else [])
     assert any(zone.collector.table.degraded(zone.now)) == is_listed
+
+
+@pytest.mark.parametrize(("reports_per_end", "is_listed"), [(8, True), (100, False)])
+def test_rare_connections_pile_up_if_they_used_to_end(reports_per_end: int, is_listed: bool) -> None:
+    zone = Zone(*map(insight, ("web", "api", "db")))
+    ended = Report([(f"raftmesh.cx.k.out;{DB};{DB};,,default;;0;-;-;1;-".encode(), 1)])
+    for number in range(301):
+        web = report_of() if number % reports_per_end else ended
+        zone.count(5, web=web, api=report_of(), db=report_of())
+    for number in range(32):
+        zone.count(5, web=report_of(still_open(DB, 1 + number // 8)), api=report_of(), db=report_of())
+    assert problems(zone) == [("no-response", "db")] * is_listed
