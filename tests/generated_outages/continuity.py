@@ -71,6 +71,8 @@ async def run(shop: site.Site) -> None:
     login.request.token = issuer.token()
     await login.put(login.inbound_policy("MeshJWT", {"providers": [issuer.provider()]}))
     await asyncio.gather(rare.start(1, 1), slow.start(1, 2), login.start(1, 2), preview.start(1, 1))
+    # Otherwise the start of an instance would be the last change before its calls fail.
+    await asyncio.sleep(PAUSE_S / 2)
     await rare.client.stop()
     await preview.client.stop()
     await asyncio.gather(preview.retire(preview.instances[0]), asyncio.sleep(PAUSE_S))

@@ -78,9 +78,12 @@ class World:
             traffic = await self.api.get(running.api, "/traffic?window=4s")
             edges = [each for each in traffic["edges"] if each["destination"]["name"].startswith(service)]
             rate, errors = (sum(each[name] for each in edges) for name in ("rate", "errorRate"))
-            return (
-                not traffic["silent"] and rate > 2 and (errors > rate / 3 if FAILED in wanted else not errors)
-            )
+            if traffic["silent"] or rate <= 2:
+                return False
+            if wanted == (FAILED,):
+                return bool(errors > 0.99 * rate)
+            # Outlier detection keeps the share of one failing instance low.
+            return bool(errors) == (FAILED in wanted)
 
         await until(f"responses of {wanted}", holds, STEP_S)
         await until(f"counts of {wanted}", is_counted, STEP_S)
