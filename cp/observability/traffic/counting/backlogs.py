@@ -30,7 +30,7 @@ class Backlog(NamedTuple):
     added: int = 0
 
     def is_piling_up(self, usual_rate: float) -> bool:
-        """Return whether it has grown unlike a pool, given how many of the edge's connections usually end per second."""
+        """Return whether it has grown unlike a pool, given how many connections of the edge usually end a second."""
         if self.rises >= _RISES_MIN and self.added >= _ADDED_MIN:
             return True
         usual_ends = usual_rate * (self.risen_at - self.since)
