@@ -6,8 +6,9 @@ import json
 
 import pytest
 
-from tests.support.kubernetes.cluster import Kubernetes
-from tests.support.kubernetes.images import RAFTMESH
+from tests.support.kubernetes.cluster import SECOND_NODE, Kubernetes
+from tests.support.kubernetes.images import APP_PORT, RAFTMESH
+from tests.support.kubernetes.load import until_reached
 from tests.support.kubernetes.pods import NO_RESPONSE
 from tests.support.kubernetes.workloads import application
 from tests.support.waiting import eventually
@@ -50,3 +51,16 @@ async def test_pods_have_services_names_and_volumes(cluster: Kubernetes) -> None
 
     assert json.loads(await eventually(response)) == {"service": "backend", "version": "v1"}
     assert (await client.request("http://absent:8080/"))[0] == NO_RESPONSE
+
+
+@pytest.mark.long
+async def test_pods_of_two_nodes_reach_each_other_until_one_node_is_cut_off(cluster: Kubernetes) -> None:
+    namespace = await cluster.namespace("rig")
+    async with cluster.second_node():
+        await cluster.apply(*application("near", namespace), *application("far", namespace, node=SECOND_NODE))
+        near, far = await cluster.pod(namespace, "app=near"), await cluster.pod(namespace, "app=far")
+        assert not far.address.startswith(cluster.pod_range.removesuffix("0/24"))
+        await until_reached(near, f"http://far:{APP_PORT}/")
+        await until_reached(far, f"http://near:{APP_PORT}/")
+        async with cluster.second_node_cut_off():
+            assert (await near.request(f"http://{far.address}:{APP_PORT}/"))[0] == NO_RESPONSE

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import secrets
 import ssl
 import subprocess
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -25,6 +26,8 @@ from tests.support.programs import CONDA_PROGRAMS
 SCRIPT = str(Path(__file__).with_name("cluster.sh"))
 BUSYBOX = "rig.test/busybox:1"
 START_S, POLL_S = 300.0, 0.5
+SECOND_NODE = "node2"
+"""A pod runs there if its `nodeName` says so, or if it tolerates the taint `rig.test/second`."""
 _OF_DEBIAN = ("containerd", "ctr", "runc", "busybox", "iptables", "ip", "openssl", "sysctl")
 _OF_TOOLS = CONDA_PROGRAMS["KUBE_TOOLS"]
 
@@ -50,7 +53,7 @@ def unavailable() -> str:
 
 
 class Kubernetes:
-    """A cluster of one node. All methods raise CommandFailed; those that wait, RigFailed.
+    """A cluster of one node, or two in `second_node`. All methods raise CommandFailed; those that wait, RigFailed.
 
     node: a machine of a rig; pods reach the other machines, with the node's address. Without it, the cluster has a
     network of its own. api_only: there is no kubelet and no scheduler, so no pod ever runs.
@@ -99,6 +102,29 @@ class Kubernetes:
         )
         await self.pod(namespace, "app=trial")
         await self.delete_namespaces()
+
+    @contextlib.asynccontextmanager
+    async def second_node(self) -> AsyncIterator[None]:
+        """In the block, the cluster also has SECOND_NODE, with the images that the first node has now."""
+        try:
+            await self._script("join")
+            yield
+        finally:
+            await run(SCRIPT, "down", str(self.directory / SECOND_NODE), timeout_s=START_S)
+            # No kubelet is left to confirm that its pods have ended.
+            there = f"--field-selector=spec.nodeName={SECOND_NODE}"
+            await self.kubectl("delete", "node", SECOND_NODE, "--ignore-not-found")
+            await self.kubectl("delete", "pods", "--all-namespaces", there, "--force", "--grace-period=0")
+
+    @contextlib.asynccontextmanager
+    async def second_node_cut_off(self) -> AsyncIterator[None]:
+        """In the block, all packets from the second node and its pods are dropped."""
+        rule = ("PREROUTING", "--table", "raw", "--in-interface", SECOND_NODE, "--jump", "DROP")
+        await self.run("iptables", "--insert", *rule)
+        try:
+            yield
+        finally:
+            await self.run("iptables", "--delete", *rule)
 
     async def stop(self, component: str) -> None:
         """Kill one component, such as "kube-apiserver" or "etcd"; `start` starts it again."""

@@ -16,11 +16,12 @@ INJECTED = {"kuma.io/sidecar-injection": "enabled"}
 
 
 def application(
-    name: str, namespace: str, replicas: int = 1, version: str = "v1", upstream: str = ""
+    name: str, namespace: str, replicas: int = 1, version: str = "v1", upstream: str = "", node: str = ""
 ) -> list[Json]:
     """A ServiceAccount, a Service and a Deployment, all of that name; the pods have the labels app and version.
 
     They respond on APP_PORT with {"service": name, "version": version}, and "upstream": the response of that URL.
+    node: on which they run; by default the scheduler decides.
     """
     metadata = {"name": name, "namespace": namespace}
     port = {"name": "http", "port": APP_PORT, "targetPort": "http", "appProtocol": "http"}
@@ -33,7 +34,8 @@ def application(
     }
     template = {
         "metadata": {"labels": {"app": name, "version": version}},
-        "spec": {"serviceAccountName": name, "containers": [container]},
+        "spec": {"serviceAccountName": name, "containers": [container]}
+        | ({"nodeName": node} if node else {}),
     }
     deployment = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
     return [
