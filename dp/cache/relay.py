@@ -224,7 +224,8 @@ class Upstream:
     """
 
     def __init__(self, control_planes: ControlPlanes, options: Options) -> None:
-        self._credentials = tls(control_planes.ca.encode())
+        self._bootstrap_ca = control_planes.ca.encode()
+        self._options = options
         self._addresses = list(control_planes.addresses)
         random.shuffle(self._addresses)
         self._next: dict[str, deque[tuple[str, int]]] = {}
@@ -238,7 +239,7 @@ class Upstream:
         if self._channel is None:
             addresses = self._rotation("calls")
             addresses.rotate(-1)
-            self._channel = Channel(tcp(*addresses[0]), self._credentials)
+            self._channel = Channel(tcp(*addresses[0]), self._credentials())
         channel = self._channel
         try:
             response = await channel.call(method, request, {**headers, **self._headers()}, CALL_S)
@@ -263,7 +264,7 @@ class Upstream:
             addresses.rotate(-1)
             async with contextlib.AsyncExitStack() as stack:
                 channel = stack.enter_context(
-                    contextlib.closing(Channel(tcp(host, port), self._credentials, pings=True))
+                    contextlib.closing(Channel(tcp(host, port), self._credentials(), pings=True))
                 )
                 try:
                     stream = await stack.enter_async_context(channel.stream(method, self._headers()))
@@ -282,6 +283,11 @@ class Upstream:
                 self._addresses = random.sample(current, len(current))
                 self._next.clear()
         return self._next.setdefault(purpose, deque(self._addresses))
+
+    def _credentials(self) -> Any:
+        """In a pod, the CA of the control planes can change while the proxy runs."""
+        current = self._options.current_ca() if self._options.ca_file else None
+        return tls(current or self._bootstrap_ca)
 
     def _headers(self) -> dict[str, str]:
         token = self._token()

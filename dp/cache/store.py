@@ -165,6 +165,8 @@ async def open_cache(options: Options) -> AsyncIterator[Cache]:
 def _proxy(options: Options) -> str:
     """Neither the token nor the versions of runner and Envoy count: they may change during an outage."""
     who = [options.proxy_type, options.mesh, options.name, options.resource]
-    control_planes = [sorted(options.cp_addresses), (options.ca_cert or b"").decode()]
+    # A pod follows its CA through rotations, and its cache ends with it.
+    ca = b"" if options.ca_file else options.ca_cert or b""
+    control_planes = [sorted(options.cp_addresses), ca.decode()]
     host = [str(options.work_dir), options.redirection and redirection_of(options)]
     return json.dumps([who, control_planes, host], sort_keys=True)

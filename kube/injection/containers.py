@@ -40,7 +40,19 @@ _INIT_VOLUME, _TMP_VOLUME, _WORK_VOLUME = "kuma-init-tmp", "kuma-sidecar-tmp", "
 _SECRETS_VOLUME, _SETTINGS_VOLUME = "raftmesh-token", "transparent-proxy-custom"
 _GRPC_VOLUME, _GRPC_MOUNT = "raftmesh-grpc", "/var/run/raftmesh"
 _GRPC_DIR: Final = f"{_GRPC_MOUNT}/grpc"
+# In the work volume, which outlives a restart of the container.
+_CACHE_DIR: Final = str(PurePosixPath(POD_WORK_DIR).with_name("cache"))
 _SPIRE_VOLUME: Final = "kuma-spire-agent-socket"
+VOLUMES: Final = (
+    _INIT_VOLUME,
+    _TMP_VOLUME,
+    _WORK_VOLUME,
+    _SECRETS_VOLUME,
+    _SETTINGS_VOLUME,
+    _GRPC_VOLUME,
+    _SPIRE_VOLUME,
+)
+"""The names of all volumes that a pod may get."""
 
 
 class Ports(NamedTuple):
@@ -233,6 +245,7 @@ def _environment(plan: Plan) -> list[Json]:
         "KUMA_DATAPLANE_RUNTIME_UNIFIED_RESOURCE_NAMING_ENABLED": settings.unified_resource_naming_enabled
         and "true",
         "KUMA_DATAPLANE_RUNTIME_OTEL_PIPE_ENABLED": not settings.otel_pipe_enabled and "false",
+        "RAFTMESH_DATAPLANE_RUNTIME_CACHE_DIR": not plan.is_proxyless and _CACHE_DIR,
         "KUMA_DNS_ENABLED": "true" if ports.dns else "false",
         "KUMA_APPLICATION_PROBE_PROXY_PORT": str(ports.probes),
         READINESS_PORT: str(ports.readiness),

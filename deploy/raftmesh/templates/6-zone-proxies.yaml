@@ -85,6 +85,7 @@ spec:
             - dp
             - run
             - --pod
+            - --cache-dir=/var/lib/raftmesh/cache
             - --proxy-type={{ $type }}
             - --log-level={{ $proxy.logLevel }}
             - --cp-address=https://{{ include "service" $ }}.{{ $.Release.Namespace }}.svc:5678

@@ -237,6 +237,7 @@ class RunFlags:
     )
     cache_dir: str = _flag(
         "--cache-dir",
+        variables="DATAPLANE_RUNTIME_CACHE_DIR",
         type=FILE,
         metavar="DIR",
         help="keep the last configuration and certificate there, encrypted, to start without a control plane",
