@@ -60,13 +60,13 @@ def patch_names(pod: Json, settings: Injector) -> list[str]:
 
 def mesh_name(pod: Json, namespace: Mapping[str, Any]) -> str:
     """Return the mesh of a pod. namespace: the `metadata` of its namespace."""
-    owners = (pod.get("metadata", {}), namespace)
+    owners = (_without_copied_sidecar(pod).get("metadata", {}), namespace)
     return mesh_of(*(each.get(part) or {} for each in owners for part in ("labels", "annotations")))
 
 
 def inject(pod: Json, around: Surroundings) -> Injection:
     """Return what a new pod gets. The argument is not modified. Raises Refused."""
-    edited = copy.deepcopy(pod)
+    edited = _without_copied_sidecar(pod)
     metadata, spec = edited.setdefault("metadata", {}), edited.setdefault("spec", {})
     labels, annotations = metadata.get("labels") or {}, metadata.get("annotations") or {}
     if keys.INJECTION in labels:
@@ -98,6 +98,32 @@ def inject(pod: Json, around: Surroundings) -> Injection:
         if edited[part].get(name) != pod.get(part, {}).get(name)
     )
     return Injection(tuple(patch), tuple(warnings[:WARNINGS_MAX]))
+
+
+def _without_copied_sidecar(pod: Json) -> Json:
+    """Return a copy of a pod. If that has our sidecar without our annotations, it asks for a new sidecar instead.
+
+    `kubectl debug --copy-to` creates such pods. They would get no Dataplane, and so never start.
+    """
+    pod = copy.deepcopy(pod)
+    metadata, spec = pod.setdefault("metadata", {}), pod.setdefault("spec", {})
+    ours = [each for each in spec.get("initContainers") or () if each.get("name") in (INIT, SIDECAR)]
+    sidecar = next((each for each in ours if _variable(each, containers.IN_POD)), None)
+    if sidecar is None or keys.INJECTED in (metadata.get("annotations") or {}):
+        return pod
+    spec["initContainers"] = [each for each in spec["initContainers"] if each not in ours]
+    spec["volumes"] = [
+        each for each in spec.get("volumes") or () if each.get("name") not in containers.VOLUMES
+    ]
+    labels = {keys.INJECTION: "enabled", keys.MESH: _variable(sidecar, "KUMA_DATAPLANE_MESH")}
+    metadata["labels"] = labels | (metadata.get("labels") or {})
+    # The application's containers were adapted to these.
+    if _variable(sidecar, containers.PROXYLESS_DIR):
+        kept = {PROXYLESS: "true"}
+    else:
+        kept = {keys.PROBE_PORT: _variable(sidecar, "KUMA_APPLICATION_PROBE_PROXY_PORT") or "0"}
+    metadata["annotations"] = kept | (metadata.get("annotations") or {})
+    return pod
 
 
 def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[str]:
@@ -170,7 +196,7 @@ def _choose_ports(spec: Json, values: Mapping[str, Any], config: Config) -> Port
     settings, taken = config.runtime.kubernetes.injector, set[int]()
     for container in _all_containers(spec):
         taken |= {
-            *probes.probed_ports(container),
+            *probes.probed_ports(container, values.get(keys.PROBE_PORT, 0)),
             *(each.get("containerPort") for each in container.get("ports") or ()),
         }
     annotated = {values.get(key) for key in keys.PORTS}

@@ -17,10 +17,15 @@ _HANDLERS: Final = ("httpGet", "tcpSocket", "grpc")
 _HEADER: Final = "X-Kuma-Probes-"
 
 
-def probed_ports(container: Json) -> Iterator[int]:
-    """Yield the ports of the pod that a container's probes name. Raises Refused."""
-    for name, _, _, handler in _probes(container):
-        yield _port(container, name, handler)
+def probed_ports(container: Json, proxy_port: int = 0) -> Iterator[int]:
+    """Yield the ports of the pod that a container's probes name. Raises Refused.
+
+    proxy_port: leave out the probes that already lead to the probe proxy at this port.
+    """
+    for name, _, kind, handler in _probes(container):
+        port = _port(container, name, handler)
+        if port != proxy_port or not _has_proxied_path(kind, handler):
+            yield port
 
 
 def through_probe_proxy(container: Json, port: int) -> None:
@@ -74,13 +79,17 @@ def _is_rewritten(container: Json, name: str, kind: str, handler: Json, port: in
     """Whether an earlier call of the webhook has changed it. Raises Refused if it has the proxy's port otherwise."""
     if _port(container, name, handler) != port:
         return False
-    first = handler.get("path", "").removeprefix("/").partition("/")[0]
-    if kind == "httpGet" and (first.isdecimal() or first in ("tcp", "grpc")):
+    if _has_proxied_path(kind, handler):
         return True
     raise Refused(
         f"container {container.get('name')}: {name}: port {port} is the sidecar's; choose another one for the "
         f"sidecar with the annotation {PROBE_PORT}"
     )
+
+
+def _has_proxied_path(kind: str, handler: Json) -> bool:
+    first = handler.get("path", "").removeprefix("/").partition("/")[0]
+    return kind == "httpGet" and (first.isdecimal() or first in ("tcp", "grpc"))
 
 
 def _port(container: Json, name: str, handler: Json) -> int:

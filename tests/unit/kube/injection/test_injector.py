@@ -244,3 +244,14 @@ def test_the_mesh_is_that_of_the_pod_or_else_of_its_namespace() -> None:
             == result.variables["KUMA_DATAPLANE_MESH"]
             == mesh
         )
+
+
+@pytest.mark.parametrize("keeps_probes", [False, True])
+def test_a_copy_without_labels_and_annotations_is_injected_again(keeps_probes: bool) -> None:
+    """As `kubectl debug --copy-to` makes it, in a namespace whose pods must opt in."""
+    opting_in = {"kuma.io/sidecar-injection": "disabled"}
+    labels = {"kuma.io/sidecar-injection": "enabled", "kuma.io/mesh": "other"}
+    probed = {"name": "app", "readinessProbe": {"httpGet": {"port": 80, "path": "/ready"}}}
+    original = injected(pod(probed if keeps_probes else {"name": "app"}, labels=labels), opting_in).pod
+    copied = injected({"metadata": {"generateName": "web-"}, "spec": original["spec"]}, opting_in).pod
+    assert copied == original
