@@ -12,6 +12,7 @@ from cp.runtime.settings.ports import Unusable
 from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
 from kube.gateway_api import routes
+from kube.injection import namespaces
 from kube.injection.missing import offer_pods
 from kube.pods import tokens, translators
 from kube.source import custom_resources
@@ -55,5 +56,6 @@ COMPONENTS: tuple[Component, ...] = (
     Component(_connect),
     Component(tokens.offer_reviews, "zone"),
     Component(offer_pods, "zone"),
+    Component(namespaces.offer_reviews, "zone"),
     Component(serve_webhooks),
 )  # fmt: skip

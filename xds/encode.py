@@ -25,6 +25,8 @@ from xds.types import ENDPOINT, Encoded
 LB_METADATA = "envoy.lb"
 SOCKET_METADATA = "envoy.transport_socket_match"
 LABELS_METADATA = "io.kuma.labels"
+UNMESHED = {"raftmesh.io/unmeshed": True}
+"""In SOCKET_METADATA of an endpoint without a proxy. Its value is no string, so that no tag can imitate it."""
 _Pairs = tuple[tuple[str, str], ...]
 _WORK_PER_TAG = 4
 _VERSION_BYTES = 8
@@ -125,10 +127,11 @@ def socket_endpoint_frame(address: str, port: int, rest: bytes = b"") -> bytes:
 
 
 @lru_cache(maxsize=4096)
-def endpoint_rest(tags: _Pairs, labels: _Pairs, weight: int = 1) -> bytes:
+def endpoint_rest(tags: _Pairs, labels: _Pairs, weight: int = 1, *, is_unmeshed: bool = False) -> bytes:
     """Return the bytes of an LbEndpoint after its address: metadata and weight."""
     spend(_WORK_PER_TAG * (3 + 2 * len(tags) + len(labels)))
-    sections = {LB_METADATA: tags, SOCKET_METADATA: tags, LABELS_METADATA: labels}
+    for_socket = tuple(UNMESHED.items()) if is_unmeshed else tags
+    sections = {LB_METADATA: tags, SOCKET_METADATA: for_socket, LABELS_METADATA: labels}
     fields: dict[str, Any] = {"load_balancing_weight": {"value": weight}}
     if metadata := {name: struct(dict(pairs)) for name, pairs in sections.items() if pairs}:
         fields["metadata"] = {"filter_metadata": metadata}

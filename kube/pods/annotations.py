@@ -103,6 +103,12 @@ class Annotations:
             ip_family_mode="IPv4" if is_ipv4 else "DualStack",
         )
 
+    def excluded_inbound_ports(self) -> tuple[int, ...] | None:
+        """Return the ports that are not redirected to the sidecar; None if the settings decide that."""
+        return self._get(
+            "traffic.kuma.io/exclude-inbound-ports", lambda text: tuple(map(_port, _items(text)))
+        )
+
     def admin(self) -> EnvoyAdmin | None:
         port = self._get("kuma.io/envoy-admin-port", _port)
         return EnvoyAdmin(port=port) if port else None

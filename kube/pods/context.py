@@ -25,6 +25,7 @@ from mesh.resource import (
     WORKLOAD,
     ZONE,
     Resource,
+    ResourceKey,
 )
 from mesh.resource import MESH as MESH_LABEL
 
@@ -40,17 +41,18 @@ _COMPUTED = frozenset(
 
 @dataclass(slots=True)
 class Derived:
-    """What one Pod or Service stands for in the log, and what is wrong with it."""
+    """What one Pod or Service stands for in the log, and what is wrong with it. kept: see Translation."""
 
     resources: list[Resource] = field(default_factory=list)
     problems: list[Event] = field(default_factory=list)
+    kept: list[ResourceKey] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
 class Context:
     """The surroundings of an object.
 
-    meshes: a view; only its Meshes are read. namespace: the metadata of the object's namespace. node_address: returns
+    meshes: a view of the stored resources. namespace: the metadata of the object's namespace. node_address: returns
     the one at which node ports are published; "" if there is none.
     """
 

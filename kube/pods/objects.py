@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from kube.api.objects import Meta
 from mesh.resource import PROXYLESS
 
 Json = Mapping[str, Any]
@@ -18,6 +19,7 @@ Json = Mapping[str, Any]
 SIDECAR = "kuma-sidecar"
 # The controller of CronJobs names a Job after its scheduled time, in minutes since 1970.
 _SCHEDULED = re.compile(r"-[0-9]{8}$")
+_TOPOLOGY_ANNOTATIONS = ("service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints")
 
 
 class ContainerPort(NamedTuple):
@@ -79,6 +81,8 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
 
     annotations: only those of Kuma and of ingress controllers. cluster_ip: "" if it is headless. balancer_ip,
     balancer_host: of the first entry in the status of its load balancer. other_ips: the second cluster IP, if any.
+    has_affinity: `sessionAffinity` is `ClientIP`. is_node_local: `internalTrafficPolicy` is `Local`.
+    topology_field: the path of the field by which it prefers close pods; "" if it does not.
     """
 
     namespace: str
@@ -95,8 +99,16 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     external_ip: str = ""
     balancer_ip: str = ""
     balancer_host: str = ""
+    has_affinity: bool = False
+    is_node_local: bool = False
+    topology_field: str = ""
 
-    def selects(self, pod: Pod, ignored: Collection[str] = ()) -> bool:
+    @property
+    def is_exposed(self) -> bool:
+        """Whether it has an address besides its cluster IPs."""
+        return self.type != "ClusterIP" or bool(self.external_ip)
+
+    def selects(self, pod: Pod | Meta, ignored: Collection[str] = ()) -> bool:
         """Return whether it selects a pod of its namespace. ignored: labels of the selector that do not count."""
         return all(pod.labels.get(key) == value for key, value in self.selector.items() if key not in ignored)
 
@@ -180,7 +192,17 @@ def service_of(document: Json) -> Service | None:
         external_ip=next(iter(spec.get("externalIPs") or ()), ""),
         balancer_ip=balancer.get("ip", ""),
         balancer_host=balancer.get("hostname", ""),
+        has_affinity=spec.get("sessionAffinity") == "ClientIP",
+        is_node_local=spec.get("internalTrafficPolicy") == "Local",
+        topology_field=_topology_field(metadata, spec),
     )
+
+
+def _topology_field(metadata: Json, spec: Json) -> str:
+    for name in _TOPOLOGY_ANNOTATIONS:
+        if (metadata.get("annotations") or {}).get(name, "").lower() == "auto":
+            return f"metadata.annotations[{name}]"
+    return "spec.trafficDistribution" if spec.get("trafficDistribution") else ""
 
 
 def node_of(document: Json) -> Node:

@@ -19,6 +19,7 @@ from kube.pods.services import (
     protocol_of,
     public_address,
     services_of_pod,
+    while_leaving,
 )
 from kube.resources.conversion import allows_zone_proxies
 from mesh.admission.labels import ControlPlane, compute_labels
@@ -37,6 +38,7 @@ from mesh.kinds.proxies.dataplane_networking import (
     TransparentProxying,
 )
 from mesh.kinds.proxies.pods import (
+    EXCLUDED_PORT,
     INSTANCE_TAG,
     POD_UID,
     RESERVED_PORT,
@@ -84,6 +86,7 @@ def derive_pod(
     services: those that select it, if the ignored labels of selectors do not count. of_node: the labels of its node.
     """
     services = sorted((each for each in services if not is_ignored(each)), key=lambda each: each.name)
+    services = [while_leaving(context, each, pod) for each in services]
     derivation = _Derivation(context, pod, services, of_node)
     derived = derivation.derived
     try:
@@ -132,6 +135,7 @@ class _Derivation:
             own[WORKLOAD] = next(filter(None, workloads), pod.service_account)
             own |= {PROXYLESS: "true"} if is_on(pod.annotations.get(PROXYLESS)) else {}
             own |= {} if context.has_tags(mesh) else self._of_node
+            own |= {f"{EXCLUDED_PORT}{port}": "true" for port in self._excluded_ports(mesh)}
         labels = chosen(pod.labels) | own | context.labels(pod, pod.name, in_mesh=bool(mesh_name))
         name = f"{pod.name}.{pod.namespace}"
         proxy = Resource(kind, mesh_name, name, labels, spec)
@@ -161,6 +165,20 @@ class _Derivation:
             proxying = replace(proxying or TransparentProxying(), reachable_backends=ReachableBackends())
         networking = replace(networking, transparent_proxying=proxying)
         return Dataplane(networking, annotations.metrics(), annotations.virtual_probes(pod.probes))
+
+    def _excluded_ports(self, mesh: Mesh) -> list[int]:
+        """The ports of its Services that bypass the sidecar. With mTLS, each gets an Event."""
+        excluded = self.annotations.excluded_inbound_ports()
+        if excluded is None:
+            excluded = self._context.config.runtime.kubernetes.injector.sidecar_traffic.exclude_inbound_ports
+        served = [each for each in self._served if self.role == "sidecar" and each.target.number in excluded]
+        for service, _, target, _ in served if mesh.enabled_ca is not None else ():
+            message = (
+                f"port {target.number} bypasses the sidecar, so callers in the mesh reach it at the pod's address, but "
+                f"not through the Service {service.name}; list it in a Service with kuma.io/ignore=true instead"
+            )
+            self.derived.problems.append(Event("PortNotRedirected", message))
+        return [each.target.number for each in served]
 
     def _identity_tags(self, service: str) -> dict[str, str]:
         """Return the tags that permissions rely on, for an inbound or a gateway."""

@@ -3,20 +3,32 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
 
 from kube.api.objects import Event
-from kube.pods.annotations import GATEWAY, SWITCHES, is_on, role_of
+from kube.pods.annotations import GATEWAY, INJECTION, SWITCHES, is_on, role_of
 from kube.pods.context import Context, Derived, as_tags, chosen
+from kube.pods.differences import differences
 from kube.pods.objects import Pod, Service, ServicePort
+from kube.pods.unmeshed import PODS_MAX, UnmeshedPod, grouped, left_out
 from kube.resources.conversion import NO_ZONE_PROXIES, allows_zone_proxies
 from mesh.kinds import checks
 from mesh.kinds.common import LabelSelector, Vip
-from mesh.kinds.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME
-from mesh.kinds.services.meshservice import DataplaneRef, MeshService, MeshServiceStatus, Port, Selector
+from mesh.kinds.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME, is_of_service
+from mesh.kinds.services.meshservice import (
+    MESH_SERVICE,
+    DataplaneRef,
+    MeshService,
+    MeshServiceStatus,
+    Port,
+    Selector,
+)
 from mesh.kinds.services.others import MeshZoneAddress
 from mesh.limits import SERVICE_NAME_CHARS_MAX
-from mesh.records import CLUSTER_IP
+from mesh.records import CLUSTER_IP, SERVICE_DETAILS
+from mesh.records.kubernetes import ServiceDetails
 from mesh.resource import K8S_NAMESPACE, MANAGED_BY, MESH, Resource, section_of
 
 ZONE_PROXY_TYPE = "k8s.kuma.io/zone-proxy-type"
@@ -42,11 +54,26 @@ def protocol_of(service: Service, port: ServicePort) -> str:
     return next((each for each in names if each and not checks.protocol_error(each)), "")
 
 
-def derive_service(context: Context, service: Service, pods: Sequence[Pod]) -> Derived:
-    """Return what a Service stands for. pods: at least the gateways and zone proxies that it selects.
+def derive_service(
+    context: Context, service: Service, pods: Sequence[Pod], unmeshed: Callable[[], Sequence[UnmeshedPod]]
+) -> Derived:
+    """Return what a Service stands for. The MeshServices of a headless one belong to its pods: see `services_of_pod`.
 
-    The MeshServices of a headless Service belong to its pods: see `services_of_pod`.
+    Args:
+        pods: At least the gateways and zone proxies that it selects; unless its namespace injects sidecars, all pods
+            with a proxy that it selects.
+        unmeshed: Returns the pods without a proxy that it selects.
     """
+    for pod in pods:
+        service = while_leaving(context, service, pod)
+    derived = _derive_member(context, service, pods, unmeshed)
+    _order_writes(context, service, derived)
+    return derived
+
+
+def _derive_member(
+    context: Context, service: Service, pods: Sequence[Pod], unmeshed: Callable[[], Sequence[UnmeshedPod]]
+) -> Derived:
     derived = Derived()
     if is_ignored(service) or not (context.may_inject or MESH in service.labels):
         return derived
@@ -60,7 +87,65 @@ def derive_service(context: Context, service: Service, pods: Sequence[Pod]) -> D
     if _has_mesh_service(context, service):
         selector = _selector(context, service)
         derived.resources.append(_mesh_service(context, service, service.name, selector, addresses))
+    if _has_mesh_service(context, service) or _is_known_by_tags(context, service, pods):
+        _add_details(context, service, unmeshed(), derived)
     return derived
+
+
+def _is_known_by_tags(context: Context, service: Service, pods: Sequence[Pod]) -> bool:
+    mesh = context.mesh(service)
+    return mesh is not None and mesh.mesh_services_mode != "Exclusive" and (context.injects or bool(pods))
+
+
+def _add_details(
+    context: Context, service: Service, unmeshed: Sequence[UnmeshedPod], derived: Derived
+) -> None:
+    """Add what callers need to know of a Service beyond its addresses and proxies, and what they will not follow."""
+    if len(unmeshed) > PODS_MAX:
+        message = (
+            f"only {PODS_MAX} of its pods without a sidecar get requests from the mesh; give the others one"
+        )
+        derived.problems.append(Event("PodsWithoutSidecar", message))
+    groups = grouped(context, service, unmeshed[:PODS_MAX])
+    if groups or service.has_affinity:
+        details = ServiceDetails(context.mesh_name(service), service.has_affinity, groups)
+        derived.resources.append(SERVICE_DETAILS.resource(details, f"{service.name}.{service.namespace}"))
+    derived.problems += left_out(context, service, groups)
+    derived.problems += differences(context, service)
+
+
+def _order_writes(context: Context, service: Service, derived: Derived) -> None:
+    """Let the details of a Service be stored before its MeshService, and be deleted after it.
+
+    Each is a write of its own, and callers that only had the MeshService would find no endpoints.
+    """
+    name, view = f"{service.name}.{service.namespace}", context.meshes
+    wanted = next(filter(MESH_SERVICE.owns, derived.resources), None)
+    if any(SERVICE_DETAILS.matches(each.key) for each in derived.resources):
+        if wanted is not None and view.get(*wanted.key) is None and SERVICE_DETAILS.get(view, name) is None:
+            derived.resources.remove(wanted)
+    elif wanted is None and (details := SERVICE_DETAILS.get(view, name)) is not None:
+        stored = MESH_SERVICE.get(view, details.mesh, name)
+        if stored is not None and is_of_service(stored.labels):
+            derived.kept.append(SERVICE_DETAILS.key(name))
+
+
+def while_leaving(context: Context, service: Service, pod: Pod) -> Service:
+    """Return a Service as if it had the label of its mesh, if the sidecar of this pod of it has outlived injection.
+
+    So when a namespace leaves the mesh, callers go on using mTLS until the last such pod is gone.
+    """
+    has_opted_in = context.may_inject and is_on(pod.labels.get(INJECTION))
+    if context.injects or has_opted_in or MESH in service.labels:
+        return service
+    mesh, view = context.mesh(pod), context.meshes
+    if mesh is not None and mesh.mesh_services_mode == "Disabled":
+        was_member = CLUSTER_IP.get(view, f"{service.name}.{service.namespace}") is not None
+    else:
+        name = service.name if service.cluster_ip else _name_for(service, pod)
+        stored = MESH_SERVICE.get(view, context.mesh_name(pod), f"{name}.{service.namespace}")
+        was_member = stored is not None and is_of_service(stored.labels)
+    return replace(service, labels=service.labels | {MESH: context.mesh_name(pod)}) if was_member else service
 
 
 def services_of_pod(context: Context, pod: Pod, services: Iterable[Service]) -> Iterator[Resource]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
@@ -14,6 +14,7 @@ from kube.pods.context import Context, Derived
 from kube.pods.objects import Node, Pod, Service, node_of, pod_of, service_of
 from kube.pods.proxies import NO_PROXY, derive_pod
 from kube.pods.services import ZONE_PROXY_TYPE, derive_service, missing_annotations
+from kube.pods.unmeshed import UNMESHED_PODS, UnmeshedPod
 from kube.source.copies import with_computed_fields
 from kube.source.translation import Inputs, Patch, Translation, Translator
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
@@ -29,7 +30,7 @@ def _with_proxy(document: Json) -> Pod | None:
     return pod_of(document) if role_of(document["metadata"].get("annotations") or {}) else None
 
 
-def _one_pair(service: Service) -> Iterable[tuple[str, str]]:
+def _one_pair(service: Service) -> tuple[tuple[str, str]]:
     return (min(service.selector.items(), key=lambda pair: (pair[0] not in _DISTINCTIVE, pair)),)
 
 
@@ -64,13 +65,20 @@ def translate_pod(pod: Pod, inputs: Inputs) -> Translation:
 
 def translate_service(service: Service, inputs: Inputs) -> Translation:
     """Return the MeshService and the cluster IP of a Service, or the public address of a zone ingress."""
-    if ZONE_PROXY_TYPE in service.labels:
+    context = context_of(inputs, service.namespace)
+    if ZONE_PROXY_TYPE in service.labels or not context.injects:
         pods = inputs.values(PODS, service.namespace)
     else:  # not the sidecars, which come and go without changing anything here
         roles = ("delegated", "builtin", "ingress", "egress")
         pods = [pod for role in roles for pod in inputs.lookup(PODS, service.namespace, "role", role)]
     selected = [_unless_connected(pod, inputs) for pod in pods if service.selects(pod)]
-    return _translation(derive_service(context_of(inputs, service.namespace), service, selected))
+    return _translation(derive_service(context, service, selected, partial(_unmeshed_pods, service, inputs)))
+
+
+def _unmeshed_pods(service: Service, inputs: Inputs) -> list[UnmeshedPod]:
+    (pair,) = _one_pair(service)
+    pods = inputs.lookup(UNMESHED_PODS, service.namespace, "label", pair)
+    return [pod for pod in pods if service.selects(pod.metadata)]
 
 
 def annotate_service(service: Service, refusals: Mapping[ResourceKey, str], inputs: Inputs) -> Patch | None:
@@ -116,14 +124,16 @@ def _node_address(inputs: Inputs) -> str:
 
 def _translation(derived: Derived) -> Translation:
     refusal = next((each.message for each in derived.problems if each.reason == NO_PROXY), "")
-    return Translation(resources=derived.resources, events=derived.problems, refusal=refusal)
+    return Translation(
+        resources=derived.resources, kept=derived.kept, events=derived.problems, refusal=refusal
+    )
 
 
 OF_PODS = Translator(watch=PODS, translate=translate_pod, reads=(SERVICES, NODES, NAMESPACES), merge=merged)
 OF_SERVICES = Translator(
     watch=SERVICES,
     translate=translate_service,
-    reads=(PODS, NODES, NAMESPACES),
+    reads=(PODS, UNMESHED_PODS, NODES, NAMESPACES),
     merge=merged,
     report=annotate_service,
 )

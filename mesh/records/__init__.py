@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Any
 
 from mesh.records.guards import Guard, GuardPlan
-from mesh.records.kubernetes import SourceStatus
+from mesh.records.kubernetes import ServiceDetails, SourceStatus
 from mesh.records.links import Allowed, Enrolled, GlobalLink, Holder, LinkStatus, Position, Takeover
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
@@ -94,6 +94,8 @@ CALLED = Record("called.", Called, unreadable=None, cached=1024)
 # --- Kubernetes --------------------------------------------------------------------------------
 # By SERVICE.NAMESPACE: its cluster IPs, separated by spaces, for meshes whose services are known by tags.
 CLUSTER_IP = Record("cluster-ip.", str)
+# By SERVICE.NAMESPACE: exists while it has session affinity, or pods without a sidecar.
+SERVICE_DETAILS = Record("service-details.", ServiceDetails, unreadable=None, cached=256)
 # The public keys of the cluster, for the time in which its API server is away (cp/auth/pod_tokens.py).
 SERVICE_ACCOUNT_KEYS = Record("service-account-keys", ServiceAccountKeys, unreadable=None, cached=1)
 # How far the first copy into this log is: "users" once it has what they wrote, "all" once it has the workloads, too.

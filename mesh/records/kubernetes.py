@@ -1,4 +1,4 @@
-"""The value of the record that says what keeps the log from following Kubernetes (ADR 107)."""
+"""The values of the records about Kubernetes: what keeps the log from following it (ADR 107), and its Services."""
 
 from __future__ import annotations
 
@@ -41,3 +41,44 @@ class SourceStatus(Struct, frozen=True, rename="camel"):
     refused: tuple[Problem, ...] = ()
     refused_count: int = 0
     in_use: tuple[Problem, ...] = ()
+
+
+class UnmeshedPort(Struct, frozen=True):
+    """A port of a Service at pods without a sidecar.
+
+    Attributes:
+        port: That of the Service.
+        target, name: The number and the name of the pods' port.
+        tags: Those that its inbound would have, sorted.
+    """
+
+    port: int
+    target: int
+    name: str
+    tags: tuple[tuple[str, str], ...]
+
+
+class UnmeshedGroup(Struct, frozen=True):
+    """Pods without a sidecar that no policy can tell apart.
+
+    Attributes:
+        labels: Those that their Dataplanes would have, sorted.
+        addresses: Of the pods that are ready.
+    """
+
+    labels: tuple[tuple[str, str], ...]
+    ports: tuple[UnmeshedPort, ...]
+    addresses: tuple[str, ...] = ()
+
+
+class ServiceDetails(Struct, frozen=True, rename="camel"):
+    """What a Service has beyond its MeshService, whose format is Kuma's (ADR 218, ADR 220).
+
+    Attributes:
+        has_affinity: Whether its `sessionAffinity` is `ClientIP`.
+        unmeshed: The pods without a sidecar that it selects.
+    """
+
+    mesh: str
+    has_affinity: bool = False
+    unmeshed: tuple[UnmeshedGroup, ...] = ()

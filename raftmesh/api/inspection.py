@@ -39,6 +39,36 @@ class PodSidecars(Model, frozen=True):
     items: list[PodSidecar]
 
 
+class NamespaceFinding(Model, frozen=True):
+    """Something that breaks or changes when a namespace joins or leaves the mesh.
+
+    Attributes:
+        subject: The namespace or one of its Services, such as "service web.shop".
+        check: What was checked, in one word.
+        severity: "ok" if it only matters for a later step.
+    """
+
+    subject: str
+    check: str
+    severity: Literal["ok", "warning", "error"]
+    message: str
+
+
+class NamespaceReview(Model, frozen=True):
+    """Whether a Kubernetes namespace can join or leave the mesh without failed requests.
+
+    Attributes:
+        injects: Whether its new pods get a sidecar.
+        pods: The number of those that run; `sidecars` of them have one.
+    """
+
+    mesh: str
+    injects: bool
+    pods: int
+    sidecars: int
+    findings: list[NamespaceFinding]
+
+
 class ConfigSource(Model, frozen=True):
     """A policy or other resource that contributes to a proxy's configuration.
 
@@ -183,4 +213,5 @@ class ProxyLoading(Model, frozen=True):
 GET_LOADING = Endpoint("GET /meshes/{mesh}/dataplanes/{name}/_loading", NO_BODY, ProxyLoading)
 LIST_PODS_WITHOUT_SIDECAR = Endpoint("GET /pods-without-sidecar", NO_BODY, PodSidecars)
 GET_POD_SIDECAR = Endpoint("GET /pods/{namespace}/{name}/sidecar", NO_BODY, PodSidecar)
+REVIEW_NAMESPACE = Endpoint("GET /namespaces/{name}/review", NO_BODY, NamespaceReview)
 EXPLAIN_PROXY = Endpoint("GET /meshes/{mesh}/dataplanes/{name}/_explain", NO_BODY, Explanation)

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from scripts.reference.combinations import table
 from tests.applications.envoy_limits import LIMITS
 from tests.applications.model import DESCRIPTIONS, MESHED, Path, Scenario, declared
+from tests.support.kubernetes.differences import CASES
 
 _INTRODUCTION = """\
 # Known differences from no mesh
@@ -19,6 +20,10 @@ Three more differences depend on timing or on the machine, so no scenario can st
 [change of policy](../concepts/transparency.md#existing-meshes-and-kuma-zones) can close connections, an older kernel
 notices some [dead peers](../concepts/transparency.md#dead-peers) late, and the first connection to a
 [destination on demand](../traffic/on-demand.md) can be lost if its client closes its sending side at once."""
+
+_ON_KUBERNETES = """\
+`make kubernetes` applies one set of manifests to a cluster of two nodes: without a mesh, in a mesh without mTLS, and
+with strict mTLS. The pod `near` is on the caller's node, and `far` is not; `other` is a second server in `far`."""
 
 
 def _paths(paths: frozenset[Path]) -> str:
@@ -39,6 +44,24 @@ def _differences(scenario: Scenario) -> Iterator[str]:
         yield f"**Workaround:** {difference.workaround}"
 
 
+def _of_kubernetes() -> Iterator[str]:
+    rows = [
+        (
+            case.title,
+            case.reference,
+            found.observation + (" (strict mTLS)" if found.needs_mtls else ""),
+            f"`{found.event[1]}`" if found.event else "none",
+            f"{found.reason} {found.workaround}",
+        )
+        for case in CASES
+        if (found := case.difference) is not None
+    ]
+    yield from ("## On Kubernetes", _ON_KUBERNETES)
+    yield table(["case", "responds without a mesh", "in the mesh", "Event", "reason and workaround"], rows)
+    yield "These cases are equal:"
+    yield "\n".join(f"- {case.title}." for case in CASES if case.difference is None)
+
+
 def page() -> list[str]:
     """Return the paragraphs of the page."""
     scenarios = {scenario.play: scenario for scenario in declared()}.values()
@@ -50,7 +73,7 @@ def page() -> list[str]:
     for scenario in scenarios:
         if scenario.differences:
             paragraphs += _differences(scenario)
-    paragraphs += ["### Others", _ELSEWHERE]
+    paragraphs += ["### Others", _ELSEWHERE, *_of_kubernetes()]
     rows = [
         (limit.setting, limit.in_envoy, limit.in_mesh, limit.reason or f"`{limit.scenario}`")
         for limit in LIMITS

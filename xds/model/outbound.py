@@ -24,7 +24,8 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     checks contain. remote: whether other zones may have endpoints.
     log_dirs: in which health checks may write logs. checked: whether unreachable endpoints get traffic.
     fallbacks: the kinds whose fallback policy is active in `configs`.
-    needs_weights, reconnect_s: see xds/envoy/resources/split_clusters.py.
+    needs_weights, reconnect_s: see xds/envoy/resources/split_clusters.py. has_unmeshed: whether endpoints may be pods
+    without a sidecar.
     """
 
     name: str
@@ -42,6 +43,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     caps_rto: bool = False  # see Client
     needs_weights: bool = False
     reconnect_s: int = 0
+    has_unmeshed: bool = False
 
 
 class Outbound(msgspec.Struct, frozen=True, cache_hash=True):

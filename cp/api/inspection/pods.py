@@ -5,9 +5,11 @@ Users see a pod only if they may read the Dataplanes of the mesh that it belongs
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Protocol
 
+import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
@@ -15,7 +17,15 @@ from cp.api.requests.kinds import may_see_proxies
 from cp.api.routing import route
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem
-from raftmesh.api.inspection import GET_POD_SIDECAR, LIST_PODS_WITHOUT_SIDECAR, PodSidecar, PodSidecars
+from mesh.reader import Reader
+from raftmesh.api.inspection import (
+    GET_POD_SIDECAR,
+    LIST_PODS_WITHOUT_SIDECAR,
+    REVIEW_NAMESPACE,
+    NamespaceReview,
+    PodSidecar,
+    PodSidecars,
+)
 
 LISTED_MAX = 1_000
 
@@ -32,9 +42,13 @@ class Pods(Protocol):
 
 @dataclass
 class PodSource:
-    """Get it with `Context.state`. pods: set in a zone on Kubernetes."""
+    """Get it with `Context.state`. Its fields are set in a zone on Kubernetes.
+
+    review: returns that of a namespace by a view; None if it does not exist. Raises Problem like `pods`.
+    """
 
     pods: Pods | None = None
+    review: Callable[[Reader, str], Awaitable[NamespaceReview | None]] | None = None
 
 
 @route(LIST_PODS_WITHOUT_SIDECAR, right=Right.READ, scope=Scope.MESH, tag="summaries")
@@ -58,3 +72,15 @@ async def get_pod_sidecar(request: web.Request, context: Context, namespace: str
     if found is None or not may_see_proxies(request, context, found.mesh):
         raise Problem(404, "Could not find the pod", f"namespace {namespace[:63]} has no pod {name[:253]}")
     return found
+
+
+@route(REVIEW_NAMESPACE, right=Right.READ, scope=Scope.MESH, tag="summaries")
+async def review_namespace(request: web.Request, context: Context, name: str) -> NamespaceReview:
+    """What would break if a namespace joined or left the mesh."""
+    review = context.state(PodSource).review
+    if review is None:
+        raise Problem(404, "Could not find the namespace", "this control plane is not a zone on Kubernetes")
+    found = await review(context.live.view, name)
+    if found is None or not may_see_proxies(request, context, found.mesh):
+        raise Problem(404, "Could not find the namespace", f"the cluster has no namespace {name[:63]}")
+    return msgspec.structs.replace(found, findings=found.findings[:LISTED_MAX])

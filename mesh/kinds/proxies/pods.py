@@ -22,6 +22,8 @@ from mesh.resource import (
 
 POD_UID = "raftmesh.io/pod-uid"
 """On the Dataplane, ZoneIngress or ZoneEgress of a pod: only a token of the pod with this UID admits its proxy."""
+EXCLUDED_PORT = "raftmesh.io/excluded-port-"
+"""With the number of an inbound's port, a label of a pod's Dataplane: connections to that port bypass its proxy."""
 SERVICE_ACCOUNT = "k8s.kuma.io/service-account"
 SERVICE_NAME = "k8s.kuma.io/service-name"
 SERVICE_PORT = "k8s.kuma.io/service-port"

@@ -5,6 +5,7 @@ settings file and the files that it names, on the machine of a replica, also bef
 
 `doctor service NAME` and `doctor call FROM TO` lead from failing calls to the instance, the cause, the change that
 began it and the remedy. `doctor pod POD.NAMESPACE` says why a pod on Kubernetes has no sidecar, or checks its proxy.
+`doctor namespace NAME` says what would break if that namespace joined or left the mesh.
 
 Exit status: 1 if there is an error, such as calls that fail; otherwise 0.
 """
@@ -25,7 +26,7 @@ import click
 from raftmesh.api.zones import GET_ZONE_NAME
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.doctor import bundle, pods, problems, proxies, replicas
+from raftmesh.cli.doctor import bundle, namespaces, pods, problems, proxies, replicas
 from raftmesh.cli.doctor.results import CheckResult, Status, count, print_fitted, report
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kinds import kind_of
@@ -38,11 +39,14 @@ from raftmesh.client.errors import Unreachable
 
 PROXIES = {"dataplane": "Dataplane", "zoneingress": "ZoneIngress", "zoneegress": "ZoneEgress"}
 OF_SERVICES = ("service", "call")
+PARTS = ("replicas", *OF_SERVICES, *PROXIES, "pod", "namespace")
 RETRY_S = 0.5
 
 
 def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     part = ctx.params.get("part") or ""
+    if part == "namespace":
+        return []
     kind = "meshservice" if part in OF_SERVICES else "dataplane" if part == "pod" else part
     return complete_names(kind)(ctx, param, incomplete)
 
@@ -50,7 +54,7 @@ def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str)
 @command()
 @click.argument(
     "part",
-    type=click.Choice(("replicas", *OF_SERVICES, *PROXIES, "pod")),
+    type=click.Choice(PARTS),
     required=False,
     help="check only this (default: replicas and meshes)",
 )
@@ -58,7 +62,7 @@ def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str)
     "name",
     default="",
     shell_complete=_complete_proxy,
-    help="the name of the service or proxy; for a call, of the caller",
+    help="the name of the service, proxy, pod or namespace; for a call, of the caller",
 )
 @click.argument(
     "to", default="", shell_complete=_complete_proxy, help="for a call: the service that is called"
@@ -106,7 +110,7 @@ def doctor(
 ) -> int:
     """Find what is wrong with the cluster, a service, a call or a proxy, and what to do."""
     _check_arguments(part, name, to, mesh, config)
-    if bundle_file in ("replicas", *OF_SERVICES, *PROXIES, "pod"):
+    if bundle_file in PARTS:
         raise CommandError(f"--bundle: would write the file {bundle_file!r}; put the flag last")
     connection = bundle.impatient(connection) if bundle_file else connection
     deadline = time.monotonic() + during_s + wait_s
@@ -142,6 +146,8 @@ def _check_arguments(part: str | None, name: str, to: str, mesh: str, config: Pa
         raise CommandError("NAME and TO: are required, as in `raftmesh doctor call web backend`")
     if part == "pod" and not name:
         raise CommandError("NAME: is required, as in `raftmesh doctor pod web-0.shop`")
+    if part == "namespace" and not name:
+        raise CommandError("NAME: is required, as in `raftmesh doctor namespace shop`")
     if is_named and not name:
         raise CommandError(
             f"NAME: is required; `raftmesh get {'services' if part == 'service' else part}` lists the names"
@@ -161,6 +167,8 @@ def _of_named(connection: Connection, part: str, name: str, to: str, mesh: str) 
     try:
         if part == "pod":
             return pods.of_pod(client, name)
+        if part == "namespace":
+            return namespaces.of_namespace(client, name)
         if part in OF_SERVICES:
             return problems.of_service(client, mesh, to or name, caller=name if to else "")
         return proxies.of_proxy(

@@ -46,6 +46,7 @@ doctor service backend  # why calls from and to a service fail
 doctor call web backend  # the same for one caller
 doctor dataplane web-1  # one proxy
 doctor pod web-0.shop  # on Kubernetes: why it has no sidecar
+doctor namespace shop  # on Kubernetes: what would break if it joined the mesh
 doctor replicas --wait 2m --quiet  # after a restart: wait until all replicas have caught up
 doctor --config /etc/raftmesh/config.yaml  # check settings and certificates before a start
 doctor --bundle  # also write an archive for a bug report, without secrets

@@ -14,6 +14,7 @@ from cp.services.core import Generators
 from kube.api.cache import Objects
 from kube.api.objects import NAMESPACES, Event, Ref, Watch
 from kube.pods.translators import NODES, OF_PODS, OF_SERVICES, PODS, SERVICES
+from kube.pods.unmeshed import UNMESHED_PODS
 from kube.source.translation import Inputs
 from mesh.documents.codec import decode_value, to_document
 from mesh.resource import Resource
@@ -75,6 +76,14 @@ def pod(
     }
     status = status_of(address, unready)
     return {"apiVersion": "v1", "kind": "Pod", "metadata": own | metadata, "spec": spec, "status": status}
+
+
+def unmeshed_pod(name: str = "web-2", address: str = "10.244.0.3", **options: Any) -> Json:
+    """The same without a sidecar."""
+    document = pod(name, address, **options)
+    del document["metadata"]["annotations"], document["metadata"]["labels"]["kuma.io/mesh"]
+    del document["spec"]["initContainers"], document["status"]["initContainerStatuses"]
+    return document
 
 
 def status_of(address: str, unready: Iterable[str] = ()) -> Json:
@@ -139,23 +148,35 @@ class Zone(NamedTuple):
         return [each.reason for each in self.events.get(name, ())]
 
 
-def zone_of(objects: Iterable[Json], documents: Iterable[Json | Resource], **environ: str) -> Zone:
-    """The log of a zone whose cluster has these objects, once its generators have nothing left to write."""
+def zone_of(
+    objects: Iterable[Json], documents: Iterable[Json | Resource], earlier: Zone | None = None, **environ: str
+) -> Zone:
+    """The log of a zone whose cluster has these objects, once its generators have nothing left to write.
+
+    earlier: what the log had before.
+    """
     config, documents = settings(**environ), list(documents)
-    watches = {watch.kind.kind: watch for watch in (PODS, SERVICES, NODES, NAMESPACES)}
-    caches: dict[Any, Objects[Any]] = {watch: Objects(watch) for watch in watches.values()}
+    caches: dict[Any, Objects[Any]] = {
+        watch: Objects(watch) for watch in (PODS, UNMESHED_PODS, SERVICES, NODES, NAMESPACES)
+    }
     for cache in caches.values():
         cache.replace("", {})
     for each in objects:
-        watch, metadata = watches[each["kind"]], each["metadata"]
-        caches[watch].put(Ref(metadata.get("namespace", ""), metadata["name"]), "uid", kept_by(watch, each))
-    before, derived, events = view_of(documents, ZONE), [], {}
-    for translator in (OF_PODS, OF_SERVICES):
-        for kept in caches[translator.watch].values():
-            translation = translator.translate(kept, Inputs(config, before, caches))
-            derived += translation.resources
-            events.setdefault(kept.name, []).extend(translation.events)
-    return Zone(generated(view_of([*documents, *derived], ZONE), config), events)
+        ref = Ref(each["metadata"].get("namespace", ""), each["metadata"]["name"])
+        for watch, cache in caches.items():
+            if watch.kind.kind == each["kind"] and (kept := kept_by(watch, each)) is not None:
+                cache.put(ref, "uid", kept)
+    view = earlier.view if earlier else view_of(documents, ZONE)
+    # Translations read what they have stored, so a MeshService can take two rounds to appear or to go.
+    for _ in range(2):
+        derived, events = [], dict[str, list[Event]]()
+        for translator in (OF_PODS, OF_SERVICES):
+            for kept in caches[translator.watch].values():
+                translation = translator.translate(kept, Inputs(config, view, caches))
+                derived += [*translation.resources, *(view.get(*key) for key in translation.kept)]
+                events.setdefault(kept.name, []).extend(translation.events)
+        view = view_of([*documents, *derived], ZONE)
+    return Zone(generated(view, config), events)
 
 
 def generated(view: View, config: Config) -> View:

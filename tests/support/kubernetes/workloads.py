@@ -16,22 +16,31 @@ INJECTED = {"kuma.io/sidecar-injection": "enabled"}
 
 
 def application(
-    name: str, namespace: str, replicas: int = 1, version: str = "v1", upstream: str = "", node: str = ""
+    name: str,
+    namespace: str,
+    replicas: int = 1,
+    version: str = "v1",
+    upstream: str = "",
+    node: str = "",
+    stop_delay_s: int = 0,
 ) -> list[Json]:
     """A ServiceAccount, a Service and a Deployment, all of that name; the pods have the labels app and version.
 
     They respond on APP_PORT with {"service": name, "version": version}, and "upstream": the response of that URL.
-    node: on which they run; by default the scheduler decides.
+    node: on which they run; by default the scheduler decides. stop_delay_s: how long they serve after their
+    deletion, as a pod without a sidecar must so that no request fails.
     """
     metadata = {"name": name, "namespace": namespace}
     port = {"name": "http", "port": APP_PORT, "targetPort": "http", "appProtocol": "http"}
-    container = {
+    container: Json = {
         "name": "app",
         "image": APP,
         "args": [f"--name={name}", f"--version={version}", *([f"--upstream={upstream}"] if upstream else [])],
         "ports": [{"name": "http", "containerPort": APP_PORT}],
         "readinessProbe": {"tcpSocket": {"port": "http"}, "periodSeconds": 1},
     }
+    if stop_delay_s:
+        container["lifecycle"] = {"preStop": {"sleep": {"seconds": stop_delay_s}}}
     template = {
         "metadata": {"labels": {"app": name, "version": version}},
         "spec": {"serviceAccountName": name, "containers": [container]}
@@ -50,9 +59,11 @@ def application(
     ]
 
 
-async def roll_out(cluster: Kubernetes, name: str, namespace: str, replicas: int, version: str) -> None:
+async def roll_out(
+    cluster: Kubernetes, name: str, namespace: str, replicas: int, version: str, stop_delay_s: int = 0
+) -> None:
     """Update an `application`, and wait until its earlier pods are gone. Raises CommandFailed and RigFailed."""
-    await cluster.apply(*application(name, namespace, replicas, version))
+    await cluster.apply(*application(name, namespace, replicas, version, stop_delay_s=stop_delay_s))
     await cluster.pods(namespace, f"app={name},version={version}", replicas)
     url = f"{cluster.api_url}/api/v1/namespaces/{namespace}/pods"
     async with cluster.api() as api:
@@ -72,6 +83,28 @@ def mesh_without_retries(name: str, mode: str = "Exclusive") -> list[Json]:
         {"apiVersion": KUMA_API, "kind": "Mesh", "metadata": {"name": name}, "spec": spec},
         permission(f"all-of-{name}", "kuma-system", name, "Allow"),
     ]
+
+
+def mesh_with_defaults(name: str, *, mtls: bool, mode: str = "Exclusive") -> list[Json]:
+    """The same with the initial policies. mtls: whether it has strict mTLS, or none."""
+    mesh, allow_all = mesh_without_retries(name, mode)
+    del mesh["spec"]["skipCreatingInitialPolicies"]
+    if not mtls:
+        del mesh["spec"]["mtls"]
+    return [mesh, allow_all]
+
+
+def permissive(namespace: str, mesh: str) -> Json:
+    """A MeshTLS that allows plain text at the pods of a namespace."""
+    metadata = {"name": "permissive", "namespace": namespace, "labels": {"kuma.io/mesh": mesh}}
+    spec = {"rules": [{"default": {"mode": "Permissive"}}]}
+    return {"apiVersion": KUMA_API, "kind": "MeshTLS", "metadata": metadata, "spec": spec}
+
+
+async def event_reasons(cluster: Kubernetes, namespace: str) -> set[tuple[str, str]]:
+    """The Events of a namespace, as the name of their object and their reason."""
+    events = (await cluster.get("events", namespace=namespace))["items"]
+    return {(each["involvedObject"]["name"], each["reason"]) for each in events}
 
 
 def permission(name: str, namespace: str, mesh: str, action: str) -> Json:

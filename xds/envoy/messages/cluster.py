@@ -8,7 +8,7 @@ from mesh.naming import ALPN_CHECK
 from mesh.policy.fallbacks import CIRCUIT_BREAKER, LOAD_BALANCING
 from mesh.resource import ZONE_TAG
 from xds import types
-from xds.encode import encode, with_version
+from xds.encode import UNMESHED, encode, with_version
 from xds.envoy.draft import (
     ADS,
     Draft,
@@ -21,7 +21,7 @@ from xds.envoy.draft import (
     stat_name,
     wrap_value,
 )
-from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, upstream_socket
+from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, plain_socket, upstream_socket
 from xds.model.identity.tls import UpstreamTls
 from xds.model.inputs.facts import Pairs
 from xds.proto import msg, parse
@@ -116,6 +116,12 @@ def set_sni_by_zone(draft: Draft, names: Pairs) -> None:
         socket["typed_config"]["sni"] = sni
         match = {"name": zone, "match": Fields({ZONE_TAG: zone}), "transport_socket": socket}
         draft["transport_socket_matches"].append(match)
+
+
+def allow_unmeshed(draft: Draft) -> None:
+    """Let a cluster with mTLS connect to its endpoints without a proxy in plain text."""
+    match = {"name": "unmeshed", "match": Fields(UNMESHED), "transport_socket": plain_socket()}
+    draft.setdefault("transport_socket_matches", []).append(match)
 
 
 def static(name: str, address: str, port: int) -> Draft:

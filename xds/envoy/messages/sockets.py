@@ -52,6 +52,13 @@ def upstream_socket(tls: UpstreamTls) -> Draft:
     )
 
 
+def plain_socket() -> Draft:
+    """Return the transport socket without TLS."""
+    return named_extension(
+        "envoy.transport_sockets.raw_buffer", "envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer"
+    )
+
+
 def offer_h2(socket: Draft) -> None:
     """Add the protocol without which gRPC ends a handshake, as a client and as a server (ADR 131)."""
     common_context(socket).setdefault("alpn_protocols", []).append(ALPN_H2)

@@ -11,7 +11,7 @@ import msgspec
 from mesh.policy.matching.destination import resolve_outbound
 from mesh.policy.metadata import Meta
 from mesh.proxies.external_access import services_open_to, stand_in
-from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE
+from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE, namespace_in
 from xds.engine import Context, Query, derivation
 from xds.envoy.plans.loading import Loaded
 from xds.envoy.plans.proxy_policies import ProxyPolicies
@@ -26,7 +26,7 @@ from xds.envoy.resources.destinations import (
     service_items,
     some_destinations,
 )
-from xds.envoy.resources.redirection.direct_access import direct_groups
+from xds.envoy.resources.redirection.direct_access import Instances, direct_groups
 from xds.model.identity import tls
 from xds.model.inputs.addresses.kubernetes import Reach, has_pods, is_headless_address
 from xds.model.inputs.addresses.names import NOTHING
@@ -107,9 +107,14 @@ def outbound_groups(
     proxying = facts.redirection if binds else facts.transparent
     if proxying is None:
         return
-    if proxying.direct_access:
-        yield from direct_groups(ctx, facts, proxying.direct_access, profile, of_mesh)
     reach = reach_of(ctx, facts, settings, proxying, restricted=restricted)
+    # Without mTLS, the passthrough reaches pods. A pod that declares its destinations also declares these.
+    declares = restricted or proxying.reachable is not None or bool(proxying.reachable_services)
+    calls_neighbours = facts.is_pod and profile.security is not None and not declares and not binds
+    namespace = namespace_in(dict(facts.labels)) if calls_neighbours else ""
+    if proxying.direct_access or namespace:
+        instances = Instances(facts.mesh, proxying.direct_access, namespace, reach)
+        yield from direct_groups(ctx, facts, instances, profile, of_mesh)
     if reach == NOTHING:
         return
     on_kubernetes = not binds and has_pods(ctx, facts.mesh)  # its addresses are not those of this host

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
 from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.resources.external_service import external_endpoints
 from xds.model.inputs.facts import Pairs
+from xds.model.inputs.kubernetes_services import unmeshed_endpoints
 from xds.model.inputs.localities import ClientLocality
 from xds.model.inputs.other_zones import endpoints_for_zone, service_endpoints_for_zone
+from xds.model.inputs.versions import in_subsets, tagged_split, version_split
 from xds.types import Encoded
 
 
@@ -20,6 +23,8 @@ def assignment(
         endpoints = external_endpoints(ctx, mesh, name, place.zone, False)
     else:
         endpoints = endpoints_for_zone(ctx, kind, mesh, name, port, place.zone, place.cross_zone)
+    for service in place.unmeshed:
+        endpoints += in_subsets(unmeshed_endpoints(ctx, service), version_split(ctx, mesh, service.name))
     return locality_assignment(cluster, endpoints, place)
 
 
@@ -33,6 +38,9 @@ def egress_assignment(ctx: Context, cluster: str, mesh: str, name: str, zone: st
 def service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs, place: ClientLocality) -> Encoded:
     """Return the assignment of a service known by tags."""
     endpoints = service_endpoints_for_zone(ctx, mesh, tags, place.zone, place.cross_zone)
+    for service in place.unmeshed:
+        split = tagged_split(ctx, mesh, dict(tags)[SERVICE_TAG])
+        endpoints += in_subsets(unmeshed_endpoints(ctx, service), split)
     return locality_assignment(cluster, endpoints, place)
 
 

@@ -7,7 +7,7 @@ a listener also returns all clusters to which it refers (make before break needs
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
@@ -46,6 +46,7 @@ from xds.model.identity.server_identities import answering, service_certified, s
 from xds.model.identity.server_names import server_names
 from xds.model.inputs import policy_config, policy_sets
 from xds.model.inputs.client import Counting
+from xds.model.inputs.endpoints import multi_zone_members
 from xds.model.inputs.facts import (
     HTTP2_PROTOCOLS,
     Destination,
@@ -55,6 +56,13 @@ from xds.model.inputs.facts import (
     is_http,
     mesh_facts,
     pairs,
+)
+from xds.model.inputs.kubernetes_services import (
+    ServicePort,
+    has_unmeshed_pods,
+    of_destination,
+    of_tags,
+    with_affinity,
 )
 from xds.model.inputs.localities import ClientLocality
 from xds.model.inputs.other_zones import is_in_other_zones, other_zones
@@ -133,6 +141,19 @@ def shared_cluster_name(facts: Destination, port: DestinationPort, *, unified: b
     return naming.cluster_name(facts.envoy_identifier, port.number)
 
 
+def port_configs(ctx: Context, profile: Profile, facts: Destination, port: DestinationPort) -> KindConfigs:
+    """Return the policy configs of a client for one port of a destination."""
+    configs = policy_sets.destination_configs(ctx, profile.policies, facts.kri, port.section)
+    # gRPC cannot hash the client's address.
+    return configs if profile.proxyless else with_affinity(ctx, of_destination(facts, port.number), configs)
+
+
+def tagged_configs(ctx: Context, profile: Profile, tags: Pairs) -> KindConfigs:
+    """Return the policy configs of a client for the inbounds with certain tags."""
+    configs = policy_sets.service_configs(ctx, profile.policies, dict(tags).get(SERVICE_TAG, ""))
+    return configs if profile.proxyless else with_affinity(ctx, of_tags(profile.mesh, tags), configs)
+
+
 class Backends:
     """Resolves references to clusters, and collects the resources that they need."""
 
@@ -177,9 +198,7 @@ class Backends:
         self._namespaces.add("*" if facts.kind == "MeshMultiZoneService" else facts.namespace)
         if name not in self._items:
             self._items[name] = backend_items(self._ctx, self._profile, facts.kind, facts.name, port.number)
-            self._configs[name] = partial(
-                policy_sets.destination_configs, self._ctx, self._profile.policies, facts.kri, port.section
-            )
+            self._configs[name] = partial(port_configs, self._ctx, self._profile, facts, port)
         return name
 
     def add_service(self, tags: Pairs) -> str:
@@ -189,9 +208,7 @@ class Backends:
         name = tagged_cluster_name(named, dict(self._profile.gateway or ()))
         if name not in self._items:
             self._items[name] = service_backend_items(self._ctx, self._profile, name, tags)
-            self._configs[name] = partial(
-                policy_sets.service_configs, self._ctx, self._profile.policies, named.get(SERVICE_TAG, "")
-            )
+            self._configs[name] = partial(tagged_configs, self._ctx, self._profile, tags)
         return name
 
     def add_ref(self, kri: str, ref: Mapping[str, Any], *, http: bool = False) -> str:
@@ -246,7 +263,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     port = facts.port(port_number) if facts is not None else None
     if facts is None or port is None:
         return ()
-    policies = policy_sets.destination_configs(ctx, profile.policies, facts.kri, port.section)
+    policies = port_configs(ctx, profile, facts, port)
     external = kind == "MeshExternalService"
     ids = _egress_ids(ctx, profile, facts) if external else None
     if external and ids is None:
@@ -268,6 +285,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     if not external and not backend.remote:
         backend, place = _with_fallbacks(profile, backend, place)
         backend, place = with_split(backend, place, version_split(ctx, profile.mesh, name))
+    backend, place = _with_unmeshed(ctx, profile, backend, place, _kubernetes_ports(ctx, facts, port_number))
     query = assignments.assignment.query(backend.name, kind, profile.mesh, name, port_number, place)
     return eds_items(ctx, backend, query)
 
@@ -284,6 +302,35 @@ def _with_fallbacks(
     configs, kinds = activate_fallbacks(backend.configs, backend.protocol)
     backend = msgspec.structs.replace(backend, configs=configs, fallbacks=kinds)
     return backend, replace(place, ejects_by_default=CIRCUIT_BREAKER in kinds)
+
+
+def _kubernetes_ports(ctx: Context, facts: Destination, port: int) -> Iterator[ServicePort | None]:
+    """For a MeshMultiZoneService, those of its members."""
+    if facts.kind != "MeshMultiZoneService":
+        yield of_destination(facts, port)
+        return
+    for name in multi_zone_members(ctx, facts.mesh, facts.name):
+        if (member := destination(ctx, "MeshService", facts.mesh, name)) is not None:
+            yield of_destination(member, port)
+
+
+def _with_unmeshed(
+    ctx: Context,
+    profile: Profile,
+    backend: Backend,
+    place: ClientLocality,
+    services: Iterable[ServicePort | None],
+) -> tuple[Backend, ClientLocality]:
+    """Let a client also call the pods without a sidecar that these Services have (ADR 218)."""
+    if profile.proxyless and backend.tls is not None:
+        return backend, place  # gRPC has one TLS setting for all endpoints
+    unmeshed = tuple(each for each in services if each is not None and has_unmeshed_pods(ctx, each))
+    if not unmeshed:
+        return backend, place
+    # A cluster has one HTTP version, and sidecars understand that of the application.
+    http2 = backend.protocol in HTTP2_PROTOCOLS if is_http(backend.protocol) else backend.http2
+    backend = msgspec.structs.replace(backend, http2=http2, has_unmeshed=True)
+    return backend, replace(place, unmeshed=unmeshed)
 
 
 def eds_items(ctx: Context, backend: Backend, assignment: Query) -> tuple[Item, Item]:
@@ -402,7 +449,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
     """Return the cluster and the assignment for inbounds with certain tags."""
     named = dict(tags)
     service = named.get(SERVICE_TAG, "")
-    policies = policy_sets.service_configs(ctx, profile.policies, service)
+    policies = tagged_configs(ctx, profile, tags)
     upstream = None
     security = profile.security
     if security is not None and (
@@ -432,6 +479,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
     spans_zones = is_remote and global_split(ctx, profile.mesh, service) is not None
     split = tagged_split(ctx, profile.mesh, service)
     backend, place = with_split(backend, place, split, spans_zones=spans_zones)
+    backend, place = _with_unmeshed(ctx, profile, backend, place, [of_tags(profile.mesh, tags)])
     query = assignments.service_assignment.query(name, profile.mesh, tags, place)
     return eds_items(ctx, backend, query)
 

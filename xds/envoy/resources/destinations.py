@@ -24,7 +24,15 @@ from mesh.resource import DISPLAY_NAME, SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.policies import hooks
-from xds.envoy.resources.backends import Backends, Item, Profile, cluster_name, is_traced_by_egress
+from xds.envoy.resources.backends import (
+    Backends,
+    Item,
+    Profile,
+    cluster_name,
+    is_traced_by_egress,
+    port_configs,
+    tagged_configs,
+)
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
 from xds.model import routes
 from xds.model.inputs import policy_config, policy_sets
@@ -132,12 +140,8 @@ def instance_destinations(
         facts = destination(ctx, "MeshService", profile.mesh, name)
         addresses = facts.vips if facts is not None else ()
         for port in facts.ports if facts is not None else ():
-            # Without a proxy in between, clients connect to the target port.
-            target = port.target
-            if isinstance(target, str):
-                target = kubernetes.named_port(ctx, profile.mesh, name, target)
-            numbers = (target or port.number, port.number)
-            for address, number in product(addresses, dict.fromkeys(numbers)):
+            numbers = kubernetes.instance_ports(ctx, profile.mesh, name, port)
+            for address, number in product(addresses, numbers):
                 if (address, number) not in by_address and kubernetes.reaches(reach, name, port.number):
                     is_first = (address, number) == (addresses[0], port.number)
                     named = profile if is_first else replace(profile, unified=False)
@@ -181,7 +185,7 @@ def _unplaced(
     port = facts.port(port_number) if facts is not None else None
     if facts is None or port is None:
         return None
-    policies = policy_sets.destination_configs(ctx, profile.policies, facts.kri, port.section)
+    policies = port_configs(ctx, profile, facts, port)
     backends = Backends(ctx, profile, legacy=False)
     own = routes.Split(cluster_name(facts, port, profile), external=kind == "MeshExternalService")
     matched_routes, splits = routes_to(ctx, profile, policies, port.protocol, own, backends)
@@ -225,7 +229,7 @@ def service_items(
     service = dict(tags).get(SERVICE_TAG, "")
     if external := stand_in(ctx, profile.mesh, profile.zone, service):
         return _second_listener(ctx, profile, external, address, listen_port)
-    policies = policy_sets.service_configs(ctx, profile.policies, service)
+    policies = tagged_configs(ctx, profile, tags)
     protocol = service_protocol(ctx, profile.mesh, service)
     backends = Backends(ctx, profile, legacy=True)
     own = routes.Split(tagged_cluster_name(dict(tags)))

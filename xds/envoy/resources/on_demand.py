@@ -17,6 +17,7 @@ from xds.encode import encode
 from xds.engine import Context, Query, derivation
 from xds.envoy.draft import Draft, Fields, named_extension, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, traffic_stats
+from xds.envoy.messages.sockets import plain_socket
 from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.destinations import at_cluster_ip, at_vips, service_items
 from xds.model.inputs.addresses.kubernetes import Reach
@@ -86,7 +87,7 @@ def way_back(ctx: Context, socket: str, counting: Counting) -> Encoded:
 @derivation
 def answer(ctx: Context, name: str, socket: str, listeners: tuple[str, ...]) -> Encoded:
     """Return the cluster that answers an on-demand request. listeners: those that its connections need."""
-    plain = named_extension("envoy.transport_sockets.raw_buffer", f"{_SOCKETS}.raw_buffer.v3.RawBuffer")
+    plain = plain_socket()
     limits = dict.fromkeys(("max_connections", "max_pending_requests"), wrap_value(cluster.UNLIMITED))
     draft: Draft = cluster.static(name, socket, 0) | {
         "alt_stat_name": demand_requests.STATS,  # all share one set of statistics

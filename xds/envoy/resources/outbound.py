@@ -36,13 +36,17 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     hooks.CLUSTER.apply(draft, backend)
     split_clusters.complete_cluster(draft, backend)
     transparency.complete_cluster(draft, caps_rto=backend.caps_rto)
-    if is_http(backend.protocol):
+    if is_http(backend.protocol) and backend.has_unmeshed:
+        transparency.complete_server_pool(draft, transparency.TO_APPLICATION)
+    elif is_http(backend.protocol):
         transparency.complete_proxy_pool(draft, _flow_control(backend), pings=not _may_be_proxyless(backend))
     elif backend.http2 is None:
         # A gateway may route requests to a TCP port, whose sidecar passes the connections on to the application.
         transparency.complete_server_pool(draft, transparency.AT_GATEWAY)
     if backend.tls is not None and backend.tls.sni_by_zone:
         cluster.set_sni_by_zone(draft, backend.tls.sni_by_zone)
+    if backend.tls is not None and backend.has_unmeshed:
+        cluster.allow_unmeshed(draft)
     plain = encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
     return cluster.with_checks(plain, backend.fallbacks) if backend.checked else plain
 

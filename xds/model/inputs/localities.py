@@ -24,6 +24,7 @@ from mesh.kinds.traffic.meshloadbalancingstrategy import (
 from xds.encode import LocalityEndpoints
 from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import Pairs
+from xds.model.inputs.kubernetes_services import ServicePort
 
 FAILOVER_PERCENTAGE = 50
 OTHERS_WEIGHT = 1
@@ -39,6 +40,7 @@ class ClientLocality:
     other zones. tags: of the client. ejects: whether it has outlier detection, and so may fail over at any time.
     ejects_by_default: whether it has the fallback outlier detection instead, which must not cause a failover.
     keeps_removed: whether it goes on using a removed endpoint while that passes its health checks.
+    unmeshed: the ports of Services whose pods without a sidecar it calls, too.
     """
 
     zone: str = ""
@@ -49,6 +51,7 @@ class ClientLocality:
     ejects: bool = False
     ejects_by_default: bool = False
     keeps_removed: bool = False
+    unmeshed: tuple[ServicePort, ...] = ()
 
 
 def localities_of(endpoints: Iterable[Endpoint], place: ClientLocality) -> list[LocalityEndpoints]:

@@ -1,15 +1,19 @@
 """Direct access: reaching single proxies of a service by their own addresses.
 
 With transparent proxying, a client may connect to one instance by its IP address. The passthrough listener would
-forward that without encryption; a listener on the address uses the mesh's mTLS instead.
+forward that without encryption; a listener on the address uses the mesh's mTLS instead. Each takes about 40 kB, so a
+pod only gets those of its own namespace unasked (ADR 219).
 """
 
 from __future__ import annotations
 
 import zlib
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.pods import EXCLUDED_PORT, RESERVED_PORT
+from mesh.resource import K8S_NAMESPACE, is_proxyless
 from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
@@ -18,9 +22,12 @@ from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import member_socket
 from xds.envoy.policies import accesslog
 from xds.envoy.resources.backends import Item, Profile
+from xds.model.identity.spiffe import spiffe_of
 from xds.model.identity.tls import Security
+from xds.model.inputs.addresses.kubernetes import Reach, headless_ports
 from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import DataplaneFacts, dataplane_facts
+from xds.model.inputs.facts import mesh_facts
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
 from xds.types import CLUSTER, LISTENER, Encoded, SplitOptions
@@ -37,10 +44,25 @@ _SHARDS = 32
 _UNSHARDED_ADDRESSES_MAX = 32
 
 
+class Instances(NamedTuple):
+    """The instances that a proxy calls by their addresses.
+
+    Attributes:
+        services: Those that its Dataplane names, or ANY_SERVICE.
+        namespace: It also calls the pods of this namespace; "" for none.
+        reach: Its destinations, among which headless Services have their own listeners at these addresses.
+    """
+
+    mesh: str
+    services: tuple[str, ...]
+    namespace: str
+    reach: Reach
+
+
 def direct_groups(
-    ctx: Context, facts: DataplaneFacts, services: tuple[str, ...], profile: Profile, logged: KindConfigs
+    ctx: Context, facts: DataplaneFacts, instances: Instances, profile: Profile, logged: KindConfigs
 ) -> Iterator[Query]:
-    """Yield the groups of resources with which a proxy reaches the instances of services by their addresses.
+    """Yield the groups of resources with which a proxy reaches instances by their addresses.
 
     Args:
         logged: The log settings of the proxy's policies.
@@ -53,10 +75,10 @@ def direct_groups(
         for address in (inbound.address, inbound.advertised)
     }
     cluster_query = direct_cluster.query(profile.security, profile.caps_rto)
-    count = _shard_count(ctx, facts.mesh, services)
+    count = _shard_count(ctx, instances)
     for shard in range(count):
         excluded = tuple(sorted(address for address in own if _shard_of(address, count) == shard))
-        addresses = _shard_addresses.query(facts.mesh, services, shard)
+        addresses = _shard_addresses.query(instances, shard)
         yield direct_items.query(addresses, excluded, cluster_query, logged, source, profile.counting)
 
 
@@ -90,28 +112,33 @@ def _shard_of(address: Address, count: int) -> int:
 
 
 @derivation
-def _shard_count(ctx: Context, mesh: str, services: tuple[str, ...]) -> int:
-    return len(_shards(ctx, mesh, services))
+def _shard_count(ctx: Context, instances: Instances) -> int:
+    return len(_shards(ctx, instances))
 
 
 @derivation
-def _shard_addresses(ctx: Context, mesh: str, services: tuple[str, ...], shard: int) -> tuple[Address, ...]:
-    shards = _shards(ctx, mesh, services)
+def _shard_addresses(ctx: Context, instances: Instances, shard: int) -> tuple[Address, ...]:
+    shards = _shards(ctx, instances)
     # When a service shrinks, this may run before the plans have dropped the shard.
     return shards[shard] if shard < len(shards) else ()
 
 
 @derivation
-def _shards(ctx: Context, mesh: str, services: tuple[str, ...]) -> tuple[tuple[Address, ...], ...]:
-    """Return the inbound addresses of the services, by shard."""
+def _shards(ctx: Context, instances: Instances) -> tuple[tuple[Address, ...], ...]:
+    """Return the inbound addresses of the instances, by shard."""
+    mesh, reach = instances.mesh, instances.reach
     addresses: set[Address] = set()
-    for service in services:
+    if instances.namespace:
+        for key in ctx.lookup("by_label", "Dataplane", mesh, K8S_NAMESPACE, instances.namespace):
+            if _accepts_mtls(ctx, mesh, key.name):
+                addresses.update(_instance_addresses(ctx, mesh, key.name, ANY_SERVICE, reach))
+    for service in instances.services:
         if service == ANY_SERVICE:
             names = [resource.name for resource in DATAPLANE.list(ctx, mesh)]
         else:
             names = [key.name for key in ctx.lookup("dataplane_by_service", mesh, service)]
         for name in names:
-            addresses.update(_instance_addresses(ctx, mesh, name, service))
+            addresses.update(_instance_addresses(ctx, mesh, name, service, reach))
 
     count = 1 if len(addresses) <= _UNSHARDED_ADDRESSES_MAX else _SHARDS
     shards: list[list[Address]] = [[] for _ in range(count)]
@@ -121,16 +148,35 @@ def _shards(ctx: Context, mesh: str, services: tuple[str, ...]) -> tuple[tuple[A
 
 
 @derivation
-def _instance_addresses(ctx: Context, mesh: str, name: str, service: str) -> tuple[Address, ...]:
+def _instance_addresses(
+    ctx: Context, mesh: str, name: str, service: str, reach: Reach
+) -> tuple[Address, ...]:
     """Return the addresses of one instance, ready or not: a cluster member gets ready by talking to its peers."""
     facts = dataplane_facts(ctx, mesh, name)
     if facts is None:
         return ()
-    return tuple(
-        (inbound.advertised, inbound.port)
-        for inbound in facts.inbounds
-        if service in (ANY_SERVICE, inbound.service)
+    ports = (
+        (each.advertised, each.port) for each in facts.inbounds if service in (ANY_SERVICE, each.service)
     )
+    if not facts.is_pod:
+        return tuple(ports)
+    # Envoy refuses a second listener on an address.
+    taken = headless_ports(ctx, mesh, facts.address, reach)
+    labels = dict(facts.labels)
+    return tuple(
+        (address, port)
+        for address, port in ports
+        if port != RESERVED_PORT and port not in taken and f"{EXCLUDED_PORT}{port}" not in labels
+    )
+
+
+@derivation
+def _accepts_mtls(ctx: Context, mesh: str, name: str) -> bool:
+    """Whether a Dataplane is that of a pod whose Envoy has a certificate. The passthrough reaches all other pods."""
+    facts, settings = dataplane_facts(ctx, mesh, name), mesh_facts(ctx, mesh)
+    if facts is None or settings is None or not facts.is_pod or is_proxyless(dict(facts.labels)):
+        return False
+    return bool(settings.ca) or spiffe_of(ctx, mesh, name, facts.zone) is not None
 
 
 def listener_name(address: str, port: int) -> str:

@@ -23,7 +23,7 @@ from mesh.records import CLUSTER_IP
 from mesh.resource import ENV, ResourceKey
 from xds.engine import Context, derivation
 from xds.model.inputs.addresses.vips import service_vips
-from xds.model.inputs.facts import Destination, destination, destinations, mesh_facts
+from xds.model.inputs.facts import Destination, DestinationPort, destination, destinations, mesh_facts
 
 DOMAIN = "svc.cluster.local"
 _POD_NAME = "statefulset.kubernetes.io/pod-name"
@@ -157,6 +157,29 @@ def named_port(ctx: Context, mesh: str, service: str, name: str) -> int:
     dataplane = DATAPLANE.get(ctx, mesh, pod) if (pod := _pod_of(ctx, mesh, service)) else None
     networking = dataplane.spec.networking if dataplane is not None else None
     return next((each.port for each in (networking.inbound if networking else ()) if each.name == name), 0)
+
+
+def instance_ports(ctx: Context, mesh: str, name: str, port: DestinationPort) -> tuple[int, ...]:
+    """Return the ports at which clients call a port of a headless Service's MeshService, at the address of its pod."""
+    # Without a proxy in between, clients connect to the target port.
+    target = named_port(ctx, mesh, name, port.target) if isinstance(port.target, str) else port.target
+    return tuple(dict.fromkeys((target or port.number, port.number)))
+
+
+def headless_ports(ctx: Context, mesh: str, address: str, reach: Reach) -> set[int]:
+    """Return the ports of an address at which a proxy may have a listener for a headless Service."""
+    ports: set[int] = set()
+    settings = mesh_facts(ctx, mesh)
+    for key in ctx.lookup("by_headless_address", mesh, address):
+        if key.kind == "MeshService" and (facts := destination(ctx, key.kind, mesh, key.name)) is not None:
+            reached = (port for port in facts.ports if reaches(reach, key.name, port.number))
+            ports.update(number for port in reached for number in instance_ports(ctx, mesh, key.name, port))
+        elif key.kind == "Dataplane" and settings is not None and not settings.exclusive:
+            instances = _instances(ctx, mesh, key.name)
+            ports.update(
+                each.port for each in instances if reach.services is None or each.service in reach.services
+            )
+    return ports
 
 
 def reaches(reach: Reach, name: str, port: int = 0) -> bool:

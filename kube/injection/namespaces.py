@@ -1,0 +1,151 @@
+"""What would break if a namespace joined or left the mesh, for `raftmesh doctor namespace` (ADR 218)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+
+import msgspec
+
+from cp.api.inspection.pods import PodSource
+from cp.http_errors import Problem
+from cp.process.worker import Worker
+from cp.runtime.settings.schema import Config
+from kube.api.client import Api, ApiFailure
+from kube.api.cluster import Cluster
+from kube.api.objects import NAMESPACE, POD, SERVICE, Meta
+from kube.injection.selection import Candidate, why_skipped
+from kube.pods.annotations import INJECTION, mesh_of
+from kube.pods.context import Context
+from kube.pods.differences import differences
+from kube.pods.objects import Service, service_of
+from kube.pods.services import is_ignored
+from kube.pods.unmeshed import RUNNING, UnmeshedPod, grouped, strict_ports
+from mesh.kinds.mesh import MESH, Mesh
+from mesh.policy.binding import PERMISSION
+from mesh.policy.matching.targetref import match_proxy
+from mesh.proxies.unmeshed import has_mtls, proxy_for
+from mesh.reader import Reader
+from raftmesh.api.inspection import NamespaceFinding, NamespaceReview
+
+_JOINED = {INJECTION: "enabled"}
+_PERMISSIVE = (
+    "first apply a MeshTLS with `rules: [{default: {mode: Permissive}}]` in this namespace, and delete it when all "
+    "pods and callers have a sidecar"
+)
+
+
+def review(context: Context, services: Sequence[Service], pods: Sequence[UnmeshedPod]) -> NamespaceReview:
+    """Return what keeps a namespace from joining or leaving the mesh without failed requests. Pure.
+
+    Args:
+        pods: All that run in it, with or without a sidecar.
+    """
+    namespace = context.namespace
+    name = mesh_of(namespace.labels, namespace.annotations)
+    findings = list(_of_namespace(context, name))
+    for service in services:
+        if not is_ignored(service) and context.mesh(service) is not None:
+            findings += _of_service(context, service, [pod for pod in pods if service.selects(pod.metadata)])
+    with_sidecar = sum(pod.has_sidecar for pod in pods)
+    return NamespaceReview(name, context.injects, len(pods), with_sidecar, findings)
+
+
+def _of_namespace(context: Context, name: str) -> Iterator[NamespaceFinding]:
+    finding = partial(NamespaceFinding, f"namespace {context.namespace.name}")
+    if skipped := why_skipped(Candidate(context.namespace.name, {}, {}), _JOINED, context.config):
+        yield finding("injection", "error", f"its pods would get no sidecar: {skipped.message}")
+    resource = MESH.get(context.meshes, "", name)
+    if resource is None:
+        message = f"new pods would be refused, because the mesh {name!r} does not exist; create it first"
+        yield finding("mesh", "error", message)
+    else:
+        yield from (finding("outbound", "warning", message) for message in _blocked_calls(resource.spec))
+
+
+def _blocked_calls(mesh: Mesh) -> Iterator[str]:
+    if not mesh.passthrough:
+        yield (
+            "pods with a sidecar reach nothing outside the mesh, because the Mesh forbids passthrough; declare what "
+            "they call as MeshExternalServices, or in a MeshPassthrough"
+        )
+    if mesh.is_3_0 or mesh.mesh_services_mode == "ReachableBackends":
+        yield "pods with a sidecar only reach the MeshServices in their annotation kuma.io/reachable-backends; set it"
+
+
+def _of_service(context: Context, service: Service, pods: list[UnmeshedPod]) -> Iterator[NamespaceFinding]:
+    finding = partial(NamespaceFinding, f"service {service.name}.{service.namespace}")
+    if any(pod.has_proxy and not pod.has_sidecar for pod in pods):
+        return  # callers reach a gateway or a zone proxy outside the mesh
+    bare = [pod for pod in pods if not pod.has_sidecar]
+    if ports := _strict(context, service, bare):
+        excluded = [pod for pod in bare if _gets_no_sidecar(context, pod, _JOINED)]
+        if excluded and service.cluster_ip:
+            message = (
+                f"mTLS is strict at port {ports}, and {excluded[0].metadata.name} would never get a sidecar, so "
+                "callers in the mesh would not reach it; annotate the Service with kuma.io/ignore=true"
+            )
+            yield finding("mtls", "error", message)
+        elif len(excluded) < len(bare):
+            message = (
+                f"mTLS is strict at port {ports}: callers in the mesh do not reach its {len(bare)} pods without a "
+                f"sidecar, and pods with one refuse callers without; {_PERMISSIVE}"
+            )
+            yield finding("mtls", "error", message)
+    elif ports := _strict(context, service, pods):
+        message = (
+            f"mTLS is strict at port {ports}: calls would fail if its pods or their callers lost their sidecars; "
+            "before the namespace leaves the mesh, apply a MeshTLS with the mode Permissive in it, and to what it calls"
+        )
+        is_leaving = any(
+            _gets_no_sidecar(context, pod, context.namespace.labels) for pod in pods if pod.has_sidecar
+        )
+        yield finding("mtls", "error" if is_leaving else "ok", message)
+    if _lacks_permission(context, service, pods):
+        message = "no MeshTrafficPermission selects its pods, so with a sidecar they refuse all mTLS callers; apply one"
+        yield finding("permissions", "error", message)
+    if service.cluster_ip:
+        yield from (finding("fields", "warning", event.message) for event in differences(context, service))
+
+
+def _strict(context: Context, service: Service, pods: Sequence[UnmeshedPod]) -> str:
+    """The ports at which mTLS is strict for one of these pods, with commas."""
+    ports = set(strict_ports(context, service, grouped(context, service, pods)))
+    return ", ".join(map(str, sorted(ports)))
+
+
+def _gets_no_sidecar(context: Context, pod: UnmeshedPod, namespace_labels: Mapping[str, str]) -> bool:
+    """Whether a pod would have none if it were recreated in a namespace with these labels."""
+    meta, spec = pod.metadata, pod.spec
+    candidate = Candidate(meta.namespace, meta.labels, meta.annotations, spec.host_network, spec.os.name)
+    return why_skipped(candidate, namespace_labels, context.config) is not None
+
+
+def _lacks_permission(context: Context, service: Service, pods: Sequence[UnmeshedPod]) -> bool:
+    mesh, view = context.mesh_name(service), context.meshes
+    groups = grouped(context, service, [pod for pod in pods if not _gets_no_sidecar(context, pod, _JOINED)])
+    proxies = (proxy_for(mesh, group.labels, port) for group in groups for port in group.ports)
+    return has_mtls(view, mesh) and any(
+        not match_proxy(view, each, PERMISSION).by_endpoint for each in proxies
+    )
+
+
+async def _review(api: Api, config: Config, view: Reader, name: str) -> NamespaceReview | None:
+    try:
+        namespace = await api.get(NAMESPACE, "", name)
+        if namespace is None:
+            return None
+        services, pods = await asyncio.gather(api.list(SERVICE, name), api.list(POD, name, fields=RUNNING))
+    except ApiFailure as failure:
+        raise Problem(503, "Kubernetes is unavailable", f"cannot read the namespace: {failure}") from None
+    context = Context(config, view, msgspec.convert(namespace["metadata"], Meta), lambda: "")
+    return review(
+        context, list(filter(None, map(service_of, services))), msgspec.convert(pods, list[UnmeshedPod])
+    )
+
+
+def offer_reviews(worker: Worker) -> None:
+    """Let the worker's API answer questions about namespaces."""
+    api = worker.environment.get(Cluster).api
+    worker.context.state(PodSource).review = partial(_review, api, worker.config)

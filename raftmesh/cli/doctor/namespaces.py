@@ -1,0 +1,19 @@
+"""What would break if a namespace of Kubernetes joined or left the mesh."""
+
+from __future__ import annotations
+
+from raftmesh.api.inspection import REVIEW_NAMESPACE
+from raftmesh.cli.doctor.results import CheckResult
+from raftmesh.cli.output import pluralize
+from raftmesh.client.client import Client
+
+
+def of_namespace(client: Client, name: str) -> list[CheckResult]:
+    """Return where a namespace stands, and a row for each finding. Raises CommandError."""
+    review = client.request(REVIEW_NAMESPACE, name=name)
+    new_pods = f"join the mesh {review.mesh}" if review.injects else "get no sidecar"
+    state = f"{pluralize(review.pods, 'pod')}, {review.sidecars} with a sidecar; new pods {new_pods}"
+    findings = (
+        CheckResult(each.subject, each.check, each.severity, each.message) for each in review.findings
+    )
+    return [CheckResult(f"namespace {name}", "sidecars", "ok", state), *findings]

@@ -1,0 +1,72 @@
+"""The same manifests without a mesh and in one: tests/support/kubernetes/differences.py declares what differs."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+
+import pytest
+
+from tests.support.kubernetes import differences
+from tests.support.kubernetes.cluster import Kubernetes
+from tests.support.kubernetes.differences import BALANCER_IP, CASES, World
+from tests.support.kubernetes.workloads import INJECTED, event_reasons, mesh_with_defaults
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.long
+
+SETTLED_WITHIN_S = 60
+MESHES = {
+    "none": None,
+    "plain": {"mtls": False},
+    "strict": {"mtls": True},
+    "strict-by-tags": {"mtls": True, "mode": "Disabled"},
+}
+
+
+async def _start(cluster: Kubernetes, labels: dict[str, str]) -> World:
+    namespace, other = await cluster.namespace("same", labels), await cluster.namespace("other", labels)
+    await cluster.apply(*differences.manifests(namespace), namespace=namespace)
+    await cluster.apply(*differences.neighbours(), namespace=other)
+    status = json.dumps({"status": {"loadBalancer": {"ingress": [{"ip": BALANCER_IP}]}}})
+    await cluster.kubectl("patch", "service/balancer", "-n", namespace, "--subresource=status", "-p", status)
+    running = [*await cluster.pods(namespace, "app=server", 2), *await cluster.pods(other, "app=client", 2)]
+    pods = {pod.name: pod for pod in running}
+    await cluster.apply(differences.endpoints_by_hand(pods["far"].address), namespace=namespace)
+    services = (await cluster.get("services", namespace=namespace))["items"]
+    return World(namespace, cluster.address, pods, {each["metadata"]["name"]: each for each in services})
+
+
+@pytest.mark.parametrize("name", MESHES)
+async def test_calls_end_as_without_a_mesh_unless_a_difference_is_declared(
+    zone: Kubernetes, name: str
+) -> None:
+    mesh, labels = MESHES[name], {}
+    if mesh is not None:
+        await zone.apply_when_ready(*mesh_with_defaults(name, **mesh))
+        labels = INJECTED | {"kuma.io/mesh": name}
+    declared = {
+        case: case.expected(has_mesh=mesh is not None, has_mtls=bool(mesh and mesh["mtls"])) for case in CASES
+    }
+    expected = {
+        case.title: found.observation if found else case.reference for case, found in declared.items()
+    }
+
+    async with zone.second_node():
+        world = await _start(zone, labels)
+        # All cases must hold in one round, so that none passes only because a proxy has not learnt of a Service yet.
+        deadline = time.monotonic() + SETTLED_WITHIN_S
+        while (seen := {case.title: await case.play(world) for case in CASES}) != expected:
+            if time.monotonic() > deadline:
+                break
+            await asyncio.sleep(1)
+        assert seen == expected
+
+        events = {found.event for found in declared.values() if found and found.event}
+
+        async def has_events() -> bool:
+            return events <= await event_reasons(zone, world.namespace)
+
+        await eventually(has_events, f"the objects have the Events {events}")
+        await zone.delete_namespaces()

@@ -1,0 +1,224 @@
+"""Pods without a sidecar, and a namespace that joins or leaves the mesh (ADR 218)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from chaos.builders import MTLS, mesh, policy
+from chaos.stored_resources import view_of
+from kube.api.objects import Meta
+from kube.injection.namespaces import review
+from kube.pods.context import Context
+from kube.pods.objects import service_of
+from kube.pods.services import derive_service
+from kube.pods.unmeshed import UnmeshedPod
+from mesh.records import SERVICE_DETAILS
+from mesh.resource import BINDING
+from tests.support.kubernetes.derived import (
+    ZONE,
+    Json,
+    Zone,
+    namespace,
+    pod,
+    service,
+    settings,
+    unmeshed_pod,
+    zone_of,
+)
+from tests.support.xds.envoy.worlds import node, rendered
+from xds.encode import SOCKET_METADATA, UNMESHED
+from xds.envoy.messages.cluster import HTTP_OPTIONS
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import CLUSTER, ENDPOINT, LISTENER
+
+CALLER = pod("client-1", "10.244.0.9")
+MIXED = (namespace(), CALLER, service(), pod(), unmeshed_pod())
+ALLOW_ALL = policy(
+    "MeshTrafficPermission", "all", from_=[{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]
+)
+
+
+def tls(mode: str, name: str = "tls", **labels: str) -> Json:
+    target = {"kind": "Dataplane", "labels": labels} if labels else {"kind": "Mesh"}
+    return policy("MeshTLS", name, targetRef=target, rules=[{"default": {"mode": mode}}])
+
+
+def exclusive(**more: Any) -> Json:
+    return mesh(meshServices={"mode": "Exclusive"}, **more)
+
+
+def config(zone: Zone) -> Json:
+    source = DerivedConfigSource(zone.view, zone=ZONE)
+    return rendered(source.connect(node("client-1.shop"), lambda deltas: None).snapshot())
+
+
+def of_web(zone: Zone) -> tuple[Json, dict[str, bool]]:
+    """The caller's cluster for the Service, and for each of its endpoints whether it is called without mTLS."""
+    found = config(zone)
+    (name,) = (name for name in found[ENDPOINT] if "web" in name)
+    endpoints = (
+        each for locality in found[ENDPOINT][name].get("endpoints", ()) for each in locality["lbEndpoints"]
+    )
+    return found[CLUSTER][name], {
+        each["endpoint"]["address"]["socketAddress"]["address"]: each["metadata"]["filterMetadata"][
+            SOCKET_METADATA
+        ]
+        == UNMESHED
+        for each in endpoints
+    }
+
+
+def http_version(cluster: Json) -> str:
+    (version,) = cluster["typedExtensionProtocolOptions"][HTTP_OPTIONS]["explicitHttpConfig"]
+    return str(version)
+
+
+@pytest.mark.parametrize("mode", ["Exclusive", "Disabled"])
+def test_without_mtls_they_are_endpoints_and_get_the_applications_http_version(mode: str) -> None:
+    cluster, endpoints = of_web(zone_of(MIXED, [mesh(meshServices={"mode": mode})]))
+    assert endpoints == {"10.244.0.2": False, "10.244.0.3": True}
+    assert http_version(cluster) == "httpProtocolOptions"
+
+
+@pytest.mark.parametrize(
+    ("policies", "is_reached"),
+    [
+        ([], False),
+        ([tls("Permissive")], True),
+        ([tls("Permissive", app="web")], True),
+        ([tls("Permissive", app="other")], False),
+        ([tls("Permissive"), tls("Strict", "narrow", app="web")], False),
+        ([tls("Permissive", app="web"), tls("Strict", "platform") | {"labels": {BINDING: "true"}}], False),
+        ([tls("Permissive"), ALLOW_ALL | {"labels": {BINDING: "true"}}], False),
+    ],
+)
+def test_with_mtls_they_are_endpoints_if_they_would_accept_plain_text(
+    policies: Any, is_reached: bool
+) -> None:
+    zone = zone_of(MIXED, [exclusive(mtls=MTLS), *policies])
+    cluster, endpoints = of_web(zone)
+    assert ("10.244.0.3" in endpoints, "transportSocketMatches" in cluster) == (is_reached, is_reached)
+    assert zone.reasons("web") == ([] if is_reached else ["PodsWithoutSidecar"])
+    assert endpoints["10.244.0.2"] is False
+
+
+def test_callers_are_prepared_for_a_pod_before_it_is_ready_and_until_it_is_gone() -> None:
+    waiting = unmeshed_pod(unready=["app"])
+    terminating = unmeshed_pod(deletionTimestamp="2026-01-01T00:00:00Z")
+    for other in (waiting, terminating):
+        cluster, endpoints = of_web(zone_of([*MIXED[:-1], other], [exclusive()]))
+        assert (list(endpoints), http_version(cluster)) == (["10.244.0.2"], "httpProtocolOptions")
+    assert http_version(of_web(zone_of(MIXED[:-1], [exclusive()]))[0]) == "http2ProtocolOptions"
+
+
+def test_a_mesh_service_is_only_stored_while_callers_have_its_pods() -> None:
+    def written(labels: dict[str, str], *stored: Any) -> list[str]:
+        context = Context(settings(), view_of([exclusive(), *stored], ZONE), Meta("shop", labels=labels), str)
+        pods = [msgspec.convert(unmeshed_pod(), UnmeshedPod)]
+        derived = derive_service(context, service_of(service()), [], lambda: pods)
+        return [key.name for key in (*(each.key for each in derived.resources), *derived.kept)]
+
+    joined = zone_of([namespace(), service(), unmeshed_pod()], [exclusive()]).view
+    details = SERVICE_DETAILS.stored(joined, "web.shop")
+    mesh_service = joined.get("MeshService", "default", "web.shop")
+    enabled = namespace()["metadata"]["labels"]
+    assert "web.shop" not in written(enabled) and details.name in written(enabled)
+    assert "web.shop" in written(enabled, details)
+    assert written({}, details, mesh_service) == [details.name]
+    assert written({}, details) == []
+
+
+@pytest.mark.parametrize("labels", [{}, {"kuma.io/sidecar-injection": "disabled"}])
+def test_a_service_stays_in_the_mesh_until_its_last_sidecar_is_gone(labels: dict[str, str]) -> None:
+    documents = [exclusive(mtls=MTLS), tls("Permissive")]
+    before = zone_of(MIXED, documents)
+    leaving = zone_of([namespace(labels=labels), *MIXED[1:]], documents, before)
+    assert of_web(leaving)[1] == {"10.244.0.2": False, "10.244.0.3": True}
+    left = zone_of([namespace(labels=labels), service(), unmeshed_pod()], documents, leaving)
+    assert left.names("MeshService") == [] and SERVICE_DETAILS.all(left.view) == []
+
+
+# --- other fields and addresses ------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("mode", ["Exclusive", "Disabled"])
+def test_session_affinity_hashes_the_client_unless_a_policy_chooses(mode: str) -> None:
+    objects = [namespace(), CALLER, service(sessionAffinity="ClientIP"), pod()]
+    own = mesh(meshServices={"mode": mode})
+    sticky = zone_of(objects, [own])
+    assert of_web(sticky)[0]["lbPolicy"] == "RING_HASH"
+    assert "'sourceIp': True" in str(config(sticky))
+    to = [{"targetRef": {"kind": "Mesh"}, "default": {"loadBalancer": {"type": "Random"}}}]
+    chosen = zone_of(objects, [own, policy("MeshLoadBalancingStrategy", "random", to=to)])
+    assert of_web(chosen)[0]["lbPolicy"] == "RANDOM"
+
+
+def direct(zone: Zone) -> set[str]:
+    return {
+        name.partition("access_")[2] for name in config(zone)[LISTENER] if name.startswith("direct_access")
+    }
+
+
+def test_with_mtls_a_pod_has_listeners_for_the_pods_of_its_namespace() -> None:
+    elsewhere = [
+        namespace("other"),
+        pod("web-5", "10.244.0.5", namespace="other"),
+        service(address="10.96.0.5", metadata={"namespace": "other"}),
+    ]
+    assert direct(zone_of([*MIXED, *elsewhere], [exclusive(mtls=MTLS)])) == {"10.244.0.2:8080"}
+    assert direct(zone_of([*MIXED, *elsewhere], [exclusive()])) == set()
+
+
+@pytest.mark.parametrize("mode", ["Exclusive", "Disabled"])
+def test_it_has_none_for_an_excluded_port_or_the_port_of_a_headless_service(mode: str) -> None:
+    documents = [mesh(meshServices={"mode": mode}, mtls=MTLS)]
+    excluding = pod(annotations={"traffic.kuma.io/exclude-inbound-ports": "8080"})
+    zone = zone_of([namespace(), CALLER, service(), excluding], documents)
+    assert (direct(zone), zone.reasons("web-1")) == (set(), ["PortNotRedirected"])
+    headless = service("peers", "None", selector={"app": "web"})
+    assert direct(zone_of([namespace(), CALLER, service(), headless, pod()], documents)) == set()
+
+
+@pytest.mark.parametrize(
+    ("spec", "with_mtls", "without"),
+    [
+        ({"type": "NodePort"}, ["PlainTextRefused"], []),
+        ({"internalTrafficPolicy": "Local"}, ["FieldNotFollowed"], ["FieldNotFollowed"]),
+        ({"trafficDistribution": "PreferClose"}, ["FieldNotFollowed"], ["FieldNotFollowed"]),
+        ({"internalTrafficPolicy": "Cluster", "sessionAffinity": "None"}, [], []),
+    ],
+)
+def test_a_field_that_works_differently_gets_an_event(spec: Json, with_mtls: Any, without: Any) -> None:
+    objects = [namespace(), service(**spec), pod()]
+    assert zone_of(objects, [exclusive(mtls=MTLS)]).reasons("web") == with_mtls
+    assert zone_of(objects, [exclusive()]).reasons("web") == without
+
+
+# --- doctor namespace ----------------------------------------------------------------------------
+
+
+def errors(pods: list[Json], *documents: Json, injection: str = "") -> list[tuple[str, str]]:
+    labels = {"kuma.io/sidecar-injection": injection} if injection else {}
+    context = Context(settings(), view_of(documents, ZONE), Meta("shop", labels=labels), str)
+    found = review(context, [service_of(service())], msgspec.convert(pods, list[UnmeshedPod]))
+    return [(each.check, each.message) for each in found.findings if each.severity == "error"]
+
+
+def test_doctor_names_what_joining_would_break() -> None:
+    strict, bare = exclusive(mtls=MTLS), [unmeshed_pod()]
+    assert [check for check, _ in errors(bare)] == ["mesh"]
+    assert errors(bare, exclusive()) == []
+    assert [check for check, _ in errors(bare, strict)] == ["mtls", "permissions"]
+    assert errors(bare, strict, ALLOW_ALL, tls("Permissive")) == []
+    opted_out = unmeshed_pod(labels={"kuma.io/sidecar-injection": "disabled"})
+    ((_, message),) = errors([opted_out], strict)
+    assert "web-2 would never get a sidecar" in message
+
+
+def test_doctor_only_objects_to_strict_sidecars_once_the_namespace_leaves() -> None:
+    documents = exclusive(mtls=MTLS), ALLOW_ALL
+    assert errors([pod()], *documents, injection="enabled") == []
+    assert [check for check, _ in errors([pod()], *documents)] == ["mtls"]
