@@ -56,6 +56,8 @@ OPA_FEATURE = "feature-opa-agent"
 NAMES_ON_DEMAND_FEATURE = "feature-names-on-demand"
 # The address of the control planes is that of a load balancer, such as a Service of Kubernetes.
 BALANCED_FEATURE = "feature-load-balanced-control-plane"
+# The addresses of destinations also work without the mesh, so their clusters must outlast a removed listener.
+LINGERING_FEATURE = "feature-keep-drained-clusters"
 # The runner learns the replicas at REPLICAS_PATH, and updates the endpoints of its Envoy (dp/discovery).
 DISCOVERY_FEATURE = "feature-replica-discovery"
 REPLICAS_PATH = "/runner/replicas"
@@ -155,7 +157,7 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
     if can_cap_rto():
         request["features"].append(RTO_MAX_FEATURE)
     if options.in_pod:
-        request["features"].append(BALANCED_FEATURE)
+        request["features"] += (BALANCED_FEATURE, LINGERING_FEATURE)
     if options.otel:
         request["features"].append(otel.FEATURE)
         request["otelEnv"] = otel.inventory(options.otel)

@@ -16,7 +16,7 @@ from kube.pods.unmeshed import PODS_MAX, UnmeshedPod, grouped, left_out
 from kube.resources.conversion import NO_ZONE_PROXIES, allows_zone_proxies
 from mesh.kinds import checks
 from mesh.kinds.common import LabelSelector, Vip
-from mesh.kinds.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME, is_of_service
+from mesh.kinds.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME, is_of_service, service_tag
 from mesh.kinds.services.meshservice import (
     MESH_SERVICE,
     DataplaneRef,
@@ -66,14 +66,16 @@ def derive_service(
     """
     for pod in pods:
         service = while_leaving(context, service, pod)
-    derived = _derive_member(context, service, pods, unmeshed)
-    _order_writes(context, service, derived)
+    derived = _derive_addresses(context, service, pods)
+    has_cluster_ip = any(CLUSTER_IP.matches(each.key) for each in derived.resources)
+    if has_cluster_ip and (_has_mesh_service(context, service) or _is_known_by_tags(context, service, pods)):
+        _add_details(context, service, unmeshed(), derived)
+    elif _is_still_called(context, service):
+        derived.kept.append(SERVICE_DETAILS.key(f"{service.name}.{service.namespace}"))
     return derived
 
 
-def _derive_member(
-    context: Context, service: Service, pods: Sequence[Pod], unmeshed: Callable[[], Sequence[UnmeshedPod]]
-) -> Derived:
+def _derive_addresses(context: Context, service: Service, pods: Sequence[Pod]) -> Derived:
     derived = Derived()
     if is_ignored(service) or not (context.may_inject or MESH in service.labels):
         return derived
@@ -87,8 +89,6 @@ def _derive_member(
     if _has_mesh_service(context, service):
         selector = _selector(context, service)
         derived.resources.append(_mesh_service(context, service, service.name, selector, addresses))
-    if _has_mesh_service(context, service) or _is_known_by_tags(context, service, pods):
-        _add_details(context, service, unmeshed(), derived)
     return derived
 
 
@@ -108,26 +108,28 @@ def _add_details(
         derived.problems.append(Event("PodsWithoutSidecar", message))
     groups = grouped(context, service, unmeshed[:PODS_MAX])
     if groups or service.has_affinity:
-        details = ServiceDetails(context.mesh_name(service), service.has_affinity, groups)
-        derived.resources.append(SERVICE_DETAILS.resource(details, f"{service.name}.{service.namespace}"))
+        mesh, name = context.mesh_name(service), f"{service.name}.{service.namespace}"
+        # Each is a write of its own, and callers that only had the MeshService would find no endpoints.
+        if SERVICE_DETAILS.get(context.meshes, name) is None and not MESH_SERVICE.get(
+            context.meshes, mesh, name
+        ):
+            derived.resources = [each for each in derived.resources if not MESH_SERVICE.owns(each)]
+        details = ServiceDetails(mesh, service.has_affinity, groups)
+        derived.resources.append(SERVICE_DETAILS.resource(details, name))
     derived.problems += left_out(context, service, groups)
     derived.problems += differences(context, service)
 
 
-def _order_writes(context: Context, service: Service, derived: Derived) -> None:
-    """Let the details of a Service be stored before its MeshService, and be deleted after it.
-
-    Each is a write of its own, and callers that only had the MeshService would find no endpoints.
-    """
+def _is_still_called(context: Context, service: Service) -> bool:
+    """Whether callers still have a cluster for a Service that has left the mesh, and so need its details."""
     name, view = f"{service.name}.{service.namespace}", context.meshes
-    wanted = next(filter(MESH_SERVICE.owns, derived.resources), None)
-    if any(SERVICE_DETAILS.matches(each.key) for each in derived.resources):
-        if wanted is not None and view.get(*wanted.key) is None and SERVICE_DETAILS.get(view, name) is None:
-            derived.resources.remove(wanted)
-    elif wanted is None and (details := SERVICE_DETAILS.get(view, name)) is not None:
-        stored = MESH_SERVICE.get(view, details.mesh, name)
-        if stored is not None and is_of_service(stored.labels):
-            derived.kept.append(SERVICE_DETAILS.key(name))
+    details = SERVICE_DETAILS.get(view, name)
+    if details is None:
+        return False
+    stored = MESH_SERVICE.get(view, details.mesh, name)
+    tags = (service_tag(service.name, service.namespace, port.port) for port in service.ports)
+    has_proxies = any(view.lookup("dataplane_by_service", details.mesh, tag) for tag in tags)
+    return has_proxies or (stored is not None and is_of_service(stored.labels))
 
 
 def while_leaving(context: Context, service: Service, pod: Pod) -> Service:

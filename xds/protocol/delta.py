@@ -16,6 +16,7 @@ from xds.encode import delta_response, with_version
 from xds.limits import NAMES_PER_TYPE_MAX
 from xds.proto import msg, parse
 from xds.protocol.effects import Effect
+from xds.protocol.lingering import LingeringClusters
 from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
 from xds.protocol.subscription import ResponseContent, Subscription
 from xds.types import CLUSTER
@@ -36,6 +37,8 @@ class DeltaSession(Session):
         if effects and node is not None and (features := discovery_features(node.metadata)):
             self._discovery = FilterDiscovery(features)
             self._waits.parts_of = self._discovery.parts_of
+        if effects and node is not None:
+            self._lingering = LingeringClusters.of(self._subscriptions, node.metadata)
         return effects
 
     def _has_some(self, request: Any) -> bool:

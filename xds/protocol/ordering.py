@@ -16,6 +16,7 @@ listener.
 Removals go the other way: a listener, then its routes, then their clusters. A cluster's endpoints
 come last: when the cluster is gone the client unsubscribes by itself. What an old version refers to stays as long as
 the client keeps that version: because it rejected the new one, or because the new one waits for a certificate.
+In a pod, clusters also outlast the drain of their listener (xds/protocol/lingering.py).
 
 A client that reconnects presents its types one after the other. What it should no longer have is
 removed after the types that may refer to it have been updated.

@@ -45,6 +45,7 @@ from xds.limits import (
 )
 from xds.protocol.clusters import endpoints_of
 from xds.protocol.effects import Acked, Effect, Nacked, Opened, Refuse, Send
+from xds.protocol.lingering import LingeringClusters
 from xds.protocol.node import node_info
 from xds.protocol.ordering import REJECTED_BECAUSE_OF, in_send_order
 from xds.protocol.rejections import sharing_unopened_file
@@ -88,6 +89,7 @@ class Session(ABC):
         self._ordered: list[Subscription] = []
         self._snapshot: Snapshot | None = None
         self._discovery: FilterDiscovery | None = None
+        self._lingering: LingeringClusters | None = None
         self._filters_have_caught_up = False
         self._nonces = 0
         self._unconfirmed: Mapping[str, Collection[str]] = {}
@@ -153,6 +155,8 @@ class Session(ABC):
             snapshot = self._discovery.snapshot
         self._snapshot = snapshot
         self._waits.pending_secrets = pending_secrets
+        if self._lingering is not None:
+            self._lingering.note(deltas)
         if first:
             for subscription in self._subscriptions.values():
                 subscription.changed(self._concerned(subscription))
@@ -206,6 +210,8 @@ class Session(ABC):
         """Return the time at which to call `tick`; None if nothing is held back."""
         is_idle = self._snapshot is None or self._closed or self.only_certificates
         at = math.inf if is_idle else self._waits.deadline()
+        if self._lingering is not None and not is_idle:
+            at = min(at, self._lingering.deadline())
         return None if math.isinf(at) else at
 
     def tick(self, now: float) -> list[Effect]:
@@ -379,6 +385,8 @@ class Session(ABC):
         if secrets := self._subscriptions.get(SECRET):
             is_needed = self._is_withheld is None and self.has_rejections()
             secrets.set_aliases(under_former_names(secrets, self._resources(SECRET)) if is_needed else None)
+        if self._lingering is not None:
+            self._lingering.hold(self._snapshot, now)
         self._drop_withheld()
         self._waits.begin(self._snapshot)
         for subscription in self._ordered:

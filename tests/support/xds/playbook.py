@@ -207,6 +207,7 @@ class Playbook:
     wanted: dict[str, str] = field(default_factory=dict)
     versions: dict[str, str] = field(default_factory=dict)
     issuing: tuple[str, ...] = ()
+    features: tuple[str, ...] = ()
 
     def __rshift__(self, event: Event) -> Playbook:
         self.steps.append((">>", event))
@@ -292,6 +293,8 @@ class Playbook:
         request = msg(f"envoy.service.discovery.v3.{kind}")(type_url=URLS[step.service])
         if self.session.status.node is None:
             request.node.id = NODE
+            if self.features:
+                request.node.metadata.update({"features": list(self.features)})
         match step:
             case Subscribe():
                 request.resource_names_subscribe.extend(names(step.resources))
