@@ -178,8 +178,8 @@ journey: setup ## as root, follow the guides from one replica to two zones, from
 	$(BIN)/python -m pytest tests/e2e/howto/test_journey.py -s -rs $(ARGS)
 
 .PHONY: release
-release: setup ## make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/development/releasing.md)
-	VENV=$(VENV) scripts/release.sh $(VERSION)
+release: setup ## as root, make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/development/releasing.md)
+	@$(ON_KUBERNETES) VENV=$(VENV) scripts/release.sh $(VERSION)
 
 .PHONY: conformance
 conformance: setup ## run Kuma's conformance cases in the folder RAFTMESH_CONFORMANCE: [SUITE=name]

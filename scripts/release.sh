@@ -11,6 +11,8 @@ current=$(sed -n 's/^version = "\(.*\)"$/\1/p' pyproject.toml)
 printf '%s\n' "$current" "$version" | sort --version-sort --check=quiet || fail "VERSION: $version is older than $current"
 ! git rev-parse --quiet --verify "refs/tags/v$version" >/dev/null || fail "VERSION: the tag v$version exists; use a newer version"
 [[ -z $(git status --porcelain) ]] || fail "the checkout has uncommitted changes; commit or stash them"
+helm=$(PATH=${KUBE_TOOLS:-}/bin:$PATH command -v helm) || fail "helm is missing; put it on the PATH, or into \$KUBE_TOOLS/bin"
+[[ $EUID == 0 ]] || fail "the journey test needs root, to create network namespaces"
 
 source compose/daemon.sh
 tools=$(mktemp -d)
@@ -24,6 +26,7 @@ sed -i "s/^RELEASE = .*/RELEASE = \"$version\"/" raftstore/build.py
 sed -i "s/^version: .*/version: $version/; s/^appVersion: .*/appVersion: \"$version\"/" deploy/raftmesh/Chart.yaml
 sed -i "s|/raftmesh:$current|/raftmesh:$version|" docs/kubernetes/operations.md
 sed -i "s|/opt/raftmesh-$current|/opt/raftmesh-$version|" docs/start/installation.md
+sed -i "s/(version ${current%.*})/(version ${version%.*})/" README.md
 "$tools/bin/towncrier" build --yes --version "$version"
 
 rm -rf dist
@@ -37,11 +40,22 @@ docker build --quiet ${RAFTMESH_BASE:+--build-arg BASE="$RAFTMESH_BASE"} --tag "
 docker run --rm "raftmesh:$version" version | grep --fixed-strings "$version"
 docker save "raftmesh:$version" | gzip >"dist/raftmesh-$version-image.tar.gz"
 
+"$helm" lint --quiet --strict deploy/raftmesh
+"$helm" package deploy/raftmesh --destination dist >/dev/null
+
+make --silent docs
+tar -czf "dist/raftmesh-$version-site.tar.gz" -C build site
+
 "$tools/bin/cyclonedx-py" requirements requirements/run.txt --pyproject pyproject.toml --output-reproducible \
     --output-file "dist/raftmesh-$version.cdx.json"
 (cd dist && sha256sum raftmesh-* >SHA256SUMS)
 
+WHEEL=$(realpath dist/*.whl) "$venv/bin/python" -m pytest tests/e2e/howto/test_journey.py -s -rs
+
 git commit --quiet --all --message "Release $version"
 git tag --annotate "v$version" --message "raftmesh $version"
+# A clone may lack the tags, and tests must find the release in it.
+echo "$version $(git rev-parse HEAD)" >>releases.txt
+git commit --quiet --all --message "Record the commit of $version"
 echo "raftmesh $version is committed and tagged; publish the files in dist/:"
 ls dist

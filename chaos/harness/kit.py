@@ -67,8 +67,18 @@ async def former_envoy() -> Path:
     return await _made(name, install)
 
 
-async def former_build(commit: str = FORMER) -> list[str]:
-    """The build of a commit as a Machine's `program`; it runs with the dependencies of this one. Raises Unavailable."""
+def releases() -> dict[str, str]:
+    """Return the commit of each release, by its version, oldest first."""
+    lines = (ROOT / "releases.txt").read_text().splitlines()
+    return dict(line.split() for line in lines if not line.startswith("#"))
+
+
+async def former_build(name: str = FORMER) -> list[str]:
+    """The build of a commit or a release, such as "0.3.0", as a Machine's `program`. Raises Unavailable.
+
+    It runs with the dependencies of this one.
+    """
+    commit = releases().get(name, name)
 
     async def extract(draft: Path) -> None:
         await run("git", "-C", str(ROOT), "archive", f"--prefix={commit}/", f"--output={draft}/tar", commit)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import shutil
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -107,8 +108,8 @@ async def rolling_upgrade_and_back(rig: Rig) -> None:
 @scenario(VersionsAgree)
 async def zones_upgrade_and_back(rig: Rig) -> None:
     """Two zones and then Global are upgraded; a zone, Global and the other zone go back; then Global is upgraded
-    first. After each step, changes must cross in both directions."""
-    former = await kit.former_build()
+    first. After each step, changes must cross in both directions. UPGRADE_FROM may name a release to start from."""
+    former = await kit.former_build(os.environ.get("UPGRADE_FROM", kit.FORMER))
     global_ = await rig.cluster("global", 1, {"mode": "global"}, start=False)
     global_.replicas[0].program = former
     await global_.start()
