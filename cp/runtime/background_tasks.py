@@ -44,11 +44,12 @@ class BackgroundTasks:
         """Run `work()` until `stop`. If it raises or returns, that is a failure, and it is restarted."""
         self._start(name, self._kept(name, work))
 
-    def start(self, name: str, work: Awaitable[object]) -> None:
-        """Run work that ends by itself, once. A failure is logged and counted, but not retried."""
+    def start(self, name: str, work: Awaitable[object]) -> asyncio.Task[None]:
+        """Run work that ends by itself, once, and return its task. A failure is logged and counted, but not retried."""
         task = self._start(name, self._once(name, work))
         if isinstance(work, Coroutine):  # a task that is cancelled before its first step never awaits it
             task.add_done_callback(lambda _: work.close())
+        return task
 
     async def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> None:
         """Cancel all tasks and wait until they have ended, at most `timeout_s`. Those still running are logged."""

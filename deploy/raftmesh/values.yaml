@@ -68,6 +68,19 @@ controlPlane:
 dataPlane:
   sidecarContainer:
     resources: {}
+nodeAgent:
+  enabled: false
+  namespace: kube-system
+  netnsDir: /var/run/netns
+  resources:
+    requests:
+      cpu: 20m
+      memory: 96Mi
+  nodeSelector: {}
+  tolerations:
+  - operator: Exists
+  priorityClassName: system-node-critical
+  podAnnotations: {}
 ingress:
   enabled: false
   replicas: 2

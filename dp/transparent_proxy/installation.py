@@ -158,7 +158,24 @@ def install(
 
     Raises BadInput, CannotInstall.
     """
-    servers = _redirected_servers(settings)
+    has_ipv6 = _replace_rules(settings, uid, _redirected_servers(settings), tests, in_pod=in_pod)
+    record.write(_record(settings, uid, has_ipv6=has_ipv6))
+    _warn_of_forwarding(settings)
+
+
+def install_for_pod(settings: Settings) -> record.Installed:
+    """Install the rules in a pod whose files this process cannot see, and return the record for that pod to write.
+
+    Raises CannotInstall.
+    """
+    uid = int(settings.kuma_dp_user)
+    return _record(settings, uid, has_ipv6=_replace_rules(settings, uid, (), (), in_pod=True))
+
+
+def _replace_rules(
+    settings: Settings, uid: int, servers: Sequence[str], tests: Sequence[Callable[[], None]], *, in_pod: bool
+) -> bool:
+    """Return whether IPv6 is redirected. servers: the name servers of resolv.conf."""
     _check_firewalld(settings)
     used: dict[Family, Filter] = {}
     try:
@@ -179,8 +196,7 @@ def install(
         if not in_pod:
             uninstall(settings)
         raise
-    record.write(_record(settings, uid, has_ipv6="ipv6" in used))
-    _warn_of_forwarding(settings)
+    return "ipv6" in used
 
 
 def _warn_of_forwarding(settings: Settings) -> None:

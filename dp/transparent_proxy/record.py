@@ -53,7 +53,8 @@ def write(installed: Installed) -> None:
     host: dict[str, Any] = {**installed._asdict(), "cookie": _cookie()}
     document = {**host.pop("settings"), "host": host}
     DIRECTORY.mkdir(mode=0o755, parents=True, exist_ok=True)
-    DIRECTORY.chmod(0o755)  # whatever the umask: the proxy's user reads it
+    if DIRECTORY.stat().st_uid == os.geteuid():  # in a pod without root, it is a volume of the kubelet
+        DIRECTORY.chmod(0o755)  # whatever the umask: the proxy's user reads it
     write_private(path(), json.dumps(document).encode(), mode=0o644, durable=False)
 
 

@@ -17,6 +17,7 @@ from cp.runtime.settings.injector import Injector, ProbeTiming, Resources
 from cp.runtime.settings.schema import Config
 from dp.options import POD_WORK_DIR
 from dp.proxyless.files import BOOTSTRAP, GRPC_VARIABLES
+from dp.transparent_proxy import pod_settings
 from dp.transparent_proxy.record import DIRECTORY as RECORD_DIR
 from kube.api.objects import Json
 from kube.injection import keys
@@ -95,6 +96,10 @@ class Plan:
         return bool(self.values.get(PROXYLESS))
 
     @property
+    def uses_node_agent(self) -> bool:
+        return bool(self.values.get(keys.REDIRECTION, self.settings.redirection) == "NodeAgent")
+
+    @property
     def image(self) -> str:
         return self.settings.sidecar_container.image or f"raftmesh:{version()}"
 
@@ -111,7 +116,8 @@ def volumes(plan: Plan) -> list[Json]:
     # Optional, so that a pod starts before the ConfigMap exists.
     ca = {"name": CA_CONFIG_MAP, "optional": True, "items": [{"key": CA_KEY, "path": CA_KEY}]}
     result: list[Json] = [
-        {"name": _INIT_VOLUME, "emptyDir": {"sizeLimit": "10M"}},
+        # In memory, so that the record of the redirection ends with the rules when the node reboots.
+        {"name": _INIT_VOLUME, "emptyDir": {"medium": "Memory", "sizeLimit": "10M"}},
         {"name": _TMP_VOLUME, "emptyDir": {}},
         {"name": _WORK_VOLUME, "emptyDir": {}},
         {
@@ -199,6 +205,22 @@ def init_container(plan: Plan, uid: int) -> Json:
     }
 
 
+def waiting_container(plan: Plan, uid: int) -> Json:
+    """Return the init container that leaves the same to the node agent. It meets the standard `restricted`."""
+    settings: Json = {"uid": uid, **_redirection(plan)}
+    inbound, probed = settings["redirect"]["inbound"], filter(None, (plan.ports.readiness, plan.ports.probes))
+    inbound["excludePorts"] = list(dict.fromkeys([*inbound["excludePorts"], *probed]))
+    return init_container(plan, uid) | {
+        "command": ["raftmesh", "node-agent", "wait"],
+        "args": ["--pod-uid=$(POD_UID)"],
+        "env": [
+            {"name": "POD_UID", "valueFrom": {"fieldRef": {"fieldPath": "metadata.uid"}}},
+            {"name": pod_settings.VARIABLE, "value": json.dumps(settings)},
+        ],
+        "securityContext": _security(uid, plan.settings.sidecar_container.gid, []),
+    }
+
+
 def _redirection(plan: Plan) -> Json:
     """The settings of dp/transparent_proxy/settings.py. An annotation replaces the list of the control plane."""
     values, ports, defaults = plan.values, plan.ports, plan.settings.sidecar_traffic
@@ -249,6 +271,7 @@ def _environment(plan: Plan) -> list[Json]:
         "KUMA_DNS_ENABLED": "true" if ports.dns else "false",
         "KUMA_APPLICATION_PROBE_PROXY_PORT": str(ports.probes),
         READINESS_PORT: str(ports.readiness),
+        "RAFTMESH_DATAPLANE_RUNTIME_REQUIRE_REDIRECTION": bool(ports.outbound) and "true",
         "RAFTMESH_ACCESS_LOG_DIR": "/tmp",
         "RAFTMESH_DATAPLANE_RUNTIME_PROXYLESS": plan.is_proxyless and "true",
         PROXYLESS_DIR: plan.is_proxyless and _GRPC_DIR,

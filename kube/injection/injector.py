@@ -12,12 +12,15 @@ from typing import Any, Final, NamedTuple
 
 from cp.runtime.settings.injector import Injector
 from cp.runtime.settings.schema import Config
+from dp.errors import BadInput
 from dp.runner import READINESS_PORT
+from dp.transparent_proxy import pod_settings
 from kube.api.objects import Json
 from kube.injection import containers, keys, probes
 from kube.injection.containers import Plan, Ports, control_plane_url
 from kube.injection.keys import Refused
 from kube.injection.patches import mistakes_of, patched
+from kube.injection.redirection import pod_security_conflict
 from kube.injection.selection import INIT, Candidate, why_skipped
 from kube.pods.annotations import annotation_errors, mesh_of
 from kube.pods.objects import SIDECAR
@@ -146,7 +149,7 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     uid = _user(sidecar, spec)
     if not isinstance(uid, int) or uid <= 0:
         raise Refused(f"container {SIDECAR}: a ContainerPatch must leave it a runAsUser other than 0")
-    init = [] if plan.is_proxyless else [patched(containers.init_container(plan, uid), patches, "initPatch")]
+    init = [] if plan.is_proxyless else [_init_container(plan, uid, spec, patches)]
     volumes = containers.volumes(plan)
     _check_names("container", _all_containers(spec), init)
     _check_names("volume", spec.get("volumes") or [], volumes)
@@ -159,10 +162,37 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     warnings = [*keys.without_effect(candidate.labels, candidate.annotations, values)]
     for patch in patches:  # Kuma's webhook, or none, may have admitted it
         warnings += (f"ContainerPatch {patch['metadata']['name']}: {each}" for each in mistakes_of(patch))
+    if init and not plan.uses_node_agent:
+        warnings += filter(None, [pod_security_conflict(around.namespace.get("labels") or {})])
     if spec.get("dnsPolicy") == "Default":
         url = plan.control_plane_url
         warnings.append(f"spec.dnsPolicy: with Default, the sidecar may not resolve {url}; use ClusterFirst")
     return warnings + _adapt_application(pod, sidecar)
+
+
+def _init_container(plan: Plan, uid: int, spec: Json, patches: list[Json]) -> Json:
+    """Return the container that redirects the traffic, or waits for that. Raises Refused if the agent could not."""
+    if not plan.uses_node_agent:
+        return patched(containers.init_container(plan, uid), patches, "initPatch")
+    remedy = f"remove it, or set the annotation {keys.REDIRECTION} to InitContainer"
+    if keys.CONFIG_MAP in plan.values:
+        raise Refused(
+            f"metadata.annotations[{keys.CONFIG_MAP}]: the node agent reads no ConfigMaps; {remedy}"
+        )
+    if spec.get("hostUsers") is False:
+        raise Refused(f"spec.hostUsers: the node agent cannot serve a pod with a user namespace; {remedy}")
+    original = containers.waiting_container(plan, uid)
+    container = patched(original, patches, "initPatch")
+    settings = _variable(original, pod_settings.VARIABLE)
+    if container.get("args") != original["args"] or _variable(container, pod_settings.VARIABLE) != settings:
+        raise Refused(
+            f"container {INIT}: with the node agent, a ContainerPatch must not change its settings; {remedy}"
+        )
+    try:
+        pod_settings.read_pod_settings(settings)
+    except BadInput as error:
+        raise Refused(f"container {INIT}: {error}") from None
+    return container
 
 
 def _mesh(pod: Json, candidate: Candidate, around: Surroundings) -> str:
@@ -235,7 +265,15 @@ def _choose_ports(spec: Json, values: Mapping[str, Any], config: Config) -> Port
 
 def _check_proxyless(values: Mapping[str, Any]) -> None:
     """Raises Refused if an annotation asks for something that only an Envoy does."""
-    of_envoy = (keys.GATEWAY, keys.SPIRE, keys.VIRTUAL_PROBES, keys.REDIRECTED, keys.DNS, *keys.PORTS)
+    of_envoy = (
+        keys.GATEWAY,
+        keys.REDIRECTION,
+        keys.SPIRE,
+        keys.VIRTUAL_PROBES,
+        keys.REDIRECTED,
+        keys.DNS,
+        *keys.PORTS,
+    )
     for name, value in values.items():
         if value and (
             name in of_envoy or name.startswith(("traffic.kuma.io/", "prometheus.metrics.kuma.io/"))

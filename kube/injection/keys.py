@@ -244,6 +244,11 @@ CONFIG_MAP: Final = _key(
     "a ConfigMap of the pod's namespace whose `config.yaml` has settings of redirection; they take precedence",
     _name,
 )
+REDIRECTION: Final = _key(
+    "raftmesh.io/redirection",
+    "`InitContainer` or [`NodeAgent`](../kubernetes/node-agent.md): who installs the rules; as the settings say",
+    _one_of("InitContainer", "NodeAgent"),
+)
 IP_FAMILY: Final = _key(
     "kuma.io/transparent-proxying-ip-family-mode",
     "`dualstack` (default) or `ipv4`",

@@ -1,8 +1,13 @@
-"""Finds the pods that have no sidecar although they, or their namespaces, ask for one: for Events and `doctor`."""
+"""Finds the pods that have no sidecar although they, or their namespaces, ask for one: for Events and `doctor`.
+
+That includes those whose sidecar cannot start, because their traffic is not redirected.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import Iterable
 from functools import partial
 from typing import Final
@@ -16,12 +21,13 @@ from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.settings.schema import Config
 from kube.api.client import ApiFailure
 from kube.api.cluster import Cluster
-from kube.api.objects import NAMESPACE, NAMESPACES, POD, ApiObject, Event, Fields, Meta, Ref, Watch
+from kube.api.objects import NAMESPACE, NAMESPACES, POD, Event, Fields, Meta, Ref, Watch
+from kube.injection import redirection
 from kube.injection.selection import Candidate, Skipped, why_skipped
 from kube.pods.annotations import mesh_of
 from kube.pods.objects import SIDECAR
 from mesh.view import View
-from raftmesh.api.inspection import PodSidecar
+from raftmesh.api.inspection import PodSidecar, PodSidecars, RefusingNamespace
 
 LIST_TIMEOUT_S: Final = 8.0
 # How long a worker goes on watching after `doctor` has asked, which it may do repeatedly.
@@ -36,29 +42,31 @@ class Named(Fields, frozen=True):
     name: str = ""
 
 
-class PodSpec(Fields, frozen=True):
+class PodSpec(redirection.Spec, frozen=True):
     containers: tuple[Named, ...] = ()
-    init_containers: tuple[Named, ...] = ()
-    host_network: bool = False
     os: Named = Named()
 
 
-class Pod(ApiObject, frozen=True):
+class Pod(redirection.StartingPod, frozen=True):
     spec: PodSpec = PodSpec()
 
     @property
     def has_sidecar(self) -> bool:
-        return Named(SIDECAR) in (*self.spec.init_containers, *self.spec.containers)
+        names = [each.name for each in self.spec.init_containers]
+        return SIDECAR in names or Named(SIDECAR) in self.spec.containers
 
 
 def _without_sidecar(pod: Pod) -> Pod | None:
     meta = pod.metadata
-    if pod.has_sidecar or meta.deletion_timestamp:
+    if meta.deletion_timestamp:
         return None
+    if pod.has_sidecar:
+        return pod if redirection.why_blocked(pod, now=math.inf) else None
     annotations = {
         name: text[:253] for name, text in meta.annotations.items() if "kuma.io/" in name or "mirror" in name
     }
-    return Pod(Meta(meta.name, meta.namespace, meta.uid, meta.labels, annotations), pod.spec)
+    spec = msgspec.structs.replace(pod.spec, init_containers=())
+    return Pod(Meta(meta.name, meta.namespace, meta.uid, meta.labels, annotations), spec)
 
 
 BARE_PODS: Watch[Pod] = Watch(
@@ -66,8 +74,8 @@ BARE_PODS: Watch[Pod] = Watch(
 )
 
 
-def explain(pod: Pod, namespace: Meta, config: Config) -> PodSidecar:
-    """Return whether a pod has a sidecar, and if not, why. Pure."""
+def explain(pod: Pod, namespace: Meta, config: Config, now: float) -> PodSidecar:
+    """Return whether a pod has a sidecar, and if not, why. Pure. now: Unix time."""
     meta = pod.metadata
     candidate = Candidate(
         meta.namespace, meta.labels, meta.annotations, pod.spec.host_network, pod.spec.os.name
@@ -75,10 +83,21 @@ def explain(pod: Pod, namespace: Meta, config: Config) -> PodSidecar:
     mesh = mesh_of(meta.labels, meta.annotations, namespace.labels, namespace.annotations)
     known = partial(PodSidecar, meta.namespace, meta.name, mesh)
     if pod.has_sidecar:
-        return known("injected")
+        blocked = redirection.why_blocked(pod, now)
+        return known("blocked", blocked.reason, blocked.message) if blocked else known("injected")
     skipped = why_skipped(candidate, namespace.labels, config) or _NOT_INJECTED
     message = f"the pod has no sidecar: {skipped.message}"
     return known("missing" if skipped.is_surprising else "excluded", skipped.reason, message)
+
+
+def explain_namespace(namespace: Meta, config: Config) -> RefusingNamespace | None:
+    """Return why Pod Security refuses the injected pods of a namespace, if it does. Pure."""
+    is_injected = why_skipped(Candidate(namespace.name, {}, {}), namespace.labels, config) is None
+    if not is_injected or config.runtime.kubernetes.injector.redirection == "NodeAgent":
+        return None
+    message = redirection.pod_security_conflict(namespace.labels)
+    mesh = mesh_of(namespace.labels, namespace.annotations)
+    return RefusingNamespace(namespace.name, mesh, message) if message else None
 
 
 class BarePods:
@@ -96,8 +115,8 @@ class BarePods:
     def missing(self, ref: Ref) -> PodSidecar | None:
         """Return why a pod has no sidecar, if it expects one."""
         pod, namespace = self.pods.get(*ref), self.namespaces.get("", ref.namespace)
-        found = explain(pod, namespace.metadata, self._config) if pod and namespace else None
-        return found if found and found.state == "missing" else None
+        found = explain(pod, namespace.metadata, self._config, time.time()) if pod and namespace else None
+        return found if found and found.state in ("missing", "blocked") else None
 
 
 class ClusterPods(Pods):
@@ -116,9 +135,10 @@ class ClusterPods(Pods):
             raise _unavailable(str(failure)) from None
         if pod is None or around is None:
             return None
-        return explain(msgspec.convert(pod, Pod), msgspec.convert(around["metadata"], Meta), self._config)
+        metadata = msgspec.convert(around["metadata"], Meta)
+        return explain(msgspec.convert(pod, Pod), metadata, self._config, time.time())
 
-    async def missing_sidecars(self) -> list[PodSidecar]:
+    async def missing_sidecars(self) -> PodSidecars:
         bare = BarePods(self._cluster, self._config)
         try:
             async with asyncio.timeout(LIST_TIMEOUT_S):
@@ -129,7 +149,9 @@ class ClusterPods(Pods):
             raise _unavailable(problems[0].message if problems else "the list is not complete yet") from None
         finally:
             asyncio.get_running_loop().call_later(LINGER_S, bare.close)
-        return list(filter(None, map(bare.missing, sorted(bare.pods.refs()))))
+        pods = list(filter(None, map(bare.missing, sorted(bare.pods.refs()))))
+        refusing = (explain_namespace(each.metadata, self._config) for each in bare.namespaces.values())
+        return PodSidecars(len(pods), pods, list(filter(None, refusing)))
 
 
 def offer_pods(worker: Worker) -> None:
@@ -160,10 +182,13 @@ class Reporter:
     def keys(self, view: View) -> Iterable[Ref]:
         return self._bare.pods.refs()
 
-    def reconcile(self, ref: Ref, view: View, now: float) -> None:
+    def reconcile(self, ref: Ref, view: View, now: float) -> float | None:
         pod, found = self._bare.pods.get(*ref), self._bare.missing(ref)
         if pod and found:
             self._cluster.events.emit(POD, pod.metadata, Event(found.reason, found.message))
+        elif pod and redirection.waiting_since(pod) is not None:
+            return now + redirection.PATIENCE_S / 4
+        return None
 
 
 # Events expire, so they are written again.

@@ -20,23 +20,37 @@ class PodSidecar(Model, frozen=True):
     """Whether a pod has a sidecar.
 
     Attributes:
-        state: "missing" if the pod or its namespace asks for a sidecar, but it has none.
+        state: "missing" if the pod or its namespace asks for a sidecar, but it has none. "blocked" if its sidecar
+            cannot start, because its traffic is not redirected.
         reason: The reason of the pod's Kubernetes Event.
     """
 
     namespace: str
     name: str
     mesh: str
-    state: Literal["injected", "missing", "excluded"]
+    state: Literal["injected", "missing", "excluded", "blocked"]
     reason: str = ""
     message: str = ""
 
 
+class RefusingNamespace(Model, frozen=True):
+    """A namespace whose new pods get a sidecar, and are refused for that."""
+
+    name: str
+    mesh: str
+    message: str
+
+
 class PodSidecars(Model, frozen=True):
-    """A list of pods, sorted by namespace and name. It may be truncated; `total` is its full length."""
+    """A list of pods, sorted by namespace and name. It may be truncated; `total` is its full length.
+
+    Attributes:
+        refusing: The namespaces in which such pods cannot even be created.
+    """
 
     total: int
     items: list[PodSidecar]
+    refusing: list[RefusingNamespace] = []
 
 
 class NamespaceFinding(Model, frozen=True):

@@ -32,6 +32,7 @@ SECTIONS = {
         "compose": "compose:compose",
         "cp": "processes.run:cp",
         "dp": "processes.dp:dp",
+        "node-agent": "node_agent:node_agent",
         "install": "processes.transparent_proxy:install_group",
         "uninstall": "processes.transparent_proxy:uninstall_group",
     },

@@ -55,6 +55,9 @@ controlPlane:
 VALUES = {
     "default": "{}",
     "zone": ZONE,
+    "node agent": "{installCrds: false, nodeAgent: {enabled: true}}",
+    "node agent for listed namespaces": ZONE
+    + "nodeAgent: {enabled: true, namespace: '', nodeSelector: {a: b}}",
     "global": "{installCrds: false, controlPlane: {mode: global, config: {log: {format: json}}}}",
     "global without CRDs": "{skipRBAC: true, controlPlane: {mode: global, environment: universal, replicas: 1}}",
 }
@@ -112,6 +115,7 @@ def test_both_read_assignments_alike() -> None:
     [
         ("cni.enabled=true", "cni"),
         ("controlPlane.tls.general.certManager.enabled=true", "certManager"),
+        ("controlPlane.mode=global,nodeAgent.enabled=true", "nodeAgent.enabled"),
         ("controlPlane.replicas=2", "replicas"),
         ("controlPlane.kdsGlobalAddress=grpcs://global:5685", "controlPlane.zone: is required"),
         ("controlPlane.mode=global,ingress.enabled=true", "ingress.enabled"),

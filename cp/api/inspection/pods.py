@@ -36,8 +36,8 @@ class Pods(Protocol):
     async def one(self, namespace: str, name: str) -> PodSidecar | None:
         """Return a pod; None if it does not exist."""
 
-    async def missing_sidecars(self) -> list[PodSidecar]:
-        """Return the running pods in the state `missing`."""
+    async def missing_sidecars(self) -> PodSidecars:
+        """Return all pods in the states `missing` and `blocked`, and the namespaces that refuse injected pods."""
 
 
 @dataclass
@@ -55,9 +55,10 @@ class PodSource:
 async def list_pods_without_sidecar(request: web.Request, context: Context) -> PodSidecars:
     """The pods that expect a sidecar and have none, with the reason; none outside Kubernetes."""
     pods = context.state(PodSource).pods
-    found = await pods.missing_sidecars() if pods else []
-    visible = [each for each in found if may_see_proxies(request, context, each.mesh)]
-    return PodSidecars(len(visible), visible[:LISTED_MAX])
+    found = await pods.missing_sidecars() if pods else PodSidecars(0, [])
+    visible = [each for each in found.items if may_see_proxies(request, context, each.mesh)]
+    refusing = [each for each in found.refusing if may_see_proxies(request, context, each.mesh)]
+    return PodSidecars(len(visible), visible[:LISTED_MAX], refusing[:LISTED_MAX])
 
 
 @route(GET_POD_SIDECAR, right=Right.READ, scope=Scope.MESH, tag="summaries")

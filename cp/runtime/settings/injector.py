@@ -118,6 +118,8 @@ class Injector(Section, frozen=True):
     unified_resource_naming_enabled: Envoy's resources and statistics have the names of Kuma 3.0.
     ignored_service_selector_labels: a pod that a Service would select but for these labels has an inbound for it,
     which gets no traffic; for Argo Rollouts. node_labels_to_copy: the labels of a node that its pods get as tags.
+    redirection: who installs the iptables rules of a pod: its `InitContainer`, which needs `NET_ADMIN`, or the
+    `NodeAgent`, which must run on its node.
     """
 
     application_probe_proxy_port: Annotated[int, Meta(ge=0, le=65535)] = 9001
@@ -132,6 +134,7 @@ class Injector(Section, frozen=True):
         "topology.kubernetes.io/region",
         "kubernetes.io/hostname",
     )
+    redirection: Literal["InitContainer", "NodeAgent"] = "InitContainer"
     builtin_dns: BuiltinDns = field(default=BuiltinDns(), name="builtinDNS")
     exceptions: InjectionExceptions = InjectionExceptions()
     init_container: InitContainer = InitContainer()

@@ -83,7 +83,7 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "runtime.kubernetes.disallowMultipleMeshesPerNamespace": MISSING,
     f"{_INJECTOR}.builtinDNS.experimentalProxy": "the sidecar always resolves names itself",
     f"{_INJECTOR}.builtinDNS.logging": MISSING,
-    f"{_INJECTOR}.cniEnabled": "raftmesh has no CNI plugin",
+    f"{_INJECTOR}.cniEnabled": "raftmesh has no CNI plugin; use its node agent",
     f"{_INJECTOR}.ebpf": "traffic is redirected with iptables",
     f"{_INJECTOR}.sidecarContainer.adminPort": "use bootstrapServer.params.adminPort",
     f"{_INJECTOR}.sidecarContainer.readinessProbe.successThreshold": MISSING,

@@ -57,6 +57,9 @@ runtime:
     {{- if include "servesPods" . }}
     gatewayInstances: {{ .Values.gatewayInstances }}
     injector:
+      {{- if .Values.nodeAgent.enabled }}
+      redirection: NodeAgent
+      {{- end }}
       sidecarContainer:
         image: {{ include "image" . | toJson }}
         {{- with .Values.dataPlane.sidecarContainer.resources }}

@@ -216,6 +216,24 @@ class Egress(Ingress, frozen=True):
     service: EgressService = field(default_factory=EgressService)
 
 
+class NodeAgent(Section, frozen=True):
+    """The [node agent](../kubernetes/node-agent.md), with which the pods of the mesh need no privileges.
+
+    enabled: whether it is installed, and new pods rely on it. namespace: of its DaemonSet, which needs the Pod Security
+    level `privileged`; "" for that of the release. netns_dir: where the container runtime mounts the network namespaces
+    of pods.
+    """
+
+    enabled: bool = False
+    namespace: OptionalName = "kube-system"
+    netns_dir: Annotated[str, Meta(pattern=r"^/.+")] = "/var/run/netns"
+    resources: Object = _requests("20m", "96Mi")
+    node_selector: dict[str, str] = {}
+    tolerations: tuple[Object, ...] = field(default_factory=lambda: ({"operator": "Exists"},))
+    priority_class_name: str = "system-node-critical"
+    pod_annotations: dict[str, str] = {}
+
+
 class Values(Section, frozen=True):
     """name_override: replaces `raftmesh` in the names of all objects, for a second release in one cluster.
     namespace_allow_list: the only namespaces in which the control plane has rights, besides its own; they must exist.
@@ -231,6 +249,7 @@ class Values(Section, frozen=True):
     global_: Global = field(default=Global(), name="global")
     control_plane: ControlPlane = field(default_factory=ControlPlane)
     data_plane: DataPlane = field(default_factory=DataPlane)
+    node_agent: NodeAgent = field(default_factory=NodeAgent)
     ingress: Ingress = field(default_factory=Ingress)
     egress: Egress = field(default_factory=Egress)
 

@@ -18,7 +18,7 @@ def of_pod(client: Client, text: str) -> list[CheckResult]:
         raise CommandError("NAME: must be POD.NAMESPACE, as in `raftmesh doctor pod web-0.shop`")
     pod = client.request(GET_POD_SIDECAR, namespace=namespace, name=name)
     if pod.state != "injected":
-        return [CheckResult(text, "sidecar", "error" if pod.state == "missing" else "warning", pod.message)]
+        return [CheckResult(text, "sidecar", "warning" if pod.state == "excluded" else "error", pod.message)]
     has_one = CheckResult(text, "sidecar", "ok", "the pod has a sidecar")
     return [has_one, *proxies.of_proxy(client, "Dataplane", pod.mesh, text)]
 
@@ -34,9 +34,19 @@ def of_cluster(client: Client, mesh: str) -> list[CheckResult]:
         if mesh in ("", pod.mesh):
             groups.setdefault((pod.namespace, pod.message), []).append(pod)
     rows = [
-        CheckResult(f"namespace {namespace}", "sidecars", "warning", f"{_names(pods)}: {message}")
+        CheckResult(
+            f"namespace {namespace}",
+            "sidecars",
+            "error" if pods[0].state == "blocked" else "warning",
+            f"{_names(pods)}: {message}",
+        )
         for (namespace, message), pods in groups.items()
     ]
+    rows += (
+        CheckResult(f"namespace {each.name}", "sidecars", "warning", each.message)
+        for each in response.refusing
+        if mesh in ("", each.mesh)
+    )
     if more := response.total - len(response.items):
         rows.append(
             CheckResult("pods", "sidecars", "warning", f"{more} more are not shown; fix the others first")

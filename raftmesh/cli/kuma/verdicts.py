@@ -29,7 +29,7 @@ def _refused(reason: str, *names: str) -> dict[str, Verdict]:
     return dict.fromkeys(names, Verdict("refused", reason))
 
 
-_NO_CNI = "raftmesh has no CNI plugin; an init container redirects the traffic of a pod"
+_NO_CNI = "raftmesh has no CNI plugin; for pods without privileges, set the chart's value nodeAgent.enabled"
 COMMANDS: Mapping[str, Verdict] = {
     **_refused(
         "the CRDs are among the manifests of `raftmesh install control-plane`", "kumactl install crds"

@@ -70,6 +70,8 @@ dp install web --port 8080 --join-token-file web.join  # under systemd
 dp wait --timeout 1m  # before an application that needs its proxy
 dp drain --work-dir /run/web-proxy  # before the application stops
 dp version  # of the runner, without a control plane
+node-agent run --node worker-1  # in the chart's DaemonSet
+node-agent wait --pod-uid 6f1c7a52-3b0e-4d19-9c44-0a8e5d2b7f31  # in an injected init container
 install control-plane --registry registry.example.com --set controlPlane.replicas=1  # for kubectl apply
 install systemd  # units for a replica, for proxies, and for daily backups
 install man  # then: man raftmesh-doctor

@@ -116,6 +116,11 @@ def _with_redirection(options: Options, flags: RunFlags) -> Options:
         given_dns_port=flags.dns_port,
         redirection_variables=variables,
     )
+    if flags.require_redirection and record.read() is None:
+        raise BadInput(
+            "--require-redirection: the traffic is not redirected, so it would bypass the proxy and mTLS; recreate "
+            "the pod, or on a machine run `raftmesh install transparent-proxy`"
+        )
     if not (flags.transparent_proxy or paths or (flags.pod and record.read())):
         return options
     from dp.transparent_proxy.settings import merge_settings, read_file

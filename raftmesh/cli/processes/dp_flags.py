@@ -137,6 +137,13 @@ class RunFlags:
         help="run in a Kubernetes pod, with the name $POD_NAME.$POD_NAMESPACE; the injector sets this",
         **_BOOLEAN,
     )
+    require_redirection: bool = _flag(
+        "--require-redirection",
+        variables="DATAPLANE_RUNTIME_REQUIRE_REDIRECTION",
+        default="false",
+        help="refuse to start unless the traffic is already redirected; the injector sets this",
+        **_BOOLEAN,
+    )
     proxyless: bool = _flag(
         "--proxyless",
         variables="DATAPLANE_RUNTIME_PROXYLESS",

@@ -67,3 +67,17 @@ def injected(
     has_mesh = mesh_name(given, metadata) in meshes
     result = inject(given, Surroundings(loader.build(), metadata, has_mesh, objects, "PEM"))
     return Injected(jsonpatch.apply_patch(given, list(result.patch)), result.warnings)
+
+
+WITH_AGENT = {"injector": {"redirection": "NodeAgent"}}
+"""Settings for `injected`."""
+
+
+def starting(init_status: Json, given: Json | None = None, **status: Any) -> Json:
+    """A pod of the node `worker`, injected for the node agent. init_status: that of its init container."""
+    document = injected(given or pod(), settings=WITH_AGENT).pod
+    document["metadata"] |= {"namespace": "shop", "name": "web", "uid": "uid-1"}
+    document["spec"]["nodeName"] = "worker"
+    init = {"name": "kuma-init", "containerID": "test://1", **init_status}
+    addresses = {"podIP": "10.0.0.1", "hostIP": "198.51.100.1"}
+    return document | {"status": addresses | {"initContainerStatuses": [init]} | status}

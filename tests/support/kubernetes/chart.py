@@ -34,6 +34,7 @@ async def install(cluster: Kubernetes, values: Mapping[str, Any], namespace: str
 async def remove(cluster: Kubernetes) -> None:
     """Remove all that raftmesh or Kuma have in the cluster, also volumes, keys, and the namespaces with sidecars."""
     await cluster.kubectl("delete", "mutatingwebhookconfigurations,validatingwebhookconfigurations", "--all")
+    await cluster.kubectl("delete", "daemonsets", "-A", f"--selector=app.kubernetes.io/instance={RELEASE}")
     meshed = await cluster.kubectl("get", "namespaces", "--selector=kuma.io/sidecar-injection", "-oname")
     for namespace in {SYSTEM_NAMESPACE, *(each.removeprefix("namespace/") for each in meshed.split())}:
         # Their sidecars would drain for half a minute.

@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from dp.errors import BadInput
+from dp.transparent_proxy import record
 from dp.transparent_proxy.settings import Settings
 from kube.injection.keys import Refused
 from raftmesh.cli.processes import dp, transparent_proxy
@@ -57,6 +59,10 @@ def test_the_runner_understands_its_variables(monkeypatch: pytest.MonkeyPatch, t
 
     monkeypatch.setattr(dp, "run", run)
     monkeypatch.setattr(dp, "start_logging", lambda flags: None)
+    monkeypatch.setattr(record, "DIRECTORY", tmp_path / "run")
+    with pytest.raises(BadInput, match="the traffic is not redirected"):
+        dp.dp.main(result.container("kuma-sidecar")["args"], standalone_mode=False)
+    record.write(record.Installed({"ipFamilyMode": "dualstack"}))
     dp.dp.main(result.container("kuma-sidecar")["args"], standalone_mode=False)
     (options,) = found
     assert dp.variables_without_effect(result.variables | downward) == []

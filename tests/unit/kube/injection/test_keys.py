@@ -9,7 +9,19 @@ from kube.pods.annotations import Annotations, role_of
 from tests.support.kube.injection import Json, injected, pod
 
 ANNOTATIONS = [key for key in KEYS if key.place == "Pod annotation"]
-SAMPLES = ("enabled", "disabled", "7", "7s", "ipv4", "10.0.0.0/8", "debug", "rbac:debug", "A=1", "other")
+SAMPLES = (
+    "enabled",
+    "disabled",
+    "7",
+    "7s",
+    "ipv4",
+    "10.0.0.0/8",
+    "debug",
+    "rbac:debug",
+    "A=1",
+    "other",
+    "NodeAgent",
+)
 # The annotations that the Dataplane is made from (kube/pods), with a value that the injector admits.
 OF_DATAPLANE = {
     "kuma.io/direct-access-services": "web",

@@ -1,0 +1,60 @@
+"""Installs the rules of one pod, in a child process that has entered the pod's network namespace.
+
+A process, unlike a thread, sees that namespace in /proc/net, and can be killed together with its iptables.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import sys
+from typing import Final
+
+import msgspec
+
+from dp.errors import RunnerError
+from dp.transparent_proxy.agent_socket import Outcome
+from dp.transparent_proxy.installation import install_for_pod
+from dp.transparent_proxy.pod_settings import read_pod_settings
+from kube.node_agent.namespaces import enter
+
+TIMEOUT_S: Final = 60.0
+ERROR_CHARS_MAX: Final = 1_000
+
+
+async def install_in(namespace: int, settings: str) -> Outcome:
+    """Validate a pod's settings, and install them in the namespace of that file descriptor."""
+    child = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "kube.node_agent.installer", str(namespace)),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        pass_fds=(namespace,),
+        process_group=0,
+    )
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            output, _ = await child.communicate(settings.encode())
+    except TimeoutError:
+        return Outcome(error=f"iptables did not finish within {TIMEOUT_S:g} s; check the load of the node")
+    finally:
+        if child.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(child.pid, signal.SIGKILL)
+            await child.wait()
+    if child.returncode:
+        return Outcome(error=f"its installer exited with status {child.returncode}; read the agent's log")
+    return msgspec.json.decode(output, type=Outcome)
+
+
+def _install(namespace: int, text: str) -> Outcome:
+    enter(namespace)
+    try:
+        return Outcome(install_for_pod(read_pod_settings(text)))
+    except RunnerError as error:
+        return Outcome(error=str(error)[:ERROR_CHARS_MAX])
+
+
+if __name__ == "__main__":
+    sys.stdout.buffer.write(msgspec.json.encode(_install(int(sys.argv[1]), sys.stdin.buffer.read().decode())))

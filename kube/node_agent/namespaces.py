@@ -1,0 +1,104 @@
+"""Finds the network namespace of a waiting pod, among those that the container runtime has mounted."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from dp.errors import RunnerError
+from dp.transparent_proxy.agent_socket import socket_address
+
+_CLONE_NEWNET: Final = 0x40000000
+_OWN: Final = "/proc/thread-self/ns/net"
+_libc: Final = ctypes.CDLL(None, use_errno=True)
+
+
+class Sandbox(NamedTuple):
+    """A pod's network namespace, and a non-blocking connection to its init container.
+
+    Attributes:
+        namespace: A file descriptor. Unlike a path, it cannot come to mean another namespace.
+    """
+
+    namespace: int
+    connection: socket.socket
+
+    def close(self) -> None:
+        os.close(self.namespace)
+        self.connection.close()
+
+
+def enter(namespace: int) -> None:
+    """Move this thread into the network namespace of a file descriptor. Raises OSError."""
+    if _libc.setns(namespace, _CLONE_NEWNET):
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+
+
+def check_access(directory: Path) -> None:
+    """Raises RunnerError unless this process can list the directory, and may enter network namespaces."""
+    if not directory.is_dir():
+        raise RunnerError(f"--netns-dir: {directory} is not a directory; mount the node's /var/run/netns")
+    try:
+        with _opened(_OWN) as own:
+            enter(own)
+    except OSError as error:
+        raise RunnerError(
+            f"cannot enter network namespaces: {error.strerror}; run as root, with the capability SYS_ADMIN"
+        ) from None
+
+
+def find_sandbox(directory: Path, pod_uid: str, pod_address: str, node_address: str) -> Sandbox | None:
+    """Return the namespace that has the pod's address, and in which that pod waits; None if there is none yet.
+
+    Neither suffices alone. After a reboot, the API server has an address that another pod may have got since. And
+    any pod can listen under the UID of another. It does not block. The caller closes the result.
+    """
+    with _opened(_OWN) as own:
+        try:
+            for path in directory.iterdir():
+                # The namespace may be gone, or not be mounted yet; or its pod does not wait.
+                with contextlib.suppress(OSError), _opened(path) as namespace:
+                    enter(namespace)
+                    # An administrator may have mounted the node's own namespace here.
+                    if _is_local(pod_address) and not _is_local(node_address):
+                        connection = _connect(pod_uid)
+                        return Sandbox(os.dup(namespace), connection)
+        finally:
+            enter(own)
+    return None
+
+
+@contextlib.contextmanager
+def _opened(path: Path | str) -> Iterator[int]:
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _is_local(address: str) -> bool:
+    """Whether this thread's namespace has the address."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            probe.bind((address, 0))
+    except OSError:
+        return False
+    return True
+
+
+def _connect(pod_uid: str) -> socket.socket:
+    """Raises OSError unless the pod listens. It never blocks, so a pod that does not accept delays no other."""
+    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    try:
+        connection.connect(socket_address(pod_uid))
+    except OSError:
+        connection.close()
+        raise
+    return connection

@@ -1,0 +1,52 @@
+"""Which pods the agent of a node serves."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from kube.injection.redirection import StartingPod
+from kube.node_agent.agent import Waiting, waiting_on
+from tests.support.kube.injection import Json, pod, starting
+
+RUNNING: Json = {"state": {"running": {}}}
+
+
+def served(document: Json, node: str = "worker") -> Waiting | None:
+    return waiting_on(node, msgspec.convert(document, StartingPod))
+
+
+def test_each_run_of_the_init_container_is_served() -> None:
+    first, second = served(starting(RUNNING)), served(starting(RUNNING | {"containerID": "test://2"}))
+    assert first and (first.pod_uid, first.pod_address) == ("uid-1", "10.0.0.1")
+    assert second and second != first
+
+
+def test_a_pod_of_another_node_is_not_served() -> None:
+    assert served(starting(RUNNING), "other") is None
+
+
+@pytest.mark.parametrize(
+    "document",
+    [
+        starting({"state": {"terminated": {"exitCode": 0}}}),
+        starting(RUNNING, podIP=""),
+        starting(RUNNING, hostIP=""),
+        starting(RUNNING, podIP="198.51.100.1"),
+        starting(RUNNING, pod(annotations={"raftmesh.io/redirection": "InitContainer"})),
+    ],
+)
+def test_only_a_pod_that_waits_at_an_address_of_its_own_is_served(document: Json) -> None:
+    assert served(document) is None
+
+
+def test_a_pod_in_the_network_of_the_node_is_not_served() -> None:
+    document = starting(RUNNING)
+    document["spec"]["hostNetwork"] = True
+    assert served(document) is None
+
+
+def test_a_pod_without_a_sidecar_is_not_served() -> None:
+    document = starting(RUNNING)
+    del document["spec"]["initContainers"][1]
+    assert served(document) is None
