@@ -18,7 +18,7 @@ from chaos.trials import merged, until
 from dp.transparent_proxy.pod_settings import VARIABLE
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import REPLICAS, SYSTEM_NAMESPACE
-from tests.support.kubernetes.cluster import BUSYBOX, POLL_S, START_S, Kubernetes
+from tests.support.kubernetes.cluster import BUSYBOX, POLL_S, SECOND_NODE, START_S, Kubernetes
 from tests.support.kubernetes.guides import Machines
 from tests.support.kubernetes.images import APP, APP_PORT
 from tests.support.kubernetes.load import until_reached, without_failures
@@ -219,6 +219,49 @@ async def test_after_a_reboot_pods_are_redirected_again_or_are_not_ready(cluster
         assert not is_ready(waiting) and "running" not in waiting["status"]["containerStatuses"][0]["state"]
     await install(cluster)
     await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
+
+
+async def test_a_new_sandbox_needs_the_agent_but_a_new_container_does_not(cluster: Kubernetes) -> None:
+    await install(cluster)
+    namespace = await cluster.namespace("shop", IN_MESH)
+    await cluster.apply_when_ready(*restricted("web", namespace), *restricted("backend", namespace))
+    pods = await web_and_backend(cluster, namespace)
+    await remove_agents(cluster)
+    for pod in pods.values():
+        pod.kill()
+    await until_restarted(cluster, namespace, 1)
+    await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
+
+    of_backend = f'labels."io.kubernetes.pod.name"=={pods["backend"].name}'
+    sandboxes = f'labels."io.cri-containerd.kind"==sandbox,{of_backend}'
+    sandbox = await cluster.run("ctr", "-n", "k8s.io", "containers", "list", "-q", sandboxes)
+    await cluster.run("ctr", "-n", "k8s.io", "tasks", "kill", "--signal=KILL", sandbox.strip())
+    await until_event(cluster, namespace, "NodeAgentAbsent", "backend")
+    assert not is_ready(await cluster.get("pod", pods["backend"].name, namespace))
+    await install(cluster)
+    await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
+
+
+async def test_an_agent_serves_only_its_own_node(cluster: Kubernetes) -> None:
+    await install(cluster, nodeSelector={"kubernetes.io/hostname": "node"})
+    namespace = await cluster.namespace("shop", IN_MESH)
+    async with cluster.second_node():
+        far = restricted("backend", namespace, node=SECOND_NODE)
+        await cluster.apply_when_ready(*restricted("web", namespace), *far)
+        web = await cluster.pod(namespace, "app=web")
+        event = await until_event(cluster, namespace, "NodeAgentAbsent", "backend")
+        assert f"on node {SECOND_NODE}" in event["message"]
+
+        await install(cluster)
+        await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
+        served = {
+            agent["spec"]["nodeName"]: await cluster.kubectl(
+                "logs", "-n", "kube-system", agent["metadata"]["name"]
+            )
+            for agent in (await cluster.get("pods", namespace="kube-system"))["items"]
+        }
+        assert "backend" in served[SECOND_NODE] and web.name not in served[SECOND_NODE]
+        assert "backend" not in served["node"]
 
 
 def forged(
