@@ -15,6 +15,7 @@ from cp.runtime.settings.schema import Config
 from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
 from kube.api.objects import NAMESPACE, POD, SERVICE, Meta
+from kube.injection.redirection import pod_security_conflict
 from kube.injection.selection import Candidate, why_skipped
 from kube.pods.annotations import INJECTION, mesh_of
 from kube.pods.context import Context
@@ -56,6 +57,10 @@ def _of_namespace(context: Context, name: str) -> Iterator[NamespaceFinding]:
     finding = partial(NamespaceFinding, f"namespace {context.namespace.name}")
     if skipped := why_skipped(Candidate(context.namespace.name, {}, {}), _JOINED, context.config):
         yield finding("injection", "error", f"its pods would get no sidecar: {skipped.message}")
+    if context.config.runtime.kubernetes.injector.redirection == "InitContainer" and (
+        conflict := pod_security_conflict(context.namespace.labels)
+    ):
+        yield finding("pod security", "error", conflict)
     resource = MESH.get(context.meshes, "", name)
     if resource is None:
         message = f"new pods would be refused, because the mesh {name!r} does not exist; create it first"

@@ -115,11 +115,13 @@ async def test_pod_security_refuses_injected_pods_until_the_agent_is_installed(c
     status, _, warnings = await dry_run(cluster, namespace, plain_pod("web"))
     assert status == 403 and "nodeAgent.enabled" in warnings
     assert "the Pod Security level restricted refuses pods with a sidecar" in await doctor(cluster)
+    unlabelled = await cluster.namespace("old", RESTRICTED)
+    assert "nodeAgent.enabled" in await doctor(cluster, "namespace", unlabelled)
 
     await install(cluster)
     await cluster.apply(*restricted("web", namespace), *restricted("backend", namespace))
     await assert_only_mtls(cluster, await web_and_backend(cluster, namespace))
-    assert "Pod Security" not in await doctor(cluster)
+    assert "Pod Security" not in await doctor(cluster) + await doctor(cluster, "namespace", unlabelled)
 
     account = "--as=system:serviceaccount:kube-system:raftmesh-node-agent"
     for verb, resource in (("get", "secrets"), ("patch", "pods"), ("create", "events"), ("list", "nodes")):
