@@ -47,15 +47,23 @@ def make_app(name: str, version: str, upstream: str | None) -> web.Application:
     return app
 
 
-async def serve(app: web.Application, host: str, port: int) -> None:
-    """Serve until SIGTERM or SIGINT."""
+async def serve(app: web.Application, host: str, port: int, stop_delay_s: float = 0.0) -> None:
+    """Serve until SIGTERM or SIGINT, and for `stop_delay_s` longer, in which each response ends its connection."""
+    stop = asyncio.Event()
+
+    async def close_if_stopping(request: web.Request, response: web.StreamResponse) -> None:
+        if stop.is_set():
+            response.headers["Connection"] = "close"
+            response.force_close()
+
+    app.on_response_prepare.append(close_if_stopping)
     runner = web.AppRunner(app, access_log=None)
     await runner.setup()
     await web.TCPSite(runner, host, port).start()
-    stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
     await stop.wait()
+    await asyncio.sleep(stop_delay_s)
     await runner.cleanup()
 
 
@@ -65,10 +73,11 @@ async def serve(app: web.Application, host: str, port: int) -> None:
 @click.option("--host", default="127.0.0.1")
 @click.option("--port", type=int, required=True)
 @click.option("--upstream", help="URL that is called for each request")
-def main(name: str, version: str, host: str, port: int, upstream: str | None) -> None:
+@click.option("--stop-delay", "stop_delay_s", default=0.0, help="seconds for which it serves after SIGTERM")
+def main(name: str, version: str, host: str, port: int, upstream: str | None, stop_delay_s: float) -> None:
     """Run a demo service."""
     with contextlib.suppress(KeyboardInterrupt):
-        asyncio.run(serve(make_app(name, version, upstream), host, port))
+        asyncio.run(serve(make_app(name, version, upstream), host, port, stop_delay_s))
 
 
 if __name__ == "__main__":

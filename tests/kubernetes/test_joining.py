@@ -7,7 +7,7 @@ import json
 import pytest
 
 from tests.support.kubernetes import chart
-from tests.support.kubernetes.cluster import Kubernetes
+from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes
 from tests.support.kubernetes.images import APP_PORT
 from tests.support.kubernetes.load import until_reached, without_failures
 from tests.support.kubernetes.pods import Json
@@ -123,3 +123,13 @@ async def test_strict_mtls_never_falls_back_and_doctor_says_so_beforehand(zone: 
         return await versions() == {json.dumps({"service": "backend", "version": "v2"})}
 
     await eventually(is_strict, "only the pod with a sidecar responds", 60)
+
+
+async def test_a_copy_for_debugging_joins_the_mesh(zone: Kubernetes) -> None:
+    await zone.apply_when_ready(*mesh_with_defaults("strict", mtls=True))
+    namespace = await zone.namespace("shop", INJECTED | {"kuma.io/mesh": "strict"})
+    await zone.apply(*application("backend", namespace))
+    original = await zone.pod(namespace, "app=backend")
+    options = ("--copy-to=copy", f"--image={BUSYBOX}", "--share-processes=false")
+    await zone.kubectl("debug", original.name, "-n", namespace, *options, "--", "sleep", "600")
+    await until_reached(await zone.pod(namespace, "!app"), f"http://backend:{APP_PORT}/")

@@ -40,7 +40,7 @@ def application(
         "readinessProbe": {"tcpSocket": {"port": "http"}, "periodSeconds": 1},
     }
     if stop_delay_s:
-        container["lifecycle"] = {"preStop": {"sleep": {"seconds": stop_delay_s}}}
+        container["args"].append(f"--stop-delay={stop_delay_s}")
     template = {
         "metadata": {"labels": {"app": name, "version": version}},
         "spec": {"serviceAccountName": name, "containers": [container]}
