@@ -55,7 +55,7 @@ WHEEL=$(realpath dist/*.whl) "$venv/bin/python" -m pytest tests/e2e/howto/test_j
 git commit --quiet --all --message "Release $version"
 git tag --annotate "v$version" --message "raftmesh $version"
 # A clone may lack the tags, and tests must find the release in it.
-echo "$version $(git rev-parse HEAD)" >>releases.txt
+echo "$version $(git rev-parse HEAD)" >>scripts/releases.txt
 git commit --quiet --all --message "Record the commit of $version"
 echo "raftmesh $version is committed and tagged; publish the files in dist/:"
 ls dist

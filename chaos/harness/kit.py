@@ -69,7 +69,7 @@ async def former_envoy() -> Path:
 
 def releases() -> dict[str, str]:
     """Return the commit of each release, by its version, oldest first."""
-    lines = (ROOT / "releases.txt").read_text().splitlines()
+    lines = (ROOT / "scripts/releases.txt").read_text().splitlines()
     return dict(line.split() for line in lines if not line.startswith("#"))
 
 

@@ -26,7 +26,7 @@ from kube.pods.unmeshed import RUNNING, UnmeshedPod, grouped, strict_ports
 from mesh.kinds.mesh import MESH, Mesh
 from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.targetref import match_proxy
-from mesh.proxies.unmeshed import has_mtls, proxy_for
+from mesh.proxies.coverage import has_mtls, proxy_for
 from mesh.reader import Reader
 from raftmesh.api.inspection import NamespaceFinding, NamespaceReview
 

@@ -10,7 +10,7 @@ from kube.pods.annotations import role_of
 from kube.pods.context import Context, as_tags, chosen
 from kube.pods.objects import SIDECAR, Service
 from mesh.kinds.proxies.pods import SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT, service_tag
-from mesh.proxies.unmeshed import accepts_plain_text
+from mesh.proxies.coverage import accepts_plain_text
 from mesh.records.kubernetes import UnmeshedGroup, UnmeshedPort
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, SERVICE_TAG, ZONE_TAG
 

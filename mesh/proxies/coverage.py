@@ -5,6 +5,7 @@ Judged by the specs alone, without statuses, so that Global and a plan come to t
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from mesh.formats.go_templates import TemplateError
@@ -12,12 +13,16 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
-from mesh.policy.binding import in_force
-from mesh.policy.matching.proxy import item_of
+from mesh.policy.binding import TLS, binding_policies, in_force, requiring_mtls
+from mesh.policy.matching.proxy import Endpoint, Proxy, item_of
+from mesh.policy.matching.targetref import Bindings, match_proxy
 from mesh.policy.merging.inbound import inbound_rules
+from mesh.policy.metadata import Meta
 from mesh.policy.precedence import sort_policies
 from mesh.proxies.identity import identities_selecting, spiffe_id
 from mesh.reader import Reader
+from mesh.records import MTLS_STEP
+from mesh.records.kubernetes import UnmeshedPort
 from mesh.resource import Resource
 
 
@@ -85,3 +90,44 @@ def allows_plain_text(reader: Reader, mesh: str, zone: str = "") -> bool:
     ]
     rule = inbound_rules("MeshTLS", in_force(sort_policies(policies))).catch_all()
     return rule is not None and rule.config.get("mode") == "Permissive"
+
+
+# --- pods without a sidecar --------------------------------------------------------------------------
+
+
+def proxy_for(mesh: str, labels: Iterable[tuple[str, str]], port: UnmeshedPort) -> Proxy:
+    """Return the proxy that a pod would be with a sidecar, with only the inbound of one port."""
+    inbound = Endpoint("", port.target, port.name, dict(port.tags))
+    return Proxy(Meta("Dataplane", mesh, "", dict(labels)), (inbound,))
+
+
+def has_mtls(reader: Reader, mesh: str) -> bool:
+    """Return whether proxies of a mesh get certificates."""
+    return has_mesh_ca(reader, mesh) or has_issuing_identity(reader, mesh)
+
+
+def accepts_plain_text(
+    reader: Reader, mesh: str, labels: Iterable[tuple[str, str]], port: UnmeshedPort
+) -> bool:
+    """Return whether a Dataplane with these labels would accept plain text at a port; false without its Mesh.
+
+    Callers may reach a pod without a sidecar exactly then (ADR 218). So one MeshTLS opens both directions while a
+    namespace joins or leaves the mesh, and strict mTLS never falls back to plain text.
+    """
+    resource = MESH.get(reader, "", mesh)
+    if resource is None:
+        return False
+    if not has_mtls(reader, mesh):
+        return True
+    if MTLS_STEP.get(reader, mesh) is not None:
+        return True  # while mTLS is switched on or off, all inbounds accept both
+
+    proxy = proxy_for(mesh, labels, port)
+    (inbound,) = proxy.endpoints
+    if requiring_mtls(Bindings(reader, proxy, binding_policies(reader, mesh)).at(inbound)):
+        return False
+    rule = inbound_rules(TLS, match_proxy(reader, proxy, TLS).by_endpoint.get(inbound, ())).catch_all()
+    if rule is not None and rule.config.get("mode"):
+        return bool(rule.config["mode"] == "Permissive")
+    backend = resource.spec.enabled_ca
+    return allows_plain_text(reader, mesh) if backend is None else backend.mode == "PERMISSIVE"

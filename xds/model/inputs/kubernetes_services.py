@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from mesh.kinds.proxies.pods import is_of_service, parse_service_tag
 from mesh.policy.fallbacks import INACTIVE, LOAD_BALANCING
-from mesh.proxies.unmeshed import accepts_plain_text
+from mesh.proxies.coverage import accepts_plain_text
 from mesh.records import SERVICE_DETAILS
 from mesh.records.kubernetes import ServiceDetails, UnmeshedGroup, UnmeshedPort
 from mesh.resource import SERVICE_TAG, ZONE_TAG
