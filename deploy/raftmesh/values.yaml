@@ -1,6 +1,10 @@
 # Made from the declarations by `python -m scripts.reference`. Do not edit.
 # Their meanings: docs/reference/chart-values.md
+enabled: true
 nameOverride: ''
+fullnameOverride: ''
+namespaceOverride: ''
+commonLabels: {}
 namespaceAllowList: []
 skipRBAC: false
 installCrds: true
@@ -10,9 +14,27 @@ global:
     registry: ''
     repository: raftmesh
     tag: ''
+    digest: ''
     pullPolicy: IfNotPresent
   imagePullSecrets: []
+image:
+  registry: ''
+  repository: ''
+  tag: ''
+  digest: ''
+  pullPolicy: ''
 controlPlane:
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
+  priorityClassName: ''
+  podAnnotations: {}
+  podLabels: {}
+  containerSecurityContext: {}
+  serviceAccountAnnotations: {}
+  podDisruptionBudget:
+    enabled: true
   mode: zone
   environment: kubernetes
   zone: ''
@@ -21,6 +43,8 @@ controlPlane:
   logLevel: info
   config: null
   envVars: {}
+  envVarEntries: []
+  envFrom: []
   injectorFailurePolicy: Fail
   resources:
     requests:
@@ -28,26 +52,34 @@ controlPlane:
       memory: 256Mi
   podAntiAffinity: preferred
   terminationGracePeriodSeconds: 120
-  nodeSelector: {}
-  tolerations: []
-  priorityClassName: ''
-  podAnnotations: {}
-  podLabels: {}
+  hostNetwork: false
+  dnsConfig: {}
   podSecurityContext:
     runAsUser: 5678
     runAsGroup: 5678
     fsGroup: 5678
   extraSecrets: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  extraContainers: []
   exemptServiceAccounts: []
   service:
+    annotations: {}
+    loadBalancerSourceRanges: []
+    loadBalancerClass: ''
+    loadBalancerIP: ''
+    externalTrafficPolicy: ''
     name: ''
     type: ClusterIP
-    annotations: {}
   globalZoneSyncService:
+    annotations: {}
+    loadBalancerSourceRanges: []
+    loadBalancerClass: ''
+    loadBalancerIP: ''
+    externalTrafficPolicy: ''
     type: LoadBalancer
     port: 5685
     nodePort: 0
-    annotations: {}
   persistence:
     size: 2Gi
     storageClass: ''
@@ -60,6 +92,14 @@ controlPlane:
     clusterDomain: cluster.local
     general:
       secretName: ''
+      certManager:
+        enabled: false
+        duration: 2160h
+        renewBefore: ''
+        issuerRef:
+          name: ''
+          kind: Issuer
+          group: cert-manager.io
     kdsZoneClient:
       secretName: ''
       cert: ''
@@ -67,6 +107,8 @@ controlPlane:
       skipVerify: false
 dataPlane:
   sidecarContainer:
+    resources: {}
+  initContainer:
     resources: {}
 nodeAgent:
   enabled: false
@@ -80,8 +122,21 @@ nodeAgent:
   tolerations:
   - operator: Exists
   priorityClassName: system-node-critical
+  affinity: {}
+  podLabels: {}
   podAnnotations: {}
 ingress:
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
+  priorityClassName: ''
+  podAnnotations: {}
+  podLabels: {}
+  containerSecurityContext: {}
+  serviceAccountAnnotations: {}
+  podDisruptionBudget:
+    enabled: true
   enabled: false
   replicas: 2
   logLevel: info
@@ -89,15 +144,27 @@ ingress:
     requests:
       cpu: 50m
       memory: 64Mi
-  nodeSelector: {}
-  tolerations: []
-  podAnnotations: {}
   service:
+    annotations: {}
+    loadBalancerSourceRanges: []
+    loadBalancerClass: ''
+    loadBalancerIP: ''
+    externalTrafficPolicy: ''
     type: LoadBalancer
     port: 10001
     nodePort: 0
-    annotations: {}
 egress:
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
+  priorityClassName: ''
+  podAnnotations: {}
+  podLabels: {}
+  containerSecurityContext: {}
+  serviceAccountAnnotations: {}
+  podDisruptionBudget:
+    enabled: true
   enabled: false
   replicas: 2
   logLevel: info
@@ -105,11 +172,33 @@ egress:
     requests:
       cpu: 50m
       memory: 64Mi
-  nodeSelector: {}
-  tolerations: []
-  podAnnotations: {}
   service:
+    annotations: {}
+    loadBalancerSourceRanges: []
+    loadBalancerClass: ''
+    loadBalancerIP: ''
+    externalTrafficPolicy: ''
     type: ClusterIP
     port: 10002
     nodePort: 0
-    annotations: {}
+monitoring:
+  scrapeAnnotations: true
+  labels: {}
+  interval: 15s
+  podMonitor:
+    enabled: false
+  serviceMonitor:
+    enabled: false
+  scrapeConfig:
+    enabled: false
+  prometheusRule:
+    enabled: false
+networkPolicy:
+  enabled: false
+  webhooksFrom: []
+  metricsFrom: []
+  apiFrom: []
+  clientsFrom: []
+teamRoles:
+  aggregateToView: true
+  aggregateToEdit: false

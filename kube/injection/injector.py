@@ -20,6 +20,7 @@ from kube.injection import containers, keys, probes
 from kube.injection.containers import Plan, Ports, control_plane_url
 from kube.injection.keys import Refused
 from kube.injection.patches import mistakes_of, patched
+from kube.injection.quotas import qos_warnings
 from kube.injection.redirection import pod_security_conflict
 from kube.injection.selection import INIT, Candidate, why_skipped
 from kube.pods.annotations import annotation_errors, mesh_of
@@ -153,13 +154,14 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     volumes = containers.volumes(plan)
     _check_names("container", _all_containers(spec), init)
     _check_names("volume", spec.get("volumes") or [], volumes)
+    of_qos = qos_warnings(spec, [*init, sidecar])
     spec["initContainers"] = [*init, sidecar, *(spec.get("initContainers") or ())]
     spec["volumes"] = [*(spec.get("volumes") or ()), *volumes]
     metadata["labels"] = {**candidate.labels, keys.MESH: plan.mesh}
     own = spec.get("containers") or []
     default = {_DEFAULT_CONTAINER: own[0].get("name", "")} if len(own) == 1 else {}
     metadata["annotations"] = {**default, **candidate.annotations, **_recorded(plan, uid)}
-    warnings = [*keys.without_effect(candidate.labels, candidate.annotations, values)]
+    warnings = [*keys.without_effect(candidate.labels, candidate.annotations, values), *of_qos]
     for patch in patches:  # Kuma's webhook, or none, may have admitted it
         warnings += (f"ContainerPatch {patch['metadata']['name']}: {each}" for each in mistakes_of(patch))
     if init and not plan.uses_node_agent:

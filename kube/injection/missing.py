@@ -10,7 +10,7 @@ import math
 import time
 from collections.abc import Iterable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -19,10 +19,11 @@ from cp.http_errors import Problem
 from cp.process.worker import Worker
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.settings.schema import Config
+from kube.api.cache import Objects
 from kube.api.client import ApiFailure
 from kube.api.cluster import Cluster
 from kube.api.objects import NAMESPACE, NAMESPACES, POD, Event, Fields, Meta, Ref, Watch
-from kube.injection import redirection
+from kube.injection import quotas, redirection
 from kube.injection.selection import Candidate, Skipped, why_skipped
 from kube.pods.annotations import mesh_of
 from kube.pods.objects import SIDECAR
@@ -30,6 +31,7 @@ from mesh.view import View
 from raftmesh.api.inspection import PodSidecar, PodSidecars, RefusingNamespace
 
 LIST_TIMEOUT_S: Final = 8.0
+QUOTAS_TIMEOUT_S: Final = 4.0
 # How long a worker goes on watching after `doctor` has asked, which it may do repeatedly.
 LINGER_S: Final = 60.0
 _NOT_INJECTED: Final = Skipped(
@@ -90,10 +92,13 @@ def explain(pod: Pod, namespace: Meta, config: Config, now: float) -> PodSidecar
     return known("missing" if skipped.is_surprising else "excluded", skipped.reason, message)
 
 
+def _is_injected(namespace: Meta, config: Config) -> bool:
+    return why_skipped(Candidate(namespace.name, {}, {}), namespace.labels, config) is None
+
+
 def explain_namespace(namespace: Meta, config: Config) -> RefusingNamespace | None:
     """Return why Pod Security refuses the injected pods of a namespace, if it does. Pure."""
-    is_injected = why_skipped(Candidate(namespace.name, {}, {}), namespace.labels, config) is None
-    if not is_injected or config.runtime.kubernetes.injector.redirection == "NodeAgent":
+    if not _is_injected(namespace, config) or config.runtime.kubernetes.injector.redirection == "NodeAgent":
         return None
     message = redirection.pod_security_conflict(namespace.labels)
     mesh = mesh_of(namespace.labels, namespace.annotations)
@@ -151,7 +156,32 @@ class ClusterPods(Pods):
             asyncio.get_running_loop().call_later(LINGER_S, bare.close)
         pods = list(filter(None, map(bare.missing, sorted(bare.pods.refs()))))
         refusing = (explain_namespace(each.metadata, self._config) for each in bare.namespaces.values())
-        return PodSidecars(len(pods), pods, list(filter(None, refusing)))
+        by_quotas = await self._refusing_by_quotas(bare.namespaces)
+        return PodSidecars(len(pods), pods, [*filter(None, refusing), *by_quotas])
+
+    async def _refusing_by_quotas(self, namespaces: Objects[Any]) -> list[RefusingNamespace]:
+        of_namespaces, release_quotas = self._cluster.watch(quotas.QUOTAS)
+        ranges, release_ranges = self._cluster.watch(quotas.LIMIT_RANGES)
+        try:
+            async with asyncio.timeout(QUOTAS_TIMEOUT_S):
+                await of_namespaces.listed()
+                await ranges.listed()
+        except TimeoutError:
+            # The other findings are still worth showing. A watch that is forbidden is reported by itself.
+            return []
+        finally:
+            for release in (release_quotas, release_ranges):
+                asyncio.get_running_loop().call_later(LINGER_S, release)
+        settings = self._config.runtime.kubernetes.injector
+        refusing = []
+        for name in sorted({ref.namespace for ref in of_namespaces.refs()}):
+            namespace = namespaces.get("", name)
+            if namespace is None or not _is_injected(namespace.metadata, self._config):
+                continue
+            if message := quotas.quota_conflict(of_namespaces.values(name), ranges.values(name), settings):
+                mesh = mesh_of(namespace.metadata.labels, namespace.metadata.annotations)
+                refusing.append(RefusingNamespace(name, mesh, message))
+        return refusing
 
 
 def offer_pods(worker: Worker) -> None:

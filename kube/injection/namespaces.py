@@ -15,6 +15,7 @@ from cp.runtime.settings.schema import Config
 from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
 from kube.api.objects import NAMESPACE, POD, SERVICE, Meta
+from kube.injection.quotas import LIMIT_RANGES, QUOTAS, LimitRange, ResourceQuota, quota_conflict
 from kube.injection.redirection import pod_security_conflict
 from kube.injection.selection import Candidate, why_skipped
 from kube.pods.annotations import INJECTION, mesh_of
@@ -142,12 +143,25 @@ async def _review(api: Api, config: Config, view: Reader, name: str) -> Namespac
         if namespace is None:
             return None
         services, pods = await asyncio.gather(api.list(SERVICE, name), api.list(POD, name, fields=RUNNING))
+        of_quotas = await _of_quotas(api, config, name)
     except ApiFailure as failure:
         raise Problem(503, "Kubernetes is unavailable", f"cannot read the namespace: {failure}") from None
     context = Context(config, view, msgspec.convert(namespace["metadata"], Meta), lambda: "")
-    return review(
+    found = review(
         context, list(filter(None, map(service_of, services))), msgspec.convert(pods, list[UnmeshedPod])
     )
+    return msgspec.structs.replace(found, findings=[*of_quotas, *found.findings])
+
+
+async def _of_quotas(api: Api, config: Config, name: str) -> list[NamespaceFinding]:
+    """Raises ApiFailure."""
+    quotas, ranges = await asyncio.gather(api.list(QUOTAS.kind, name), api.list(LIMIT_RANGES.kind, name))
+    conflict = quota_conflict(
+        msgspec.convert(quotas, list[ResourceQuota]),
+        msgspec.convert(ranges, list[LimitRange]),
+        config.runtime.kubernetes.injector,
+    )
+    return [NamespaceFinding(f"namespace {name}", "quota", "error", conflict)] if conflict else []
 
 
 def offer_reviews(worker: Worker) -> None:

@@ -1,4 +1,4 @@
-"""What each replica keeps up: its certificate, its entry in the record, and the CA in the webhook configurations."""
+"""What each replica keeps up: its certificate, its entry in the record, the CA of the webhooks, and its volume."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from cp.runtime.reconciliation.reconciler import RetryLater
 from kube.api.client import ApiFailure
 from kube.api.objects import ApiKind
 from kube.replicas import certificates
+from kube.replicas.expansion import expand_volume
 from kube.replicas.formation import Holds
 from kube.replicas.lifecycle import host_names
 from kube.replicas.pod import Pod
@@ -90,12 +91,21 @@ async def _publish_ca(context: Context, pod: Pod) -> None:
             log.info("wrote the CA to %s %s", kind.kind, name)
 
 
+async def _expand_volume(context: Context, pod: Pod) -> None:
+    await expand_volume(pod)
+
+
 def _now() -> datetime.datetime:
     """The system's time, by which TLS judges certificates."""
     return datetime.datetime.now(datetime.UTC)
 
 
-TASKS = {"certificate": _renew_certificate, "record": _keep_record, "caBundle": _publish_ca}
+TASKS = {
+    "certificate": _renew_certificate,
+    "record": _keep_record,
+    "caBundle": _publish_ca,
+    "volume": _expand_volume,
+}
 CONTROLLER = Controller(
     name="replica-upkeep",
     runs_on=Placement.FIRST_WORKER,

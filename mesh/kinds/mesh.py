@@ -54,7 +54,7 @@ class AuthorityConf(Model):
 
 
 class CertificateAuthorityBackend(Model):
-    """One certificate authority. `conf` depends on `type`: builtin, provided, vault, acmpca or command.
+    """One certificate authority. `conf` depends on `type`: builtin, provided, vault, acmpca, certmanager or command.
 
     name: for `enabledBackend`. type: such as `builtin` or `provided`. conf: its settings. mode: `PERMISSIVE` also
     accepts clients without TLS.
@@ -68,7 +68,7 @@ class CertificateAuthorityBackend(Model):
     root_chain: RootChain | None = None
 
 
-EXTERNAL_TYPES = ("vault", "acmpca", "command")
+EXTERNAL_TYPES = ("vault", "acmpca", "certmanager", "command")
 """Types of CAs that keep their key: `conf.authority` names one in the settings of the control plane."""
 
 

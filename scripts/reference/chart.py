@@ -11,12 +11,16 @@ import msgspec
 import yaml
 from msgspec import inspect as mi
 
-from kube.resources.crds import definitions
+from kube.resources.crds import CUSTOM_KINDS, definitions
 from mesh.documents.json_schema import meanings
-from raftmesh.cli.chart.values import Values, default_values
+from mesh.formats import yaml_loader
+from mesh.redaction import may_hold_keys
+from mesh.registry import POLICY_KINDS
+from raftmesh.cli.chart.values import SHARED_SECTIONS, Values, default_values
 from scripts.reference.markdown import code, prose, struct_in, table, type_text
 
 FOLDER = Path(__file__).parents[2] / "deploy/raftmesh"
+ALERTS = Path(__file__).parents[2] / "raftmesh/cli/observability/alerts.yaml"
 # Deleting a CRD deletes all its resources, so neither Helm, Argo CD nor Flux may do it.
 _KEPT = {
     "helm.sh/resource-policy": "keep",
@@ -27,8 +31,9 @@ _HEAD = """\
 # Values of the Helm chart
 
 They are given with `--set` or `--values`, to `helm` or to `raftmesh install control-plane`. An unknown value is an
-error. Names are those of Kuma's chart where they mean the same.
-[Operating on Kubernetes](../kubernetes/operations.md) explains their use."""
+error, and null empties a map or a list. Names are those of Kuma's chart where they mean the same.
+[Operating on Kubernetes](../kubernetes/operations.md) and [the chart in a platform](../kubernetes/chart.md)
+explain their use."""
 
 
 def files(command: str) -> dict[Path, str]:
@@ -49,7 +54,19 @@ def files(command: str) -> dict[Path, str]:
         FOLDER / "values.yaml": f"{note}# Their meanings: docs/reference/chart-values.md\n{values}",
         FOLDER / "values.schema.json": json.dumps(_schema(), indent=2) + "\n",
         FOLDER / "files/crds.yaml": note + "".join(f"---\n{_yaml(each)}" for each in crds),
-        FOLDER / "files/kinds.yaml": note + _yaml(resources),
+        FOLDER / "files/kinds.yaml": note + _yaml(resources | _of_team_roles(resources["namespaced"])),
+        FOLDER / "files/alerts.yaml": note + _yaml(yaml_loader.load(ALERTS.read_text())),
+    }
+
+
+def _of_team_roles(namespaced: list[str]) -> dict[str, list[str]]:
+    """The resources that viewers may read, and those that teams may write (ADR 229)."""
+    with_keys = {api.plural for kind, api in CUSTOM_KINDS.items() if may_hold_keys(kind)}
+    # A MeshProxyPatch can rewrite all of a proxy's configuration.
+    policies = [kind for kind in POLICY_KINDS if kind != "MeshProxyPatch"]
+    return {
+        "withoutKeys": [plural for plural in namespaced if plural not in with_keys],
+        "ofTeams": sorted(CUSTOM_KINDS[kind].plural for kind in policies),
     }
 
 
@@ -60,13 +77,22 @@ def _yaml(document: Any) -> str:
 
 
 def _schema() -> dict[str, Any]:
-    """Each value is required, because Helm removes one that is set to null, and the templates expect all."""
+    """Helm removes a value that is set to null. Templates expect that of maps and lists; the others are required."""
     (root,), sections = msgspec.json.schema_components([Values], ref_template="#/definitions/{name}")
     for section in sections.values():
         section.pop("description", None)
-        for each in section["properties"].values():
-            each.pop("default", None)
-        section["required"] = [name for name in section["properties"] if name != "config"]
+        section["required"] = []
+        for name, value in section["properties"].items():
+            value.pop("default", None)
+            if value.get("type") in ("object", "array"):
+                # Helm leaves some nulls of a parent chart in place.
+                value["type"] = [value["type"], "null"]
+            elif name != "config":
+                section["required"].append(name)
+    for shared in SHARED_SECTIONS:
+        del sections[shared.__name__]["additionalProperties"]
+    of_global = sections["Global"]["properties"]
+    of_global["image"] = {"anyOf": [of_global["image"], {"type": "string"}]}  # a parent chart's own image
     draft = "http://json-schema.org/draft-07/schema#"
     return {"$schema": draft, **sections.pop(root["$ref"].rpartition("/")[2]), "definitions": sections}
 

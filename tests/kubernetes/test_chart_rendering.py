@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -12,9 +13,14 @@ from typing import Any
 import pytest
 import yaml
 
+from chaos.trials import merged
 from cp.runtime.settings.loader import load_tree
 from raftmesh.cli.chart.install import chart_folder, parse_assignments, render
+from raftmesh.cli.chart.values import default_values
 from raftmesh.cli.errors import CommandError
+from raftstore.build import RELEASE
+from tests.support.kubernetes import chart
+from tests.support.paths import ROOT
 
 HELM = shutil.which("helm", path=f"{os.environ.get('KUBE_TOOLS', '')}/bin:{os.environ['PATH']}")
 pytestmark = pytest.mark.skipif(
@@ -52,7 +58,59 @@ controlPlane:
     apiServer: {corsAllowedDomains: ["<a>&"]}
     multizone: {zone: {kds: {maxMsgSize: 20000000}}}
 """
+PLATFORM = """
+installCrds: false
+fullnameOverride: mesh
+commonLabels: {team: platform, app.kubernetes.io/name: other}
+image: {repository: own, digest: "sha256:DIGEST"}
+global: {imagePullSecrets: [a, {name: b}]}
+dataPlane: {initContainer: {resources: {limits: {cpu: 100m}}}}
+monitoring:
+  labels: {release: prometheus}
+  podMonitor: {enabled: true}
+  scrapeConfig: {enabled: true}
+  prometheusRule: {enabled: true}
+networkPolicy:
+  enabled: true
+  webhooksFrom: [{ipBlock: {cidr: 192.0.2.0/24}}]
+  metricsFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
+teamRoles: {aggregateToEdit: true}
+nodeAgent: {enabled: true, namespace: "", podLabels: {a: b}}
+ingress:
+  enabled: true
+  podLabels: {a: b}
+  podDisruptionBudget: {enabled: false}
+  serviceAccountAnnotations: {a: b}
+  affinity: {podAntiAffinity: {}}
+  service: {loadBalancerSourceRanges: [192.0.2.0/24], externalTrafficPolicy: Local, loadBalancerClass: a.test/b}
+controlPlane:
+  podSecurityContext: null
+  containerSecurityContext: {readOnlyRootFilesystem: false}
+  podAnnotations: {prometheus.io/scrape: "false"}
+  serviceAccountAnnotations: {role: mesh}
+  affinity:
+    nodeAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        nodeSelectorTerms: [{matchExpressions: [{key: pool, operator: Exists}]}]
+  topologySpreadConstraints: [{maxSkew: 1, topologyKey: rack, whenUnsatisfiable: DoNotSchedule}]
+  envVarEntries: [{name: KEY, valueFrom: {secretKeyRef: {name: keys, key: master}}}]
+  envFrom: [{secretRef: {name: more}}]
+  dnsConfig: {options: [{name: ndots, value: "2"}]}
+  extraVolumes: [{name: shared, emptyDir: {}}]
+  extraVolumeMounts: [{name: shared, mountPath: /shared}]
+  extraContainers: [{name: agent, image: "agent:1"}]
+  tls: {hostNames: [cp.example.com, 192.0.2.1, "2001:db8::1"], general: {certManager: {enabled: true}}}
+  config: {externalAuthorities: [{name: corp, meshes: [default], certmanager: {issuerRef: {name: mesh}}}]}
+""".replace("DIGEST", "0" * 64)
 VALUES = {
+    "platform": PLATFORM,
+    "host network": """
+        installCrds: false
+        monitoring: {serviceMonitor: {enabled: true}, scrapeAnnotations: false}
+        controlPlane:
+          hostNetwork: true
+          tls: {general: {secretName: own, certManager: {enabled: true, issuerRef: {name: corp}}}}
+    """,
     "default": "{}",
     "zone": ZONE,
     "node agent": "{installCrds: false, nodeAgent: {enabled: true}}",
@@ -88,12 +146,17 @@ def objects(text: str) -> dict[tuple[str, ...], Any]:
     return found
 
 
+def _as_ours(text: str) -> str:
+    """Helm's manifests, with the one label that differs."""
+    return text.replace('managed-by": "Helm"', 'managed-by": "raftmesh"')
+
+
 @pytest.mark.parametrize("case", VALUES)
 def test_both_render_the_same_objects_with_valid_settings(case: str) -> None:
     of_helm = helm(values=VALUES[case])
     assert not of_helm.stderr
     ours = objects("\n---\n".join(render([yaml.safe_load(VALUES[case])], "mesh-system")))
-    assert ours == objects(of_helm.stdout)
+    assert ours == objects(_as_ours(of_helm.stdout))
     (settings,) = (each["data"]["settings.yaml"] for (kind, *_), each in ours.items() if kind == "ConfigMap")
     assert load_tree(json.loads(settings)).raft.stateful_set.name
 
@@ -106,7 +169,7 @@ def test_scaling_changes_no_pod() -> None:
 def test_both_read_assignments_alike() -> None:
     text = r"installCrds=false,namespaceAllowList={a,b},global.image.tag=1,controlPlane.podLabels.a\.b/c=d\,e"
     assert objects("\n---\n".join(render(parse_assignments(text), "mesh-system"))) == objects(
-        helm("--set", text).stdout
+        _as_ours(helm("--set", text).stdout)
     )
 
 
@@ -114,8 +177,15 @@ def test_both_read_assignments_alike() -> None:
     ("assignment", "named"),
     [
         ("cni.enabled=true", "cni"),
-        ("controlPlane.tls.general.certManager.enabled=true", "certManager"),
         ("controlPlane.mode=global,nodeAgent.enabled=true", "nodeAgent.enabled"),
+        ("controlPlane.tls.general.certManager.issuerRef.name=corp", "requires controlPlane.tls"),
+        ("enabled=false", "only a parent chart"),
+        ("global.image.digest=1234", "digest"),
+        ("networkPolicy.enabled=true", "networkPolicy.webhooksFrom: must name"),
+        ("networkPolicy.enabled=true,controlPlane.hostNetwork=true", "use a firewall"),
+        ("monitoring.podMonitor.enabled=true,monitoring.serviceMonitor.enabled=true", "enable only one"),
+        ("monitoring.scrapeConfig.enabled=true,controlPlane.mode=global", "Global has no proxies"),
+        ("teamRoles.aggregateToEdit=true,skipRBAC=true", "teamRoles.aggregateToEdit"),
         ("controlPlane.replicas=2", "replicas"),
         ("controlPlane.kdsGlobalAddress=grpcs://global:5685", "controlPlane.zone: is required"),
         ("controlPlane.mode=global,ingress.enabled=true", "ingress.enabled"),
@@ -129,5 +199,167 @@ def test_both_refuse(assignment: str, named: str) -> None:
         render(parse_assignments(assignment), "mesh-system")
 
 
-def test_the_chart_passes_helms_checks(tmp_path: Path) -> None:
-    subprocess.run([str(HELM), "lint", "--strict", "--quiet", chart_folder()], check=True, cwd=tmp_path)
+@pytest.mark.parametrize("case", VALUES)
+def test_the_chart_passes_helms_checks(case: str, tmp_path: Path) -> None:
+    (tmp_path / "values.yaml").write_text(VALUES[case])
+    subprocess.run(
+        [str(HELM), "lint", "--strict", "--quiet", "-f", "values.yaml", chart_folder()],
+        check=True,
+        cwd=tmp_path,
+    )
+
+
+def _nulls(values: dict[str, Any]) -> dict[str, Any]:
+    """Values that set each map and list to null."""
+    nulls: dict[str, Any] = {}
+    for name, value in values.items():
+        if isinstance(value, list) or value == {} or name in ("resources", "podSecurityContext"):
+            nulls[name] = None
+        elif isinstance(value, dict):
+            nulls[name] = _nulls(value)
+    return nulls
+
+
+def test_null_empties_every_map_and_list() -> None:
+    enabled = {"installCrds": False, "ingress": {"enabled": True}, "nodeAgent": {"enabled": True}}
+    values = merged(_nulls(default_values()), enabled)
+    of_helm = helm(values=json.dumps(values))
+    assert not of_helm.stderr
+    ours = objects("\n---\n".join(render([values], "mesh-system")))
+    assert ours == objects(_as_ours(of_helm.stdout))
+    pod = ours["StatefulSet", "mesh-system", "raftmesh-control-plane"]["spec"]["template"]["spec"]
+    assert pod["securityContext"] == {"fsGroupChangePolicy": "OnRootMismatch"}
+
+
+def test_the_usual_values_reach_their_objects() -> None:
+    found = objects(helm(values=PLATFORM).stdout)
+    for each in found.values():
+        labels = each["metadata"]["labels"]
+        assert (labels["team"], labels["app.kubernetes.io/name"]) == ("platform", "raftmesh")
+        assert (labels["helm.sh/chart"], labels["app.kubernetes.io/managed-by"]) == (
+            f"raftmesh-{RELEASE}",
+            "Helm",
+        )
+        assert each["metadata"]["name"].startswith("mesh")
+    given = yaml.safe_load(PLATFORM)["controlPlane"]
+    template = found["StatefulSet", "mesh-system", "mesh-control-plane"]["spec"]["template"]
+    pod = template["spec"]
+    container, extra = pod["containers"]
+    assert template["metadata"]["labels"]["team"] == "platform"
+    assert template["metadata"]["annotations"]["prometheus.io/scrape"] == "false"
+    assert container["image"] == f"own:{RELEASE}@sha256:{'0' * 64}"
+    assert pod["imagePullSecrets"] == [{"name": "a"}, {"name": "b"}]
+    assert set(pod["affinity"]) == {"nodeAffinity", "podAntiAffinity"}
+    assert pod["topologySpreadConstraints"][0]["labelSelector"] == {
+        "matchLabels": {"app": "mesh-control-plane"}
+    }
+    assert (container["env"][-1:], container["envFrom"]) == (given["envVarEntries"], given["envFrom"])
+    assert (
+        container["securityContext"]["runAsNonRoot"]
+        and not container["securityContext"]["readOnlyRootFilesystem"]
+    )
+    assert [extra] == given["extraContainers"]
+    assert found["ServiceAccount", "mesh-system", "mesh-control-plane"]["metadata"]["annotations"] == {
+        "role": "mesh"
+    }
+    assert found["Service", "mesh-system", "mesh-ingress"]["spec"]["loadBalancerSourceRanges"] == [
+        "192.0.2.0/24"
+    ]
+    assert ("PodDisruptionBudget", "mesh-system", "mesh-ingress") not in found
+    certificate = found["Certificate", "mesh-system", "mesh-control-plane"]["spec"]
+    assert certificate["ipAddresses"] == ["192.0.2.1", "2001:db8::1"]
+    assert {"cp.example.com", "mesh-control-plane.mesh-system.svc"} < set(certificate["dnsNames"])
+
+
+def test_the_network_policy_opens_each_port_only_to_its_clients() -> None:
+    given = yaml.safe_load(PLATFORM)["networkPolicy"]
+    policy = objects(helm(values=PLATFORM).stdout)["NetworkPolicy", "mesh-system", "mesh-control-plane"]
+    of_replicas, *others = policy["spec"]["ingress"]
+    assert of_replicas == {"from": [{"podSelector": policy["spec"]["podSelector"]}]}
+    assert {port["port"]: rule.get("from", "everyone") for rule in others for port in rule["ports"]} == {
+        5443: given["webhooksFrom"],
+        5676: given["metricsFrom"],
+        5678: "everyone",
+        5680: given["metricsFrom"],
+    }
+
+
+def test_by_default_teams_only_read_and_viewers_see_no_keys() -> None:
+    def granted(role: str) -> set[tuple[str, str]]:
+        label = f"rbac.authorization.k8s.io/aggregate-to-{role}"
+        rules = [
+            rule for obj in found.values() if label in obj["metadata"]["labels"] for rule in obj["rules"]
+        ]
+        return {
+            (verb, resource) for rule in rules for verb in rule["verbs"] for resource in rule["resources"]
+        }
+
+    found = objects(helm(values="installCrds: false").stdout)
+    assert {verb for role in ("view", "edit", "admin") for verb, _ in granted(role)} == {
+        "get",
+        "list",
+        "watch",
+    }
+    assert ("list", "meshtimeouts") in granted("view")
+    assert {("get", "meshidentities"), ("get", "meshexternalservices")} <= granted("admin") - granted("view")
+
+
+def test_the_alerts_are_those_of_the_project() -> None:
+    rule = objects(helm(values=PLATFORM).stdout)["PrometheusRule", "mesh-system", "mesh"]
+    assert rule["spec"] == yaml.safe_load((ROOT / "raftmesh/cli/observability/alerts.yaml").read_text())
+    assert rule["metadata"]["labels"]["release"] == "prometheus"
+
+
+# --- as a dependency ------------------------------------------------------------------------
+
+
+def test_all_names_of_templates_have_the_prefix_of_the_chart() -> None:
+    """A template of the parent chart would replace one with the same name."""
+    text = "".join(path.read_text() for path in chart_folder().glob("templates/*"))
+    assert not re.findall(r'(?:define|include) "(?!raftmesh\.)[^"]*"', text)
+
+
+def in_parent(directory: Path, values: dict[str, Any]) -> dict[tuple[str, ...], Any]:
+    """The objects of `chart.write_parent` with these values, in the namespace `platform`."""
+    chart.write_parent(directory, values)
+    subprocess.run([str(HELM), "dependency", "build", directory], check=True, capture_output=True)
+    subprocess.run([str(HELM), "lint", "--strict", "--quiet", "--with-subcharts", directory], check=True)
+    command = [str(HELM), "template", "all", str(directory), "--namespace=platform"]
+    return objects(subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout)
+
+
+def test_a_parent_chart_shares_its_global_values(tmp_path: Path) -> None:
+    image = {"registry": "example.com", "repository": "shop", "tag": "7", "pullSecrets": []}
+    shared = {"domain": "example.com", "image": image, "imagePullSecrets": [{"name": "pull"}]}
+    own = {
+        "image": {"repository": "raftmesh", "tag": "1"},
+        "controlPlane": {"podSecurityContext": {"enabled": False}},
+    }
+    found = in_parent(tmp_path, {"global": shared, "mesh": own | {"installCrds": False}})
+    assert found["ConfigMap", None, "parent"]["metadata"]["labels"] == {"of": "parent"}
+    replicas = found["StatefulSet", "platform", "raftmesh-control-plane"]
+    assert replicas["metadata"]["labels"]["app.kubernetes.io/instance"] == "all"
+    pod = replicas["spec"]["template"]["spec"]
+    assert pod["containers"][0]["image"] == "example.com/raftmesh:1"
+    assert pod["imagePullSecrets"] == [{"name": "pull"}]
+    assert "runAsUser" not in pod["securityContext"]
+
+
+def test_a_parent_chart_can_have_a_global_image_of_its_own(tmp_path: Path) -> None:
+    own = {"installCrds": False, "image": {"repository": "mesh"}}
+    found = in_parent(tmp_path, {"global": {"image": "shop:7"}, "mesh": own})
+    (container,) = found["StatefulSet", "platform", "raftmesh-control-plane"]["spec"]["template"]["spec"][
+        "containers"
+    ]
+    assert (container["image"], container["imagePullPolicy"]) == (f"mesh:{RELEASE}", "IfNotPresent")
+
+
+def test_a_parent_chart_can_disable_it(tmp_path: Path) -> None:
+    assert list(in_parent(tmp_path, {"mesh": {"enabled": False}})) == [("ConfigMap", None, "parent")]
+
+
+def test_a_parent_chart_can_give_it_another_namespace(tmp_path: Path) -> None:
+    values = yaml.safe_load(PLATFORM) | {"namespaceOverride": "mesh-system", "commonLabels": {}}
+    found = in_parent(tmp_path, {"mesh": values})
+    assert ("StatefulSet", "mesh-system", "mesh-control-plane") in found
+    assert "platform" not in json.dumps(list(found.values()))

@@ -13,6 +13,7 @@ import logging
 import ssl
 import time
 from collections.abc import Iterable
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -85,13 +86,14 @@ def _replica_files(config: Config) -> tuple[Path, Path] | None:
 
 def trust_anchors(config: Config, cert: Path) -> bytes:
     """Return the certificates (PEM) by which a client verifies a server's: the cluster's CA, or the `ca.crt` beside it
-    as in a Kubernetes Secret, if that issued it; else the certificate itself, with its chain."""
+    as in a Kubernetes Secret, if that issued it or one of its chain; else the certificate itself, with its chain."""
     chain = cert.read_bytes()
     own = [Path(config.raft.tls_dir) / CA_CERT] if config.raft.tls_dir else []
     for path in (*own, cert.with_name("ca.crt")):
         with contextlib.suppress(OSError, ValueError):
-            bundle, leaf = path.read_bytes(), x509.load_pem_x509_certificate(chain)
-            if any(is_issued_by(leaf, each) for each in x509.load_pem_x509_certificates(bundle)):
+            bundle = path.read_bytes()
+            pairs = product(x509.load_pem_x509_certificates(chain), x509.load_pem_x509_certificates(bundle))
+            if any(is_issued_by(presented, anchor) for presented, anchor in pairs):
                 return bundle
     return chain
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import importlib
 import logging
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -38,14 +39,19 @@ log = logging.getLogger(__name__)
 
 # A request that has waited so long for its turn returns to the issuer, which may have another CA by now.
 QUEUED_S_MAX = 10.0
+# This module has the client of cert-manager. Other control planes do not pay for importing that of Kubernetes.
+CERT_MANAGER = "kube.pki.cert_manager"
 
 
-def open_ca(settings: AuthoritySettings) -> ExternalCa:
+def open_ca(settings: AuthoritySettings, config: Config) -> ExternalCa:
     """Return the client for an entry of the settings. It connects when it is used."""
     if settings.vault is not None:
         return VaultCa(settings.vault)
     if settings.acmpca is not None:
         return AcmPcaCa(settings.acmpca)
+    if settings.certmanager is not None:
+        client: ExternalCa = importlib.import_module(CERT_MANAGER).CertManagerCa(settings.certmanager, config)
+        return client
     return CommandCa(settings.command)
 
 
@@ -54,7 +60,7 @@ class ExternalCas:
 
     def __init__(self, config: Config, registry: CollectorRegistry) -> None:
         self._config = config
-        self._clients = {each.name: open_ca(each) for each in config.external_authorities}
+        self._clients = {each.name: open_ca(each, config) for each in config.external_authorities}
         self._lanes: dict[tuple[str, str], tuple[Throttle, asyncio.Semaphore]] = {}
         self._requests = Counter(
             "external_authority_requests",
@@ -137,11 +143,7 @@ class ExternalCas:
         except Exception as error:  # whatever a response causes, the CA has failed
             if not has_started:
                 raise NotSigned(throttle.failure(clock()) or f"CA {name} is busy") from None
-            reason = (
-                f"no response within {external.timeout_s:g} s"
-                if isinstance(error, TimeoutError)
-                else str(error)
-            )
+            reason = _why_late(error, external.timeout_s) if isinstance(error, TimeoutError) else str(error)
             self._requests.labels(name, mesh, "failed").inc()
             if throttle.failed(clock(), reason):
                 log.error(
@@ -158,6 +160,12 @@ class ExternalCas:
             self._lanes[name, mesh] = throttle, asyncio.Semaphore(IN_FLIGHT_MAX)
             self._failing.labels(name, mesh).set_function(lambda: bool(throttle.failure(clock())))
         return self._lanes[name, mesh]
+
+
+def _why_late(error: TimeoutError, timeout_s: float) -> str:
+    """Return the message for a timeout, with the notes that the CA's client has added to its cancellation."""
+    notes = getattr(error.__context__, "__notes__", ())
+    return str(ExternalError(": ".join((f"no response within {timeout_s:g} s", *notes))))
 
 
 def _lacks_roots(reader: Reader, mesh: str, backend: CertificateAuthorityBackend) -> bool:

@@ -19,7 +19,10 @@ class ExternalError(Exception):
 
 
 class ExternalCa(Protocol):
-    """All bytes are PEM. Calls may be cancelled, and raise ExternalError."""
+    """All bytes are PEM. Calls raise ExternalError.
+
+    They may be cancelled, and can then add a note to the CancelledError that says what they were waiting for.
+    """
 
     async def chain(self, mesh: str) -> bytes:
         """Return the certificate of the CA, then those above it."""

@@ -100,6 +100,8 @@ def _check_ca(path: str, authority: AuthoritySettings) -> Iterator[str]:
         yield from _check_vault(f"{path}.vault", authority.vault)
         if not authority.vault.role:
             yield f"{path}.vault.role: must name a role of the PKI engine"
+    if authority.certmanager is not None and not authority.certmanager.issuer_ref.name:
+        yield f"{path}.certmanager.issuerRef.name: must name an issuer of cert-manager"
     if authority.acmpca is not None:
         if not _ARN.fullmatch(authority.acmpca.arn):
             yield f"{path}.acmpca.arn: must be arn:aws:acm-pca:REGION:ACCOUNT:certificate-authority/ID"

@@ -254,6 +254,21 @@ class AcmPca(Section, frozen=True):
     profile: str = ""
 
 
+class IssuerRef(Section, frozen=True):
+    """name: of an Issuer in the system namespace, or of a ClusterIssuer. kind: which of the two. group: differs for an
+    external issuer."""
+
+    name: str = ""
+    kind: str = "Issuer"
+    group: str = "cert-manager.io"
+
+
+class CertManager(Section, frozen=True):
+    """An issuer of cert-manager (docs/kubernetes/cert-manager.md)."""
+
+    issuer_ref: IssuerRef = IssuerRef()
+
+
 class AuthoritySettings(Section, frozen=True):
     """A CA that Meshes can name (docs/security/external-authorities.md). meshes: those that may, or "*". name: by
     which they do. command: a program that signs, with its arguments."""
@@ -262,6 +277,7 @@ class AuthoritySettings(Section, frozen=True):
     meshes: tuple[str, ...] = ()
     vault: VaultPki | None = None
     acmpca: AcmPca | None = None
+    certmanager: CertManager | None = None
     command: tuple[str, ...] = ()
 
 

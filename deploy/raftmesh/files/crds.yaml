@@ -1717,8 +1717,8 @@ spec:
                   backends:
                     type: array
                     items:
-                      description: 'One certificate authority. `conf` depends on `type`: builtin, provided, vault, acmpca
-                        or command.'
+                      description: 'One certificate authority. `conf` depends on `type`: builtin, provided, vault, acmpca,
+                        certmanager or command.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:

@@ -1,11 +1,14 @@
-{{- $name := include "name" . }}
+{{- $name := include "raftmesh.name" . }}
 {{- $listed := .Values.namespaceAllowList }}
-{{- $subjects := list (dict "kind" "ServiceAccount" "name" $name "namespace" .Release.Namespace) | toJson }}
+{{- $subjects := list (dict "kind" "ServiceAccount" "name" $name "namespace" (include "raftmesh.namespace" .)) | toJson }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
-  {{- include "metadata" . | nindent 2 }}
+  {{- include "raftmesh.metadata" . | nindent 2 }}
+  {{- with .Values.controlPlane.serviceAccountAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 {{- if not .Values.skipRBAC }}
 ---
 # In the system namespace: the record of the replicas, the keys, and what tells how many replicas there are.
@@ -13,12 +16,25 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}
-  {{- include "metadata" . | nindent 2 }}
+  {{- include "raftmesh.metadata" . | nindent 2 }}
 rules:
   - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, update, patch, delete]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get]}
+  # Each replica expands its own volume.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames: [{{ range list 0 1 2 3 4 5 6 }}data-{{ $name }}-{{ . }}, {{ end }}]
+    verbs: [patch]
+  {{- $usesCertManager := false }}
+  {{- $settings := get (include "raftmesh.settingsFiles" . | fromYaml) "settings.yaml" | fromYaml }}
+  {{- range $settings.externalAuthorities }}
+  {{- if .certmanager }}{{ $usesCertManager = true }}{{ end }}
+  {{- end }}
+  {{- if $usesCertManager }}
+  - {apiGroups: [cert-manager.io], resources: [certificaterequests], verbs: [create, get, list, delete]}
+  {{- end }}
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get]}
-  {{- if include "usesApiServer" . }}
+  {{- if include "raftmesh.usesApiServer" . }}
   # A counter, by which a restored etcd is recognised.
   - {apiGroups: [""], resources: [configmaps], verbs: [create]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [raftmesh-position], verbs: [get, patch]}
@@ -28,10 +44,10 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}
-  {{- include "metadata" . | nindent 2 }}
+  {{- include "raftmesh.metadata" . | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects: {{ $subjects }}
-{{- if include "usesApiServer" . }}
+{{- if include "raftmesh.usesApiServer" . }}
 {{- $kinds := .Files.Get "files/kinds.yaml" | fromYaml }}
 ---
 # What has no namespace.
@@ -40,16 +56,16 @@ kind: ClusterRole
 metadata:
   name: {{ $name }}
   labels:
-    {{- include "labels" . | nindent 4 }}
+    {{- include "raftmesh.labels" . | nindent 4 }}
 rules:
   - {apiGroups: [kuma.io], resources: {{ toJson $kinds.cluster }}, verbs: [get, list, watch]}
   - {apiGroups: [kuma.io], resources: {{ toJson $kinds.clusterStatus }}, verbs: [patch]}
   - {apiGroups: [""], resources: [namespaces], verbs: [get, list, watch]}
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
-    resourceNames: [{{ include "prefix" . }}-admission]
+    resourceNames: [{{ include "raftmesh.prefix" . }}-admission]
     verbs: [get, patch]
-  {{- if include "servesPods" . }}
+  {{- if include "raftmesh.servesPods" . }}
   - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
   - {nonResourceURLs: [/openid/v1/jwks, /.well-known/openid-configuration], verbs: [get]}
@@ -60,7 +76,7 @@ kind: ClusterRoleBinding
 metadata:
   name: {{ $name }}
   labels:
-    {{- include "labels" . | nindent 4 }}
+    {{- include "raftmesh.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}}
 subjects: {{ $subjects }}
 ---
@@ -70,14 +86,15 @@ kind: ClusterRole
 metadata:
   name: {{ $name }}-workloads
   labels:
-    {{- include "labels" . | nindent 4 }}
+    {{- include "raftmesh.labels" . | nindent 4 }}
 rules:
   - {apiGroups: [kuma.io], resources: {{ toJson $kinds.namespaced }}, verbs: [get, list, watch]}
   - {apiGroups: [kuma.io], resources: {{ toJson $kinds.namespacedStatus }}, verbs: [patch]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
-  {{- if include "servesPods" . }}
+  {{- if include "raftmesh.servesPods" . }}
   - {apiGroups: [""], resources: [pods], verbs: [get, list, watch]}
   - {apiGroups: [""], resources: [services], verbs: [get, list, watch, patch]}
+  - {apiGroups: [""], resources: [resourcequotas, limitranges], verbs: [list, watch]}
   - {apiGroups: [""], resources: [configmaps], verbs: [create]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [raftmesh-ca], verbs: [get, list, watch, patch, update]}
   - apiGroups: [gateway.networking.k8s.io]
@@ -90,7 +107,7 @@ rules:
   {{- end }}
   {{- end }}
 {{- if $listed }}
-{{- range append $listed .Release.Namespace | uniq }}
+{{- range append $listed (include "raftmesh.namespace" .) | uniq }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -98,7 +115,7 @@ metadata:
   name: {{ $name }}-workloads
   namespace: {{ toJson . }}
   labels:
-    {{- include "labels" $ | nindent 4 }}
+    {{- include "raftmesh.labels" $ | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}-workloads}
 subjects: {{ $subjects }}
 {{- end }}
@@ -109,7 +126,7 @@ kind: ClusterRoleBinding
 metadata:
   name: {{ $name }}-workloads
   labels:
-    {{- include "labels" . | nindent 4 }}
+    {{- include "raftmesh.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}-workloads}
 subjects: {{ $subjects }}
 {{- end }}

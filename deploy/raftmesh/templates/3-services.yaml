@@ -1,20 +1,20 @@
 {{- $cp := .Values.controlPlane }}
-{{- $name := include "name" . }}
+{{- $name := include "raftmesh.name" . }}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "service" . | toJson }}
-  {{- include "metadata" . | nindent 2 }}
+  name: {{ include "raftmesh.service" . | toJson }}
+  {{- include "raftmesh.metadata" . | nindent 2 }}
   {{- with $cp.service.annotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
-  type: {{ $cp.service.type }}
+  {{- include "raftmesh.exposure" $cp.service | nindent 2 }}
   selector: {app: {{ $name }}}
   ports:
     - {name: http-api-server, port: 5681, appProtocol: http}
     - {name: https-api-server, port: 5682, appProtocol: https}
-    {{- if include "usesApiServer" . }}
+    {{- if include "raftmesh.usesApiServer" . }}
     - {name: https-admission-server, port: 443, targetPort: 5443, appProtocol: https}
     {{- end }}
     {{- if eq $cp.mode "zone" }}
@@ -26,8 +26,9 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "prefix" . }}-replicas
-  {{- include "metadata" . | nindent 2 }}
+  name: {{ include "raftmesh.prefix" . }}-replicas
+  {{- include "raftmesh.metadata" . | nindent 2 }}
+    raftmesh.io/replicas-of: {{ $name }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -41,13 +42,13 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "prefix" $ }}-global-zone-sync
-  {{- include "metadata" $ | nindent 2 }}
+  name: {{ include "raftmesh.prefix" $ }}-global-zone-sync
+  {{- include "raftmesh.metadata" $ | nindent 2 }}
   {{- with .annotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
-  type: {{ .type }}
+  {{- include "raftmesh.exposure" . | nindent 2 }}
   selector: {app: {{ $name }}}
   ports:
     - name: global-zone-sync

@@ -1,100 +1,116 @@
 {{- $cp := .Values.controlPlane }}
-{{- $name := include "name" . }}
-{{- $secrets := $cp.extraSecrets }}
-{{- range $folder, $secret := dict "server" $cp.tls.general "global" $cp.tls.kdsZoneClient "zone-token" $cp.zoneToken }}
+{{- $name := include "raftmesh.name" . }}
+{{- $secrets := $cp.extraSecrets | default list }}
+{{- $server := dict "secretName" (include "raftmesh.serverSecret" .) }}
+{{- range $folder, $secret := dict "server" $server "global" $cp.tls.kdsZoneClient "zone-token" $cp.zoneToken }}
 {{- with $secret.secretName }}
 {{- $secrets = append $secrets (dict "name" . "mountPath" (printf "/etc/raftmesh/%s" $folder)) }}
+{{- end }}
+{{- end }}
+{{- /* Kubernetes forbids changes of volumeClaimTemplates, so an upgrade keeps their size (ADR 228). */}}
+{{- $size := $cp.persistence.size }}
+{{- with lookup "apps/v1" "StatefulSet" (include "raftmesh.namespace" .) $name }}
+{{- range .spec.volumeClaimTemplates }}
+{{- $size = .spec.resources.requests.storage }}
+{{- if ne (.spec.storageClassName | default "") $cp.persistence.storageClass }}
+{{- fail "controlPlane.persistence.storageClass: existing volumes cannot change their class; see `raftmesh docs kubernetes/operations`" }}
+{{- end }}
 {{- end }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  {{- include "metadata" . | nindent 2 }}
+  {{- include "raftmesh.metadata" . | nindent 2 }}
 data:
-  {{- include "settingsFiles" . | nindent 2 }}
+  {{- include "raftmesh.settingsFiles" . | nindent 2 }}
+{{- if $cp.podDisruptionBudget.enabled }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
-  {{- include "metadata" . | nindent 2 }}
+  {{- include "raftmesh.metadata" . | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector: {matchLabels: {app: {{ $name }}}}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  {{- include "metadata" . | nindent 2 }}
+  {{- include "raftmesh.metadata" . | nindent 2 }}
+  annotations: {raftmesh.io/volume-size: {{ toJson $cp.persistence.size }}}
 spec:
   replicas: {{ $cp.replicas }}
-  serviceName: {{ include "prefix" . }}-replicas
+  serviceName: {{ include "raftmesh.prefix" . }}-replicas
   # No replica is ready without the others, so they must start together. Updates still go one by one.
   podManagementPolicy: Parallel
   selector: {matchLabels: {app: {{ $name }}}}
   template:
     metadata:
       labels:
-        {{- $own := dict "app" $name "kuma.io/sidecar-injection" "disabled" }}
-        {{- range $key, $value := mergeOverwrite dict $cp.podLabels (include "labels" . | fromYaml) $own }}
-        {{ toJson $key }}: {{ toJson $value }}
-        {{- end }}
+        {{- include "raftmesh.podLabels" (dict "root" . "name" $name "component" "control-plane" "values" $cp) | nindent 8 }}
+      {{- $annotations := dict }}
+      {{- if .Values.monitoring.scrapeAnnotations }}
+      {{- $annotations = dict "prometheus.io/scrape" "true" "prometheus.io/port" "5680" "prometheus.io/path" "/metrics" }}
+      {{- end }}
+      {{- $checksum := dict "checksum/settings" (include "raftmesh.settingsFiles" . | sha256sum) }}
       annotations:
-        checksum/settings: {{ include "settingsFiles" . | sha256sum | toJson }}
-        {{- range $key, $value := $cp.podAnnotations }}
-        {{ toJson $key }}: {{ toJson $value }}
-        {{- end }}
+        {{- include "raftmesh.entries" (mergeOverwrite $annotations ($cp.podAnnotations | default dict) $checksum) | nindent 8 }}
     spec:
       serviceAccountName: {{ $name }}
       # The variables of a Service named raftmesh-… would be taken for settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ $cp.terminationGracePeriodSeconds }}
-      securityContext: {{ mergeOverwrite (dict "fsGroupChangePolicy" "OnRootMismatch") $cp.podSecurityContext | toJson }}
+      securityContext: {{ mergeOverwrite (dict "fsGroupChangePolicy" "OnRootMismatch") (include "raftmesh.podSecurityContext" . | fromYaml) | toJson }}
       {{- if .Values.global.imagePullSecrets }}
-      imagePullSecrets: {{ include "pullSecrets" . }}
+      imagePullSecrets: {{ include "raftmesh.pullSecrets" . }}
       {{- end }}
-      {{- with $cp.priorityClassName }}
-      priorityClassName: {{ toJson . }}
+      {{- if $cp.hostNetwork }}
+      hostNetwork: true
+      # Replicas find each other by the names of the cluster's DNS.
+      dnsPolicy: ClusterFirstWithHostNet
       {{- end }}
-      {{- with $cp.nodeSelector }}
-      nodeSelector: {{ toJson . }}
+      {{- with $cp.dnsConfig }}
+      dnsConfig: {{ toJson . }}
       {{- end }}
-      {{- with $cp.tolerations }}
-      tolerations: {{ toJson . }}
+      {{- $selector := dict "matchLabels" (dict "app" $name) }}
+      {{- $node := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+      {{- $zone := dict "topologyKey" "topology.kubernetes.io/zone" "labelSelector" $selector }}
+      {{- $preferred := list (dict "weight" 100 "podAffinityTerm" $node) (dict "weight" 50 "podAffinityTerm" $zone) }}
+      {{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" $preferred }}
+      {{- if eq $cp.podAntiAffinity "required" }}
+      {{- $apart = set $apart "requiredDuringSchedulingIgnoredDuringExecution" (list $node) }}
       {{- end }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq $cp.podAntiAffinity "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: {{ $name }}}}}
-          {{- end }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: {{ $name }}}}}
-            - weight: 50
-              podAffinityTerm: {topologyKey: topology.kubernetes.io/zone, labelSelector: {matchLabels: {app: {{ $name }}}}}
+      {{- include "raftmesh.scheduling" (dict "name" $name "values" $cp "antiAffinity" $apart) | nindent 6 }}
       containers:
         - name: control-plane
-          image: {{ include "image" . | toJson }}
-          imagePullPolicy: {{ .Values.global.image.pullPolicy }}
+          image: {{ include "raftmesh.image" . | toJson }}
+          imagePullPolicy: {{ include "raftmesh.pullPolicy" . }}
           args: [cp, run, --config, /etc/raftmesh/settings/settings.yaml]
           env:
             - name: RAFTMESH_RAFT_NODE_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: RAFTMESH_RAFT_ADVERTISE
-              value: $(RAFTMESH_RAFT_NODE_ID).{{ include "prefix" . }}-replicas.{{ .Release.Namespace }}.svc:5683
+              value: $(RAFTMESH_RAFT_NODE_ID).{{ include "raftmesh.prefix" . }}-replicas.{{ include "raftmesh.namespace" . }}.svc:5683
             {{- range $key, $value := $cp.envVars }}
             - name: {{ toJson $key }}
               value: {{ if kindIs "string" $value }}{{ toJson $value }}{{ else }}"{{ toJson $value }}"{{ end }}
             {{- end }}
+            {{- range $cp.envVarEntries }}
+            - {{ toJson . }}
+            {{- end }}
+          {{- with $cp.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           ports:
             - {name: diagnostics, containerPort: 5680}
             - {name: http-api, containerPort: 5681}
             - {name: https-api, containerPort: 5682}
             - {name: raft, containerPort: 5683}
-            {{- if include "usesApiServer" . }}
+            {{- if include "raftmesh.usesApiServer" . }}
             - {name: webhooks, containerPort: 5443}
             {{- end }}
             {{- if eq $cp.mode "zone" }}
@@ -108,9 +124,8 @@ spec:
             httpGet: {path: /serving, port: diagnostics}
             periodSeconds: 2
             timeoutSeconds: 5
-          resources: {{ toJson $cp.resources }}
-          securityContext:
-            {{- include "restricted" . | nindent 12 }}
+          resources: {{ $cp.resources | default dict | toJson }}
+          securityContext: {{ mergeOverwrite (include "raftmesh.restricted" . | fromYaml) ($cp.containerSecurityContext | default dict) | toJson }}
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - {name: data, mountPath: /var/lib/raftmesh}
@@ -119,11 +134,20 @@ spec:
             {{- range $index, $secret := $secrets }}
             - {name: secret-{{ $index }}, mountPath: {{ toJson $secret.mountPath }}, readOnly: true}
             {{- end }}
+            {{- range $cp.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+        {{- range $cp.extraContainers }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
         - {name: settings, configMap: {name: {{ $name }}}}
         {{- range $index, $secret := $secrets }}
         - {name: secret-{{ $index }}, secret: {secretName: {{ toJson $secret.name }}, defaultMode: 288}}
+        {{- end }}
+        {{- range $cp.extraVolumes }}
+        - {{ toJson . }}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
@@ -131,7 +155,7 @@ spec:
       metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: {{ toJson $cp.persistence.size }}}}
+        resources: {requests: {storage: {{ toJson $size }}}}
         {{- with $cp.persistence.storageClass }}
         storageClassName: {{ toJson . }}
         {{- end }}

@@ -1,25 +1,28 @@
 {{- /* They are not injected: they need no redirection, and a pod that is created before the webhooks would stay bare. */}}
 {{- range $type, $proxy := dict "ingress" .Values.ingress "egress" .Values.egress }}
 {{- if $proxy.enabled }}
-{{- $name := printf "%s-%s" (include "prefix" $) $type }}
+{{- $name := printf "%s-%s" (include "raftmesh.prefix" $) $type }}
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
-  {{- include "metadata" $ | nindent 2 }}
+  {{- include "raftmesh.metadata" $ | nindent 2 }}
+  {{- with $proxy.serviceAccountAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 automountServiceAccountToken: false
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  {{- include "metadata" $ | nindent 2 }}
+  {{- include "raftmesh.metadata" $ | nindent 2 }}
   {{- with $proxy.service.annotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
-  type: {{ $proxy.service.type }}
+  {{- include "raftmesh.exposure" $proxy.service | nindent 2 }}
   selector: {app: {{ $name }}}
   ports:
     - name: {{ $type }}
@@ -28,21 +31,23 @@ spec:
       {{- with $proxy.service.nodePort }}
       nodePort: {{ . }}
       {{- end }}
+{{- if $proxy.podDisruptionBudget.enabled }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
-  {{- include "metadata" $ | nindent 2 }}
+  {{- include "raftmesh.metadata" $ | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector: {matchLabels: {app: {{ $name }}}}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
-  {{- include "metadata" $ | nindent 2 }}
+  {{- include "raftmesh.metadata" $ | nindent 2 }}
 spec:
   replicas: {{ $proxy.replicas }}
   selector: {matchLabels: {app: {{ $name }}}}
@@ -50,9 +55,7 @@ spec:
   template:
     metadata:
       labels:
-        app: {{ $name }}
-        kuma.io/sidecar-injection: disabled
-        {{- include "labels" $ | nindent 8 }}
+        {{- include "raftmesh.podLabels" (dict "root" $ "name" $name "component" $type "values" $proxy) | nindent 8 }}
       annotations:
         kuma.io/{{ $type }}: enabled
         {{- range $key, $value := $proxy.podAnnotations }}
@@ -62,25 +65,17 @@ spec:
       serviceAccountName: {{ $name }}
       enableServiceLinks: false
       terminationGracePeriodSeconds: 40
-      securityContext: {{ toJson $.Values.controlPlane.podSecurityContext }}
+      securityContext: {{ include "raftmesh.podSecurityContext" $ }}
       {{- if $.Values.global.imagePullSecrets }}
-      imagePullSecrets: {{ include "pullSecrets" $ }}
+      imagePullSecrets: {{ include "raftmesh.pullSecrets" $ }}
       {{- end }}
-      {{- with $proxy.nodeSelector }}
-      nodeSelector: {{ toJson . }}
-      {{- end }}
-      {{- with $proxy.tolerations }}
-      tolerations: {{ toJson . }}
-      {{- end }}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: {{ $name }}}}}
+      {{- $node := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app" $name)) }}
+      {{- $apart := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $node)) }}
+      {{- include "raftmesh.scheduling" (dict "name" $name "values" $proxy "antiAffinity" $apart) | nindent 6 }}
       containers:
         - name: {{ $type }}
-          image: {{ include "image" $ | toJson }}
-          imagePullPolicy: {{ $.Values.global.image.pullPolicy }}
+          image: {{ include "raftmesh.image" $ | toJson }}
+          imagePullPolicy: {{ include "raftmesh.pullPolicy" $ }}
           args:
             - dp
             - run
@@ -88,7 +83,7 @@ spec:
             - --cache-dir=/var/lib/raftmesh/cache
             - --proxy-type={{ $type }}
             - --log-level={{ $proxy.logLevel }}
-            - --cp-address=https://{{ include "service" $ }}.{{ $.Release.Namespace }}.svc:5678
+            - --cp-address=https://{{ include "raftmesh.service" $ }}.{{ include "raftmesh.namespace" $ }}.svc:5678
             - --ca-cert-file=/etc/raftmesh/proxy/ca.crt
             - --dataplane-token-file=/etc/raftmesh/proxy/token
           env:
@@ -99,9 +94,8 @@ spec:
           readinessProbe: {httpGet: {path: /ready, port: 9902}, periodSeconds: 2, timeoutSeconds: 3}
           # No preStop hook: SIGTERM drains, but after `dp drain` it would not wait for open connections.
           livenessProbe: {httpGet: {path: /live, port: 9902}, initialDelaySeconds: 60, timeoutSeconds: 3, failureThreshold: 6}
-          resources: {{ toJson $proxy.resources }}
-          securityContext:
-            {{- include "restricted" $ | nindent 12 }}
+          resources: {{ $proxy.resources | default dict | toJson }}
+          securityContext: {{ mergeOverwrite (include "raftmesh.restricted" $ | fromYaml) ($proxy.containerSecurityContext | default dict) | toJson }}
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
@@ -114,10 +108,10 @@ spec:
           projected:
             sources:
               - serviceAccountToken: {path: token, audience: raftmesh, expirationSeconds: 3600}
-              {{- with $.Values.controlPlane.tls.general.secretName }}
+              {{- with include "raftmesh.serverSecret" $ }}
               - secret: {name: {{ toJson . }}, items: [{key: ca.crt, path: ca.crt}]}
               {{- else }}
-              - secret: {name: {{ include "prefix" $ }}-replicas, items: [{key: ca.pem, path: ca.crt}]}
+              - secret: {name: {{ include "raftmesh.prefix" $ }}-replicas, items: [{key: ca.pem, path: ca.crt}]}
               {{- end }}
 {{- end }}
 {{- end }}

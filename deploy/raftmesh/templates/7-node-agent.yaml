@@ -1,12 +1,12 @@
 {{- if .Values.nodeAgent.enabled }}
-{{- if not (include "servesPods" .) }}
+{{- if not (include "raftmesh.servesPods" .) }}
 {{- fail "nodeAgent.enabled: requires controlPlane.mode zone and controlPlane.environment kubernetes" }}
 {{- end }}
 {{- $agent := .Values.nodeAgent }}
-{{- $name := printf "%s-node-agent" (include "prefix" .) }}
-{{- $namespace := $agent.namespace | default .Release.Namespace }}
+{{- $name := printf "%s-node-agent" (include "raftmesh.prefix" .) }}
+{{- $namespace := $agent.namespace | default (include "raftmesh.namespace" .) }}
 {{- $served := list }}
-{{- with .Values.namespaceAllowList }}{{ $served = append . $.Release.Namespace | uniq }}{{ end }}
+{{- with .Values.namespaceAllowList }}{{ $served = append . (include "raftmesh.namespace" $) | uniq }}{{ end }}
 {{- $subjects := list (dict "kind" "ServiceAccount" "name" $name "namespace" $namespace) | toJson }}
 apiVersion: v1
 kind: ServiceAccount
@@ -14,7 +14,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ toJson $namespace }}
   labels:
-    {{- include "labels" . | nindent 4 }}
+    {{- include "raftmesh.labels" . | nindent 4 }}
 {{- if not .Values.skipRBAC }}
 ---
 # The agent writes nothing to the API server.
@@ -23,7 +23,7 @@ kind: ClusterRole
 metadata:
   name: {{ $name }}
   labels:
-    {{- include "labels" . | nindent 4 }}
+    {{- include "raftmesh.labels" . | nindent 4 }}
 rules:
   - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
 {{- range $served }}
@@ -34,7 +34,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ toJson . }}
   labels:
-    {{- include "labels" $ | nindent 4 }}
+    {{- include "raftmesh.labels" $ | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}}
 subjects: {{ $subjects }}
 {{- end }}
@@ -45,7 +45,7 @@ kind: ClusterRoleBinding
 metadata:
   name: {{ $name }}
   labels:
-    {{- include "labels" . | nindent 4 }}
+    {{- include "raftmesh.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}}
 subjects: {{ $subjects }}
 {{- end }}
@@ -57,7 +57,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ toJson $namespace }}
   labels:
-    {{- include "labels" . | nindent 4 }}
+    {{- include "raftmesh.labels" . | nindent 4 }}
 spec:
   selector: {matchLabels: {app: {{ $name }}}}
   # Running pods do not need the agent, and new ones wait for it.
@@ -65,9 +65,7 @@ spec:
   template:
     metadata:
       labels:
-        app: {{ $name }}
-        kuma.io/sidecar-injection: disabled
-        {{- include "labels" . | nindent 8 }}
+        {{- include "raftmesh.podLabels" (dict "root" . "name" $name "component" "node-agent" "values" $agent) | nindent 8 }}
       {{- with $agent.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
@@ -75,18 +73,21 @@ spec:
       serviceAccountName: {{ $name }}
       enableServiceLinks: false
       terminationGracePeriodSeconds: 10
-      nodeSelector: {{ mergeOverwrite (dict "kubernetes.io/os" "linux") $agent.nodeSelector | toJson }}
-      tolerations: {{ toJson $agent.tolerations }}
+      nodeSelector: {{ mergeOverwrite (dict "kubernetes.io/os" "linux") ($agent.nodeSelector | default dict) | toJson }}
+      tolerations: {{ $agent.tolerations | default list | toJson }}
+      {{- with $agent.affinity }}
+      affinity: {{ toJson . }}
+      {{- end }}
       {{- with $agent.priorityClassName }}
       priorityClassName: {{ toJson . }}
       {{- end }}
       {{- if .Values.global.imagePullSecrets }}
-      imagePullSecrets: {{ include "pullSecrets" . }}
+      imagePullSecrets: {{ include "raftmesh.pullSecrets" . }}
       {{- end }}
       containers:
         - name: agent
-          image: {{ include "image" . | toJson }}
-          imagePullPolicy: {{ .Values.global.image.pullPolicy }}
+          image: {{ include "raftmesh.image" . | toJson }}
+          imagePullPolicy: {{ include "raftmesh.pullPolicy" . }}
           args:
             - node-agent
             - run
@@ -100,7 +101,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - {name: XTABLES_LOCKFILE, value: /tmp/xtables.lock}
           readinessProbe: {httpGet: {path: /ready, port: 9902}, periodSeconds: 2, timeoutSeconds: 3}
-          resources: {{ toJson $agent.resources }}
+          resources: {{ $agent.resources | default dict | toJson }}
           # Neither privileged, nor in a namespace of the host. SYS_ADMIN is for setns, the others for iptables.
           securityContext:
             runAsUser: 0

@@ -1,14 +1,21 @@
-{{/* The settings that follow from the values. The number of replicas is not among them: scaling restarts no pod. */}}
-{{- define "derivedSettings" }}
+{{/* The names and addresses for which the certificate of the servers is valid, as a map in JSON with the key `names`. */}}
+{{- define "raftmesh.hosts" }}
 {{- $cp := .Values.controlPlane }}
-{{- $namespace := .Release.Namespace }}
+{{- $namespace := include "raftmesh.namespace" . }}
 {{- $hosts := list }}
-{{- $services := list (include "service" .) }}
-{{- if eq $cp.mode "global" }}{{ $services = append $services (printf "%s-global-zone-sync" (include "prefix" .)) }}{{ end }}
+{{- $services := list (include "raftmesh.service" .) }}
+{{- if eq $cp.mode "global" }}{{ $services = append $services (printf "%s-global-zone-sync" (include "raftmesh.prefix" .)) }}{{ end }}
 {{- range $services }}
 {{- $short := printf "%s.%s" . $namespace }}
 {{- $hosts = concat $hosts (list . $short (printf "%s.svc" $short) (printf "%s.svc.%s" $short $cp.tls.clusterDomain)) }}
 {{- end }}
+{{- dict "names" (concat $hosts ($cp.tls.hostNames | default list)) | toJson }}
+{{- end }}
+
+{{/* The settings that follow from the values. The number of replicas is not among them: scaling restarts no pod. */}}
+{{- define "raftmesh.derivedSettings" }}
+{{- $cp := .Values.controlPlane }}
+{{- $namespace := include "raftmesh.namespace" . }}
 mode: {{ $cp.mode }}
 environment: {{ $cp.environment }}
 log: {level: {{ $cp.logLevel }}}
@@ -20,13 +27,13 @@ raft:
   dataDir: /var/lib/raftmesh
   tlsDir: /var/lib/raftmesh/replica
   statefulSet:
-    name: {{ include "name" . }}
-    secret: {{ include "prefix" . }}-replicas
-    hostNames: {{ concat $hosts $cp.tls.hostNames | toJson }}
-    {{- if include "usesApiServer" . }}
-    webhookConfiguration: {{ include "prefix" . }}-admission
+    name: {{ include "raftmesh.name" . }}
+    secret: {{ include "raftmesh.prefix" . }}-replicas
+    hostNames: {{ get (include "raftmesh.hosts" . | fromYaml) "names" | toJson }}
+    {{- if include "raftmesh.usesApiServer" . }}
+    webhookConfiguration: {{ include "raftmesh.prefix" . }}-admission
     {{- end }}
-{{- if $cp.tls.general.secretName }}
+{{- if include "raftmesh.serverSecret" . }}
 general:
   tlsCertFile: /etc/raftmesh/server/tls.crt
   tlsKeyFile: /etc/raftmesh/server/tls.key
@@ -49,33 +56,36 @@ multizone:
       {{- end }}
     {{- end }}
 {{- end }}
-{{- if include "usesApiServer" . }}
+{{- if include "raftmesh.usesApiServer" . }}
 runtime:
   kubernetes:
-    namespaces: {{ toJson .Values.namespaceAllowList }}
-    controlPlaneServiceName: {{ include "service" . | toJson }}
-    {{- if include "servesPods" . }}
+    namespaces: {{ .Values.namespaceAllowList | default list | toJson }}
+    controlPlaneServiceName: {{ include "raftmesh.service" . | toJson }}
+    {{- if include "raftmesh.servesPods" . }}
     gatewayInstances: {{ .Values.gatewayInstances }}
     injector:
       {{- if .Values.nodeAgent.enabled }}
       redirection: NodeAgent
       {{- end }}
       sidecarContainer:
-        image: {{ include "image" . | toJson }}
+        image: {{ include "raftmesh.image" . | toJson }}
         {{- with .Values.dataPlane.sidecarContainer.resources }}
         resources: {{ toJson . }}
         {{- end }}
+      {{- with .Values.dataPlane.initContainer.resources }}
+      initContainer: {resources: {{ toJson . }}}
+      {{- end }}
     {{- end }}
 {{- end }}
 {{- end }}
 
 {{/* The data of the ConfigMap. */}}
-{{- define "settingsFiles" }}
+{{- define "raftmesh.settingsFiles" }}
 {{- $given := .Values.controlPlane.config | default dict }}
 {{- if kindIs "string" $given }}{{ $given = fromYaml $given }}{{ end }}
 {{- with $given.Error }}{{ fail (printf "controlPlane.config: must be a map in YAML: %s" .) }}{{ end -}}
 settings.yaml: |
-  {{- mergeOverwrite (include "derivedSettings" . | fromYaml) $given | toPrettyJson | nindent 2 }}
+  {{- mergeOverwrite (include "raftmesh.derivedSettings" . | fromYaml) $given | toPrettyJson | nindent 2 }}
 {{- with .Values.controlPlane.tls.kdsZoneClient.cert }}
 global-ca.crt: {{ toJson . }}
 {{- end }}

@@ -83,20 +83,23 @@ def render(given: Iterable[dict[str, Any]], namespace: str) -> list[str]:
     from mesh.formats import yaml_loader
     from mesh.formats.go_template_functions import TemplateError
     from raftmesh.cli.chart.templates import Templates, merge
-    from raftmesh.cli.chart.values import Values, default_values
+    from raftmesh.cli.chart.values import Values, default_values, with_empty_values
 
-    values = _without_nulls(merge(default_values(), *given))
+    values = _without_nulls(with_empty_values(merge(default_values(), *given)))
     try:
         checked = msgspec.convert(values, Values)
     except msgspec.ValidationError as error:
         problem = str(error).replace("`$.", "`")
         raise CommandError(f"values: {problem}; `raftmesh docs reference/chart-values` lists all") from error
+    if checked.namespace_override not in ("", namespace):
+        raise CommandError("values: namespaceOverride: differs from --namespace; use only that flag")
     folder = chart_folder()
     texts = {path.name: path.read_text() for path in sorted(folder.glob("templates/*"))}
+    chart = yaml_loader.load((folder / "Chart.yaml").read_text())
     dot = {
         "Values": msgspec.json.decode(msgspec.json.encode(checked)),
-        "Release": {"Name": RELEASE, "Namespace": namespace},
-        "Chart": {"AppVersion": yaml_loader.load((folder / "Chart.yaml").read_text())["appVersion"]},
+        "Release": {"Name": RELEASE, "Namespace": namespace, "Service": RELEASE},
+        "Chart": {"Name": chart["name"], "Version": chart["version"], "AppVersion": chart["appVersion"]},
         "Files": {"Get": lambda name: (folder / name).read_text()},
     }
     templates = Templates(texts)

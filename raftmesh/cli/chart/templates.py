@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections import ChainMap
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
@@ -56,6 +57,11 @@ def _from_yaml(text: str) -> dict[str, Any]:
     return document if isinstance(document, dict) else {"Error": "it is not a map"}
 
 
+def _set(mapping: dict[str, Any], key: str, value: Any) -> dict[str, Any]:
+    mapping[key] = value
+    return mapping
+
+
 def _fail(message: str) -> None:
     raise TemplateError(message)
 
@@ -70,15 +76,24 @@ FUNCTIONS: Mapping[str, Callable[..., Any]] = {
     "dict": lambda *items: dict(zip(items[::2], items[1::2], strict=True)),
     "fail": _fail,
     "fromYaml": _from_yaml,
+    "get": lambda mapping, key: mapping.get(key, ""),
     "int": int,
+    "join": lambda separator, items: separator.join(items),
     "kindIs": lambda kind, value: isinstance(value, {"string": str, "map": dict}[kind]),
     "list": lambda *items: list(items),
+    "lookup": lambda *identity: {},  # as in `helm template`, which does not ask the cluster
     "mergeOverwrite": merge,
     "nindent": lambda width, text: f"\n{text}".replace("\n", "\n" + " " * width),
+    "omit": lambda mapping, key: {name: value for name, value in mapping.items() if name != key},
+    "regexMatch": lambda pattern, text: re.search(pattern, text) is not None,
+    "replace": lambda old, new, text: text.replace(old, new),
+    "set": _set,
     "sha256sum": lambda text: hashlib.sha256(text.encode()).hexdigest(),
     "toJson": _to_json,
     "toPrettyJson": lambda value: _to_json(value, 2),
     "toString": format_value,
+    "trimSuffix": lambda suffix, text: text.removesuffix(suffix),
+    "trunc": lambda length, text: text[:length],
     "uniq": lambda items: list(dict.fromkeys(items)),
 }
 

@@ -151,6 +151,7 @@ def test_a_control_plane_without_kubernetes_imports_nothing_of_it() -> None:
     assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True) == "[]\n"
     assert _modules_with(r"(?m)^\s*(from|import) (lightkube|httpx2)", *PACKAGES) == {
         "kube/api/client.py",
+        "kube/api/quantities.py",
         "kube/injection/container_fields.py",  # only the model of a container (ADR 124)
     }
 

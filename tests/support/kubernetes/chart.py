@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from chaos.trials import merged
@@ -29,6 +30,26 @@ async def install(cluster: Kubernetes, values: Mapping[str, Any], namespace: str
     file.write_text(json.dumps(merged({"global": {"image": {"registry": REGISTRY, "tag": TAG}}}, values)))
     options = (f"--namespace={namespace}", "--create-namespace", f"--values={file}", "--wait", "--timeout=4m")
     await cluster.helm("upgrade", "--install", RELEASE, CHART, *options)
+
+
+def write_parent(directory: Path, values: Mapping[str, Any]) -> None:
+    """Write an ordinary chart that depends on ours, under the alias `mesh`. Its templates have everyday names."""
+    dependency = {
+        "name": "raftmesh",
+        "version": "*",
+        "repository": f"file://{CHART}",
+        "alias": "mesh",
+        "condition": "mesh.enabled",
+    }
+    description = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}
+    (directory / "templates").mkdir(parents=True)
+    (directory / "Chart.yaml").write_text(json.dumps(description))
+    (directory / "values.yaml").write_text(json.dumps(values))
+    (directory / "templates/own.yaml").write_text(
+        '{{- define "name" }}parent{{ end }}{{ define "labels" }}of: parent{{ end -}}\n'
+        "apiVersion: v1\nkind: ConfigMap\n"
+        'metadata: {name: {{ include "name" . }}, labels: { {{- include "labels" . -}} }}\n'
+    )
 
 
 async def remove(cluster: Kubernetes) -> None:

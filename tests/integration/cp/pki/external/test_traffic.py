@@ -61,9 +61,8 @@ class External(Migrating):
         await until(reason, is_shown, DEADLINE_S)
 
     async def rotation_to(self, kind: str, name: str) -> tuple[str, ...]:
-        authority = open_ca(
-            next(each for each in self.worker.config.external_authorities if each.name == name)
-        )
+        config = self.worker.config
+        authority = open_ca(next(each for each in config.external_authorities if each.name == name), config)
         (roots := self.directory / f"{name}.pem").write_bytes(
             roots_of(await authority.chain("default"), time.time())
         )

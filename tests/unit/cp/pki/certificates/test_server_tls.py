@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
 import ssl
 import time
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from cp.pki.certificates.server_tls import proxies_context, server_files, trust_anchors, write_pair
-from cp.pki.certificates.x509 import self_signed
+from cp.pki.certificates.x509 import new_key, self_signed
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Config
 from raftstore.net.certificates import create_ca, issue
@@ -48,6 +52,22 @@ def test_a_configured_certificate_comes_first(settings: dict[str, str], tmp_path
     loaded = config(settings, **files)
     assert server_files(loaded) == (cert, cert.with_suffix(".key"))
     assert trust_anchors(loaded, cert) == cert.read_bytes()
+
+
+def test_clients_trust_the_root_above_an_intermediate(settings: dict[str, str], tmp_path: Path) -> None:
+    """They then accept a renewed certificate, also from a new intermediate."""
+    key = new_key("ecdsa")
+    now = datetime.datetime.now(datetime.UTC)
+
+    def certificate(subject: str, issuer: str) -> bytes:
+        names = (x509.Name.from_rfc4514_string(f"CN={name}") for name in (issuer, subject))
+        builder = x509.CertificateBuilder(*names, key.public_key(), 1, now, now + datetime.timedelta(days=1))
+        return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
+
+    root = certificate("root", "root")
+    (tmp_path / "ca.crt").write_bytes(root)
+    (tmp_path / "tls.crt").write_bytes(certificate("server", "between") + certificate("between", "root"))
+    assert trust_anchors(config(settings), tmp_path / "tls.crt") == root
 
 
 def test_a_self_signed_certificate_that_clients_trust_is_kept(

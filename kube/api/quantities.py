@@ -1,0 +1,12 @@
+"""Kubernetes' quantities, such as `100m` and `2Gi`."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from lightkube.utils.quantity import parse_quantity
+
+
+def amount_of(quantity: object) -> Decimal:
+    """Return a quantity, given as text or as a number, in cores or bytes. Raises ValueError."""
+    return parse_quantity(str(quantity)) or Decimal(0)

@@ -1,0 +1,1 @@
+"""Certificate authorities that are reached through the API server."""
