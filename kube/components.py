@@ -11,7 +11,7 @@ from cp.process.worker import Component, Worker
 from cp.runtime.settings.ports import Unusable
 from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
-from kube.gateway_api import routes
+from kube.gateway_api import gateways, routes
 from kube.injection import namespaces
 from kube.injection.missing import offer_pods
 from kube.pods import tokens, translators
@@ -23,6 +23,7 @@ from kube.webhooks.server import serve_webhooks
 
 # Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
 CONTROLLER_PACKAGES: tuple[str, ...] = (
+    "kube.gateway_api",
     "kube.injection",
     "kube.source",
     "kube.pods",
@@ -33,8 +34,6 @@ TRANSLATORS: tuple[Translator[Any], ...] = (
     *custom_resources.TRANSLATORS,
     translators.OF_PODS,
     translators.OF_SERVICES,
-    routes.OF_HTTP_ROUTES,
-    routes.OF_GRPC_ROUTES,
 )  # fmt: skip
 
 
@@ -47,7 +46,9 @@ def _connect(worker: Worker) -> None:
         remedy = "run in a pod, name a kubeconfig file, or set environment to universal"
         raise Unusable(f"runtime.kubernetes.kubeconfig: {error}; {remedy}") from error
     cluster = Cluster(api, config.system_namespace, settings.namespaces)
-    worker.environment.services.extend((cluster, Translators(TRANSLATORS)))
+    # The settings decide which kinds of the Gateway API the control plane may read.
+    of_gateway_api = (*routes.translators(config), *gateways.translators(config))
+    worker.environment.services.extend((cluster, Translators((*TRANSLATORS, *of_gateway_api))))
     worker.metrics.registry.register(WatchMetrics(cluster))
     worker.background.keep("Kubernetes", cluster.run)
 

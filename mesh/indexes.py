@@ -24,7 +24,14 @@ from mesh.naming import copy_name
 from mesh.records import FAILURE
 from mesh.records.record import RECORD_KIND
 from mesh.registry import KINDS, POLICY_KINDS, ROUTE_KINDS
-from mesh.resource import CREDENTIAL, DISPLAY_NAME, POLICY_ROLE, SERVICE_TAG, Resource, is_binding
+from mesh.resource import (
+    CREDENTIAL,
+    DISPLAY_NAME,
+    SERVICE_TAG,
+    Resource,
+    is_binding,
+    reaches_other_namespaces,
+)
 
 Parts = tuple[str, ...]
 Rule = Callable[[Resource], Iterable[Parts]]
@@ -197,7 +204,7 @@ def _charged_to_namespace(resource: Resource) -> Iterable[Parts]:
     if MESH_SERVICE.owns(resource):
         is_charged = len(resource.spec.ports) > FREE_PORTS
     else:
-        is_charged = resource.labels.get(POLICY_ROLE) == "producer"
+        is_charged = reaches_other_namespaces(resource.labels)
     if is_charged and resource.namespace:
         yield resource.mesh, resource.zone, resource.namespace
 

@@ -29,6 +29,7 @@ PRODUCER = "producer"  # a value of POLICY_ROLE
 EFFECT = "kuma.io/effect"
 WORKLOAD = "kuma.io/workload"
 MANAGED_BY = "kuma.io/managed-by"
+GATEWAY_API_ROUTE = "raftmesh.io/route"  # on the policies of a Gateway API route; its name
 CANARY = "raftmesh.io/canary"  # on what a canary creates
 LEAVING = "kuma.io/deletion-grace-period-started-at"
 """Since when (Unix seconds) a generated resource has had no proxies. For users: replicas' clocks may differ by days,
@@ -149,6 +150,12 @@ class Resource(Generic[Spec_co, Status_co]):
 def is_proxyless(labels: Mapping[str, str]) -> bool:
     """Return whether these are the labels of a proxyless workload, or of a mesh that admits them."""
     return labels.get(PROXYLESS) == "true"
+
+
+def reaches_other_namespaces(labels: Mapping[str, str]) -> bool:
+    """Return whether a namespace's policy configures the proxies of others: as a producer, or at a Gateway."""
+    role = labels.get(POLICY_ROLE)
+    return role == PRODUCER or (role == "system" and GATEWAY_API_ROUTE in labels)
 
 
 def is_binding(labels: Mapping[str, str]) -> bool:

@@ -9,6 +9,8 @@ namespaceAllowList: []
 skipRBAC: false
 installCrds: true
 gatewayInstances: false
+gateways: false
+gatewaySecrets: false
 global:
   image:
     registry: ''

@@ -75,8 +75,10 @@ class Objects(Generic[T]):
             for name in sorted(objects)
         ]
 
-    def lookup(self, namespace: str, index: str, value: Hashable) -> list[T]:
-        """Return the objects of a namespace that an index has under a value, sorted by name."""
+    def lookup(self, namespace: str | None, index: str, value: Hashable) -> list[T]:
+        """Return the objects of a namespace, or of all, that an index has under a value, sorted like `values`."""
+        if namespace is None:
+            return [found for each in sorted(self._objects) for found in self.lookup(each, index, value)]
         names = self._index.get((namespace, index, value), ())
         return [self._objects[namespace][name] for name in sorted(names)]
 

@@ -7,6 +7,8 @@ import msgspec
 from kube.api.objects import ApiKind, ApiObject, Fields, Watch
 
 GROUP = "gateway.networking.k8s.io"
+# Early versions of the specification wrote the core group as "core".
+CORE_GROUPS = ("", "core")
 REFERENCE_GRANT = ApiKind(GROUP, "v1beta1", "ReferenceGrant", "referencegrants")
 
 
@@ -25,16 +27,22 @@ class GrantSpec(Fields, frozen=True):
 class ReferenceGrant(ApiObject, frozen=True):
     spec: GrantSpec = GrantSpec()
 
-    def allows(self, kind: str, namespace: str, service: str, group: str = GROUP) -> bool:
-        """Return whether routes of a kind in a namespace may refer to a Service beside this grant."""
-        return any(
+    def allows(
+        self, kind: str, namespace: str, name: str, group: str = GROUP, to_kind: str = "Service"
+    ) -> bool:
+        """Return whether objects of a kind in a namespace may refer to a Service or Secret beside this grant."""
+        is_from = any(
             (each.group, each.kind, each.namespace) == (group, kind, namespace) for each in self.spec.from_
-        ) and any(is_service(each.group, each.kind) and each.name in ("", service) for each in self.spec.to)
+        )
+        return is_from and any(
+            each.group in CORE_GROUPS and each.kind == to_kind and each.name in ("", name)
+            for each in self.spec.to
+        )
 
 
 def is_service(group: str, kind: str) -> bool:
-    """Return whether a reference is to a Service. Early versions of the specification wrote its group as "core"."""
-    return kind == "Service" and group in ("", "core")
+    """Return whether a reference is to a Service."""
+    return kind == "Service" and group in CORE_GROUPS
 
 
 GRANTS: Watch[ReferenceGrant] = Watch(REFERENCE_GRANT, ReferenceGrant, optional=True)

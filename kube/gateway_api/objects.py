@@ -1,19 +1,40 @@
-"""The fields of routes that the mesh reads, and their watches. Their CRDs need not be installed."""
+"""The fields of the Gateway API's kinds that the mesh reads, and their watches. Their CRDs need not be installed."""
 
 from __future__ import annotations
 
+import hashlib
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
-from kube.api.objects import ApiKind, Fields, Json, Meta, Watch
+from kube.api.objects import ApiKind, ApiObject, Fields, Json, Meta, Ref, Watch
 from kube.api.reference_grants import GROUP
 from kube.resources.conversion import author_of
 
 # Kuma's, so that the conditions which it has left are replaced.
-CONTROLLER = "gateways.kuma.io/controller"
+CONTROLLER_NAME = "gateways.kuma.io/controller"
 HTTP_ROUTE = ApiKind(GROUP, "v1", "HTTPRoute", "httproutes")
 GRPC_ROUTE = ApiKind(GROUP, "v1", "GRPCRoute", "grpcroutes")
+TLS_ROUTE = ApiKind(GROUP, "v1", "TLSRoute", "tlsroutes")
+TCP_ROUTE = ApiKind(GROUP, "v1", "TCPRoute", "tcproutes")
+GATEWAY = ApiKind(GROUP, "v1", "Gateway", "gateways")
+GATEWAY_CLASS = ApiKind(GROUP, "v1", "GatewayClass", "gatewayclasses", namespaced=False)
+LABEL_CHARS_MAX = 63
+
+
+def digest(*parts: str) -> str:
+    """Return eight hexadecimal digits that stand for some names."""
+    return hashlib.sha256("/".join(parts).encode()).hexdigest()[:8]
+
+
+def shortened(name: str, chars_max: int) -> str:
+    """Return a name, or its beginning and a digest if it is too long."""
+    suffix = f"-{digest(name)}"
+    return name if len(name) <= chars_max else name[: chars_max - len(suffix)].rstrip(".") + suffix
+
+
+# --- routes --------------------------------------------------------------------------------------
 
 
 class BackendRef(Fields, frozen=True):
@@ -46,6 +67,7 @@ class Spec(Fields, frozen=True):
     """parent_refs: as they were written, since the status repeats them."""
 
     parent_refs: tuple[dict[str, Any], ...] = ()
+    hostnames: tuple[str, ...] = ()
     rules: tuple[Rule, ...] = ()
 
 
@@ -61,7 +83,7 @@ class RouteMeta(Meta, frozen=True):
 
 
 class Route(Fields, frozen=True):
-    """An HTTPRoute or a GRPCRoute. author: the field manager that last changed it."""
+    """A route of any kind. author: the field manager that last changed it."""
 
     metadata: RouteMeta = RouteMeta()
     spec: Spec = Spec()
@@ -74,21 +96,133 @@ def is_of_service(parent: Json) -> bool:
     return parent.get("kind") == "Service" and parent.get("group", GROUP) in ("", "core", GROUP)
 
 
-def is_own_status(entry: Json) -> bool:
-    """Return whether an item of `status.parents` is for this control plane to write."""
-    return entry.get("controllerName") == CONTROLLER and is_of_service(entry.get("parentRef") or {})
-
-
-def _of_mesh(route: Route) -> Route | None:
-    """Routes of Gateways alone belong to other controllers."""
-    if not any(map(is_of_service, route.spec.parent_refs)) and not any(
-        map(is_own_status, route.status.parents)
-    ):
+def gateway_of(parent: Json, namespace: str) -> Ref | None:
+    """Return the Gateway that an item of `parentRefs` names in a route of a namespace; None for other kinds."""
+    if (parent.get("group", GROUP), parent.get("kind", GATEWAY.kind)) != (GROUP, GATEWAY.kind):
         return None
+    return Ref(parent.get("namespace") or namespace, parent["name"])
+
+
+def _gateways_of(route: Route) -> Iterator[Ref]:
+    for parent in route.spec.parent_refs:
+        if (gateway := gateway_of(parent, route.metadata.namespace)) is not None:
+            yield gateway
+
+
+def _trim_route(route: Route) -> Route:
     author = author_of({"metadata": {"managedFields": route.metadata.managed_fields}})
     metadata = msgspec.structs.replace(route.metadata, annotations={}, managed_fields=())
     return msgspec.structs.replace(route, metadata=metadata, author=author)
 
 
-HTTP_ROUTES: Watch[Route] = Watch(HTTP_ROUTE, Route, optional=True, keep=_of_mesh)
-GRPC_ROUTES: Watch[Route] = Watch(GRPC_ROUTE, Route, optional=True, keep=_of_mesh)
+ROUTES: dict[str, Watch[Route]] = {
+    kind.kind: Watch(kind, Route, optional=True, keep=_trim_route, indexes={"gateway": _gateways_of})
+    for kind in (HTTP_ROUTE, GRPC_ROUTE, TLS_ROUTE, TCP_ROUTE)
+}
+REQUEST_ROUTES = (HTTP_ROUTE.kind, GRPC_ROUTE.kind)
+"""The kinds that route requests. The others route connections, and only at Gateways."""
+
+
+# --- Gateways ------------------------------------------------------------------------------------
+
+
+class SecretRef(Fields, frozen=True):
+    name: str
+    group: str = ""
+    kind: str = "Secret"
+    namespace: str = ""
+
+
+class ListenerTls(Fields, frozen=True):
+    mode: str = "Terminate"
+    certificate_refs: tuple[SecretRef, ...] = ()
+    options: dict[str, str] = {}
+
+
+class Requirement(Fields, frozen=True):
+    key: str
+    operator: str
+    values: tuple[str, ...] = ()
+
+
+class LabelSelector(Fields, frozen=True):
+    match_labels: dict[str, str] = {}
+    match_expressions: tuple[Requirement, ...] = ()
+
+
+class RouteNamespaces(Fields, frozen=True):
+    from_: str = msgspec.field(default="Same", name="from")
+    selector: LabelSelector | None = None
+
+
+class RouteKind(Fields, frozen=True):
+    kind: str
+    group: str = GROUP
+
+
+class AllowedRoutes(Fields, frozen=True):
+    namespaces: RouteNamespaces = RouteNamespaces()
+    kinds: tuple[RouteKind, ...] = ()
+
+
+class Listener(Fields, frozen=True):
+    name: str
+    port: int
+    protocol: str
+    hostname: str = "*"
+    tls: ListenerTls = ListenerTls()
+    allowed_routes: AllowedRoutes = AllowedRoutes()
+
+
+class Infrastructure(Fields, frozen=True):
+    labels: dict[str, str] = {}
+    annotations: dict[str, str] = {}
+    parameters_ref: Any = None
+
+
+class GatewaySpec(Fields, frozen=True):
+    """addresses, tls, allowed_listeners: only read to report them."""
+
+    gateway_class_name: str = ""
+    listeners: tuple[Listener, ...] = ()
+    infrastructure: Infrastructure = Infrastructure()
+    addresses: tuple[dict[str, Any], ...] = ()
+    tls: dict[str, Any] = {}
+    allowed_listeners: dict[str, Any] = {}
+
+
+class Gateway(ApiObject, frozen=True):
+    spec: GatewaySpec = GatewaySpec()
+    status: dict[str, Any] = {}
+
+
+class ClassSpec(Fields, frozen=True):
+    controller_name: str = ""
+    parameters_ref: Any = None
+
+
+class GatewayClass(ApiObject, frozen=True):
+    spec: ClassSpec = ClassSpec()
+    status: dict[str, Any] = {}
+
+
+def _if_own(gateway_class: GatewayClass) -> GatewayClass | None:
+    return gateway_class if gateway_class.spec.controller_name == CONTROLLER_NAME else None
+
+
+GATEWAYS: Watch[Gateway] = Watch(GATEWAY, Gateway, optional=True)
+CLASSES: Watch[GatewayClass] = Watch(GATEWAY_CLASS, GatewayClass, optional=True, keep=_if_own)
+"""Only the classes that name this controller."""
+
+
+def instance_name(gateway: Gateway) -> str:
+    """Return the name of a Gateway's Deployment, Service and ServiceAccount. It is a DNS label."""
+    name = gateway.metadata.name
+    if "." in name:
+        name = f"{name.replace('.', '-')}-{digest(name)}"
+    return shortened(f"gateway-{name}", LABEL_CHARS_MAX)
+
+
+def mesh_gateway_name(gateway: Gateway) -> str:
+    """Return the name of a Gateway's MeshGateway."""
+    return f"{instance_name(gateway)}.{gateway.metadata.namespace}"

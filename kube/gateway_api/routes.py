@@ -1,33 +1,31 @@
-"""From a route whose parents are Services to MeshHTTPRoutes and MeshTimeouts, and to its conditions. Pure.
-
-The policies are in the namespace of the route. For a Service of that namespace they have the role producer, and apply
-to all of its clients; for other Services they have the role consumer, and apply to the clients in that namespace.
-"""
+"""Translates routes to policies for each of their parents, and computes their conditions. Pure."""
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import groupby
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from cp.write.checks import control_plane_of
-from kube.api.objects import NAMESPACES, Json, Watch
-from kube.api.reference_grants import GRANTS, is_service
-from kube.gateway_api import rules
+from cp.runtime.settings.schema import Config
+from kube.api.objects import NAMESPACES, Event, Json, Watch
+from kube.api.reference_grants import GRANTS
+from kube.gateway_api.attachment import attach, mesh_of_gateway, own_gateway
+from kube.gateway_api.listeners import ACCEPTED, RESOLVED
 from kube.gateway_api.objects import (
-    CONTROLLER,
-    GRPC_ROUTES,
-    HTTP_ROUTES,
-    BackendRef,
+    CLASSES,
+    CONTROLLER_NAME,
+    GATEWAYS,
+    REQUEST_ROUTES,
+    ROUTES,
     Route,
-    Rule,
+    gateway_of,
     is_of_service,
-    is_own_status,
 )
-from kube.gateway_api.services import Target, find_service, is_foreign, uses_tags
+from kube.gateway_api.outside import SERVICES_WITHOUT_SELECTOR, SLICES
+from kube.gateway_api.policies import Backends, ListenerPolicies, Policies, ServicePolicies
+from kube.gateway_api.rules import Unsupported
+from kube.gateway_api.services import Target, find_service, is_foreign
 from kube.pods.translators import SERVICES
 from kube.resources.conversion import missing_mesh
 from kube.source.translation import (
@@ -39,39 +37,91 @@ from kube.source.translation import (
     Translator,
     with_conditions,
 )
-from mesh.admission.admit import admit_document
-from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, POLICY_ROLE, Resource, ResourceKey
-
-ROUTE_NAME = "raftmesh.io/route"
-"""The label with the name of the route, by which other policies can select its MeshHTTPRoutes."""
-_NAME_CHARS_MAX = 34  # so that the display name can be the value of a label
-_LABEL_CHARS_MAX = 63
-_ACCEPTED = Condition("Accepted", True, "Accepted")
-_RESOLVED = Condition("ResolvedRefs", True, "ResolvedRefs")
+from mesh.kinds.mesh import MESH
+from mesh.resource import Resource, ResourceKey
 
 
 @dataclass(slots=True)
 class Parent:
-    """An item of `parentRefs`, with its conditions. keys: of the resources that put the route into effect for it."""
+    """An item of `parentRefs` that belongs to this controller.
+
+    Attributes:
+        ref: The item as it was written.
+        accepted: Its condition `Accepted`.
+        resolved: Its condition `ResolvedRefs`.
+        keys: The resources that put the route into effect for it.
+    """
 
     ref: Json
-    accepted: Condition = _ACCEPTED
-    resolved: Condition = _RESOLVED
+    accepted: Condition = ACCEPTED
+    resolved: Condition = RESOLVED
     keys: list[ResourceKey] = field(default_factory=list)
 
 
-class _Scope(NamedTuple):
-    """What the parents that share policies have in common."""
+class _Outcome(NamedTuple):
+    """The new policies for a group of parents, or the stored ones that stay."""
 
-    mesh: str
-    role: str
+    accepted: Condition
+    resources: Sequence[Resource] = ()
+    kept: Sequence[ResourceKey] = ()
+
+
+_UNSUPPORTED = "UnsupportedValue"
+_Group = tuple[Policies, Sequence[Parent]]
 
 
 def translate(kind: str, route: Route, inputs: Inputs) -> Translation:
     """Return the policies of a route of a kind. The detail is the list of its Parents in the mesh."""
-    parents, namespace = [], route.metadata.namespace
-    attached: dict[_Scope, list[tuple[Parent, Target]]] = {}
+    parents: list[Parent] = []
+    groups: list[_Group] = []
+    if kind in REQUEST_ROUTES:
+        groups += _for_services(kind, route, inputs, parents)
+    if inputs.config.runtime.kubernetes.gateways:
+        groups += _for_gateways(kind, route, inputs, parents)
+
+    resources: dict[ResourceKey, Resource] = {}
+    kept: list[ResourceKey] = []
+    refusal = ""
+    for policies, members in groups:
+        outcome = _outcome(policies, inputs)
+        resources |= {policy.key: policy for policy in outcome.resources} | policies.backends.records
+        kept += outcome.kept
+        if outcome.accepted.reason == _UNSUPPORTED:
+            refusal = outcome.accepted.message
+        for parent in members:
+            if parent.accepted.ok:
+                parent.accepted = outcome.accepted
+            parent.resolved = policies.backends.resolved
+            parent.keys += (policy.key for policy in outcome.resources)
+    return Translation(
+        resources=list(resources.values()),
+        kept=kept,
+        events=[Event(_UNSUPPORTED, refusal)] if refusal else (),
+        author=route.author,
+        refusal=refusal,
+        detail=parents,
+    )
+
+
+def _outcome(policies: Policies, inputs: Inputs) -> _Outcome:
+    try:
+        made = list(policies.resources())
+    except Unsupported as unsupported:
+        policies.backends.check_all()
+        kept = policies.last_valid()
+        message = str(unsupported) + ("; the last valid version stays in effect" if kept else "")
+        return _Outcome(Condition("Accepted", False, _UNSUPPORTED, message), kept=kept)
+    # Each resource is a write of its own, and a policy that came before the endpoints would fail requests.
+    if any(inputs.reader.get(*key) is None for key in policies.backends.records):
+        pending = Condition("Accepted", False, "Pending", "the endpoints of its backends are being stored")
+        return _Outcome(pending, kept=policies.last_valid())
+    return _Outcome(ACCEPTED, made)
+
+
+def _for_services(kind: str, route: Route, inputs: Inputs, parents: list[Parent]) -> Iterator[_Group]:
+    """Add the Services of the mesh to `parents`, and yield those that share policies."""
+    namespace = route.metadata.namespace
+    by_mesh_and_role: dict[tuple[str, str], list[tuple[Parent, Target]]] = {}
     for ref in filter(is_of_service, route.spec.parent_refs):
         where = ref.get("namespace") or namespace
         if is_foreign(inputs, where, ref["name"]):
@@ -84,152 +134,75 @@ def translate(kind: str, route: Route, inputs: Inputs) -> Translation:
         elif target.mode is None:
             parent.accepted = Condition("Accepted", False, "Pending", missing_mesh(target.mesh))
         else:
-            scope = _Scope(target.mesh, "producer" if where == namespace else "consumer")
-            attached.setdefault(scope, []).append((parent, target))
-    resources: list[Resource] = []
-    for scope, members in attached.items():
-        policies = _Policies(kind, route, inputs, scope, [target for _, target in members])
-        try:
-            made, accepted = list(policies.resources()), _ACCEPTED
-        except rules.Unsupported as unsupported:
-            made, accepted = [], Condition("Accepted", False, "UnsupportedValue", str(unsupported))
-        resources += made
-        for parent, _ in members:
-            parent.accepted, parent.resolved = accepted, policies.resolved
-            parent.keys += (each.key for each in made)
-    return Translation(resources=resources, author=route.author, detail=parents)
+            role = "producer" if where == namespace else "consumer"
+            by_mesh_and_role.setdefault((target.mesh, role), []).append((parent, target))
+    for (_, role), members in by_mesh_and_role.items():
+        policies = ServicePolicies(kind, route, inputs, role, [target for _, target in members])
+        yield policies, [parent for parent, _ in members]
 
 
-class _Policies:
-    """The policies of a route for some of its parents. resolved: the condition of the backends seen so far."""
-
-    def __init__(
-        self, kind: str, route: Route, inputs: Inputs, scope: _Scope, parents: Sequence[Target]
-    ) -> None:
-        self._kind, self._route, self._inputs, self._scope, self._parents = (
-            kind,
-            route,
-            inputs,
-            scope,
-            parents,
-        )
-        self._namespace = route.metadata.namespace
-        self.resolved = _RESOLVED
-
-    def resources(self) -> Iterator[Resource]:
-        """Yield a MeshHTTPRoute for each run of rules with one timeout, and its MeshTimeout. Raises Unsupported."""
-        converted = {each: list(self._rules(by_tags=each)) for each in uses_tags(self._parents[0].mode)}
-        timeouts = [timeout for timeout, _ in next(iter(converted.values()))]
-        for number, (timeout, run) in enumerate(groupby(range(len(timeouts)), timeouts.__getitem__)):
-            positions, name = list(run), self._name(number)
-            to = [
-                {"targetRef": ref, "rules": [of_kind[at][1] for at in positions]}
-                for is_tag, of_kind in converted.items()
-                for parent in self._parents
-                for ref in parent.target_refs(by_tags=is_tag)
-            ]
-            yield self._admitted("MeshHTTPRoute", name, to)
-            if timeout:
-                target = {"kind": "MeshHTTPRoute", "name": name}
-                default = {"http": {"requestTimeout": timeout}}
-                yield self._admitted("MeshTimeout", name, [{"targetRef": target, "default": default}])
-
-    def _rules(self, *, by_tags: bool) -> Iterator[tuple[str, Json]]:
-        """The timeout and the form of each rule. Of equal matches, the first counts; merging would prefer the last."""
-        seen: list[Json] = []
-        for number, rule in enumerate(self._route.spec.rules or (Rule(),)):
-            try:
-                default = rules.config_of(rule, partial(self._backend, by_tags=by_tags))
-            except rules.Unsupported as unsupported:
-                raise rules.Unsupported(f"spec.rules[{number}].{unsupported}") from None
-            if matches := [each for each in rules.matches_of(rule, self._kind) if each not in seen]:
-                seen += matches
-                yield rules.timeout_of(rule), {"matches": matches, "default": default}
-
-    def _backend(self, ref: BackendRef, *, by_tags: bool) -> Json | None:
-        namespace = ref.namespace or self._namespace
-        if not is_service(ref.group, ref.kind):
-            reason, message = "InvalidKind", f"the backend {ref.name} must be a Service, not a {ref.kind}"
-        elif not self._is_permitted(namespace, ref.name):
-            reason = "RefNotPermitted"
-            message = (
-                f"no ReferenceGrant in namespace {namespace} allows the reference to the Service {ref.name}"
-            )
-        elif not isinstance(target := find_service(self._inputs, namespace, ref.name, ref.port), Target):
-            reason, message = target
-        elif target.mesh != self._scope.mesh:
-            reason = "BackendNotFound"
-            message = f'the Service {namespace}/{ref.name} is in the mesh "{target.mesh}", not in that of the parent'
+def _for_gateways(kind: str, route: Route, inputs: Inputs, parents: list[Parent]) -> Iterator[_Group]:
+    """Add the Gateways of this controller to `parents`, and yield one group for each listener that admits the route."""
+    for ref in route.spec.parent_refs:
+        named = gateway_of(ref, route.metadata.namespace)
+        gateway = own_gateway(inputs, named) if named is not None else None
+        if gateway is None:
+            continue
+        parents.append(parent := Parent(ref))
+        mesh = mesh_of_gateway(gateway, inputs.get(NAMESPACES, "", gateway.metadata.namespace))
+        backends = Backends(kind, route, inputs, mesh)
+        listeners = attach(inputs, gateway, ref, kind, route)
+        if isinstance(listeners, Condition):
+            backends.check_all()
+            parent.accepted = listeners
+            parent.resolved = backends.resolved
+        elif MESH.get(inputs.reader, "", mesh) is None:
+            parent.accepted = Condition("Accepted", False, "Pending", missing_mesh(mesh))
         else:
-            return target.backend_ref(by_tags=by_tags)
-        if self.resolved.ok:
-            self.resolved = Condition("ResolvedRefs", False, reason, message)
-        return None
-
-    def _is_permitted(self, namespace: str, service: str) -> bool:
-        """A consumer needs no grant for the namespace of a parent: it only redirects its own requests."""
-        if namespace == self._namespace or any(namespace == each.namespace for each in self._parents):
-            return True
-        grants = self._inputs.values(GRANTS, namespace)
-        return any(grant.allows(self._kind, self._namespace, service) for grant in grants)
-
-    def _name(self, number: int) -> str:
-        """Of policies with equal matches, the first by name wins: so the oldest route does, as specified."""
-        created = "".join(filter(str.isdigit, self._route.metadata.creation_timestamp or "0"))
-        name = _shortened(self._route.metadata.name, _NAME_CHARS_MAX)
-        return f"{self._kind.lower()}.{created}.{name}.{self._scope.role[0]}{number:02}"
-
-    def _admitted(self, kind: str, name: str, to: list[Json]) -> Resource:
-        labels = {
-            DISPLAY_NAME: name,
-            K8S_NAMESPACE: self._namespace,
-            ENV: "kubernetes",
-            POLICY_ROLE: self._scope.role,
-            ROUTE_NAME: _shortened(self._route.metadata.name, _LABEL_CHARS_MAX),
-        }
-        head = {"type": kind, "mesh": self._scope.mesh, "name": f"{name}.{self._namespace}", "labels": labels}
-        control_plane = control_plane_of(self._inputs.config, self._inputs.reader)
-        result = admit_document(head | {"spec": {"to": to}}, control_plane, own=True, is_labelled=True)
-        if result.resource is None or result.faults:
-            problem = "; ".join(f"{path}: {reason}" for path, reason in result.faults) or result.refusal
-        elif not (problem := "; ".join(KINDS[kind].pattern_warnings(result.resource))):
-            return result.resource
-        raise rules.Unsupported(f"as a {kind}, it is invalid: {problem}")
-
-
-def _shortened(name: str, chars_max: int) -> str:
-    digest = hashlib.sha256(name.encode()).hexdigest()[:8]
-    return name if len(name) <= chars_max else f"{name[: chars_max - len(digest) - 1].rstrip('.')}-{digest}"
+            yield from ((ListenerPolicies(backends, gateway, listener), [parent]) for listener in listeners)
 
 
 def report(route: Route, refusals: Mapping[ResourceKey, str], inputs: Inputs) -> Patch | None:
     """Return the patch of `status.parents`, unless it is up to date. The items of other controllers stay."""
-    old = list(route.status.parents)
+    old_own = [entry for entry in route.status.parents if _is_own_status(entry, inputs.config)]
     own = []
     for parent in inputs.translation.detail:
         refusal = next((refusals[key] for key in parent.keys if key in refusals), "")
         accepted = Condition("Accepted", False, "Pending", refusal) if refusal else parent.accepted
-        was = next((each for each in old if is_own_status(each) and each["parentRef"] == parent.ref), {})
+        was = next((entry for entry in old_own if entry.get("parentRef") == parent.ref), {})
         conditions = with_conditions(
             was.get("conditions"), (accepted, parent.resolved), route.metadata.generation
         )
-        own.append({"parentRef": parent.ref, "controllerName": CONTROLLER, "conditions": conditions})
-    if own == list(filter(is_own_status, old)):
+        own.append({"parentRef": parent.ref, "controllerName": CONTROLLER_NAME, "conditions": conditions})
+    if own == old_own:
         return None
-    parents = [each for each in old if not is_own_status(each)] + own
+    parents = [entry for entry in route.status.parents if entry not in old_own] + own
     return Patch(
         {"metadata": {"resourceVersion": route.metadata.resource_version}, "status": {"parents": parents}}
     )
 
 
-def _translator(watch: Watch[Route]) -> Translator[Route]:
-    return Translator(
-        watch=watch,
-        translate=partial(translate, watch.kind.kind),
-        reads=(SERVICES, NAMESPACES, GRANTS),
-        report=report,
-        lifecycle=Lifecycle.CONFIGURATION,
+def _is_own_status(entry: Json, config: Config) -> bool:
+    """Return whether an item of `status.parents` is for this control plane to write."""
+    if entry.get("controllerName") != CONTROLLER_NAME:
+        return False
+    return config.runtime.kubernetes.gateways or is_of_service(entry.get("parentRef") or {})
+
+
+def translators(config: Config) -> list[Translator[Route]]:
+    """Return the translator of each kind of route that the settings enable."""
+    has_gateways = config.runtime.kubernetes.gateways
+    of_gateways: tuple[Watch[Any], ...] = (
+        (GATEWAYS, CLASSES, SLICES, SERVICES_WITHOUT_SELECTOR) if has_gateways else ()
     )
-
-
-OF_HTTP_ROUTES, OF_GRPC_ROUTES = _translator(HTTP_ROUTES), _translator(GRPC_ROUTES)
+    return [
+        Translator(
+            watch=watch,
+            translate=partial(translate, kind),
+            reads=(SERVICES, NAMESPACES, GRANTS, *of_gateways),
+            report=report,
+            lifecycle=Lifecycle.CONFIGURATION,
+        )
+        for kind, watch in ROUTES.items()
+        if has_gateways or kind in REQUEST_ROUTES
+    ]

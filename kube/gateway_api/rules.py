@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 
 import msgspec
@@ -32,10 +32,11 @@ def matches_of(rule: Rule, kind: str) -> list[Json]:
     return [_match(each, is_grpc=kind == "GRPCRoute") for each in rule.matches or ({},)]
 
 
-def config_of(rule: Rule, resolve: Resolve) -> Json:
+def config_of(rule: Rule, resolve: Resolve, listener_port: int = 0) -> Json:
     """Return the `default` of a rule. It has both lists, so it inherits neither from a route with the same matches.
 
-    Requests for an invalid backend, or without any, get the status 500. Raises Unsupported.
+    Requests for an invalid backend, or without any, get the status 500. A redirect keeps `listener_port`, the port of a
+    Gateway's listener, unless it names a scheme or a port. Raises Unsupported.
     """
     for field, value in (("retry", rule.retry), ("sessionPersistence", rule.session_persistence)):
         if value is not None:
@@ -43,13 +44,21 @@ def config_of(rule: Rule, resolve: Resolve) -> Json:
     used = [each for each in rule.backend_refs if each.weight]
     if any(each.filters != used[0].filters for each in used):
         raise Unsupported("backendRefs: different filters for the backends of one rule are not supported")
-    filters = [_filter(each, resolve) for each in chain(rule.filters, used[0].filters if used else ())]
+    filters = [
+        _filter(each, resolve, listener_port) for each in chain(rule.filters, used[0].filters if used else ())
+    ]
     backends = [(resolve(each) or FAILING_BACKEND) | {"weight": each.weight} for each in rule.backend_refs]
     redirects = any(each["type"] == "RequestRedirect" for each in rule.filters)
     return {
         "filters": list(filter(None, filters)),
         "backendRefs": backends if used or redirects else [FAILING_BACKEND],
     }
+
+
+def connection_backends(rules: Sequence[Rule], resolve: Resolve) -> list[Json]:
+    """Return the `backendRefs` for a TLSRoute or TCPRoute. Connections for an invalid backend are closed."""
+    used = [ref for rule in rules for ref in rule.backend_refs if ref.weight]
+    return [(resolve(ref) or FAILING_BACKEND) | {"weight": ref.weight} for ref in used] or [FAILING_BACKEND]
 
 
 def timeout_of(rule: Rule) -> str:
@@ -100,7 +109,7 @@ def _method_path(match: Json) -> Json:
     )
 
 
-def _filter(given: Json, resolve: Resolve) -> Json | None:
+def _filter(given: Json, resolve: Resolve, listener_port: int) -> Json | None:
     """A filter of MeshHTTPRoute; None if it does nothing."""
     kind = given["type"]
     field = "urlRewrite" if kind == "URLRewrite" else kind[0].lower() + kind[1:]
@@ -110,12 +119,19 @@ def _filter(given: Json, resolve: Resolve) -> Json | None:
     elif kind == "RequestMirror":
         config = _mirror(config, resolve)
     elif kind == "RequestRedirect":
-        # Without a new host name, Envoy would keep the port of the request.
-        is_implied = "scheme" in config and not config.keys() & {"hostname", "port"}
-        config = {"statusCode": 302} | config | ({"port": _PORTS.get(config["scheme"])} if is_implied else {})
+        config = {"statusCode": 302} | _implied_port(config, listener_port) | config
     elif kind != "URLRewrite":
         raise Unsupported(f"filters: the type {kind} is not supported")
     return {"type": kind, field: config} if config else None
+
+
+def _implied_port(redirect: Json, listener_port: int) -> Json:
+    """Return the port of a redirect that names none, unless Envoy chooses the same."""
+    if "scheme" in redirect:
+        # Without a new host name, Envoy would keep the port of the request.
+        return {} if "hostname" in redirect else {"port": _PORTS.get(redirect["scheme"])}
+    # With a new host name, Envoy would drop the port.
+    return {"port": listener_port} if listener_port not in (0, *_PORTS.values()) else {}
 
 
 def _header_modifier(config: Json) -> Json:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Literal, NamedTuple
 
 from kube.api.objects import Json
+from kube.gateway_api.outside import SERVICES_WITHOUT_SELECTOR, outside_backend
 from kube.pods.context import Context
 from kube.pods.objects import Service, ServicePort
 from kube.pods.services import is_ignored, protocol_of
@@ -13,11 +14,13 @@ from kube.pods.translators import SERVICES, context_of
 from kube.source.translation import Inputs
 from mesh.kinds.mesh import MeshServicesMode
 from mesh.kinds.policy_structs import REQUESTS
-from mesh.resource import MESH, section_of
+from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.records import OUTSIDE_BACKEND
+from mesh.resource import MESH, Resource, section_of
 
 
 class Target(NamedTuple):
-    """Ports of a Service that carry HTTP. mode: of its mesh; None if that does not exist."""
+    """The ports of a Service to which a route refers. mode: of its mesh; None if that does not exist."""
 
     namespace: str
     name: str
@@ -49,6 +52,18 @@ class Missing(NamedTuple):
     message: str
 
 
+class GatewayBackend(NamedTuple):
+    """A port of a Service as the backend of a gateway.
+
+    Attributes:
+        ref: The `backendRef` for a policy.
+        record: The record with its endpoints, if it is outside the mesh.
+    """
+
+    ref: Json
+    record: Resource | None = None
+
+
 def uses_tags(mode: MeshServicesMode | None) -> tuple[bool, ...]:
     """Return the ways in which the proxies of a mesh know a Service: True for its tag, False for its MeshService."""
     return {"Disabled": (True,), "ReachableBackends": (True, False)}.get(mode or "", (False,))
@@ -74,15 +89,67 @@ def find_service(
         return Missing("BackendNotFound", f"{named} is not in a mesh; give it the label {MESH}")
     if not service.cluster_ip:
         return Missing("UnsupportedProtocol", f"{named} is headless; routes need a cluster IP")
+    ports = _ports(service, port, port_name, REQUESTS)
+    if isinstance(ports, Missing):
+        return ports
+    return Target(namespace, name, ports, context.mesh_name(service), mode)
+
+
+def find_gateway_backend(
+    inputs: Inputs, namespace: str, name: str, port: int, protocols: Collection[str], mesh_name: str
+) -> GatewayBackend | Missing:
+    """Return how a gateway of a mesh reaches a Service's port, which must have one of `protocols` if there are any."""
+    context = context_of(inputs, namespace)
+    named = f"the Service {namespace}/{name}"
+    service = inputs.get(SERVICES, namespace, name) or inputs.get(SERVICES_WITHOUT_SELECTOR, namespace, name)
+    if service is None:
+        return Missing("BackendNotFound", f"{named} does not exist, or has the type ExternalName")
+    ports = _ports(service, port, "", protocols)
+    if isinstance(ports, Missing):
+        return ports
+
+    mesh = context.mesh(service)
+    mode = None if mesh is None else mesh.mesh_services_mode
+    target = Target(namespace, name, ports[:1], context.mesh_name(service), mode)
+    by_name = target.backend_ref(by_tags=False)
+    if not service.selector or not _is_in_mesh(context, service, mode):
+        return GatewayBackend(by_name, outside_backend(inputs, service, ports[0]))
+    if mesh is None or target.mesh != mesh_name:
+        return other_mesh(target)
+    if mode == "Disabled" or not service.cluster_ip:
+        # A headless Service has a MeshService for each pod, so only its tag stands for all of them.
+        if not context.has_tags(mesh):
+            return Missing(
+                "UnsupportedProtocol", f"{named} is headless; without tags, routes need a cluster IP"
+            )
+        return GatewayBackend(target.backend_ref(by_tags=True))
+
+    # While a Service joins the mesh, its former endpoints must serve until its MeshService is stored.
+    is_stored = MESH_SERVICE.get(inputs.reader, mesh_name, f"{name}.{namespace}") is not None
+    if not is_stored and OUTSIDE_BACKEND.get(inputs.reader, f"{name}.{namespace}.{port}") is not None:
+        return GatewayBackend(by_name, outside_backend(inputs, service, ports[0]))
+    return GatewayBackend(by_name)
+
+
+def other_mesh(target: Target) -> Missing:
+    """Return the problem of a backend that is not in the mesh of the route's parent."""
+    named = f"the Service {target.namespace}/{target.name}"
+    return Missing("BackendNotFound", f'{named} is in the mesh "{target.mesh}", not in that of the parent')
+
+
+def _ports(
+    service: Service, port: int, port_name: str, protocols: Collection[str]
+) -> tuple[ServicePort, ...] | Missing:
+    named = f"the Service {service.namespace}/{service.name}"
     ports = [each for each in service.ports if port in (0, each.port) and port_name in ("", each.name)]
     if not ports:
         return Missing("BackendNotFound", f"{named} has no TCP port {port_name or port}")
-    if not (ports := [each for each in ports if protocol_of(service, each) in REQUESTS]):
+    ports = [each for each in ports if not protocols or protocol_of(service, each) in protocols]
+    if not ports:
         which = f"port {port_name or port}" if port_name or port else "each port"
-        return Missing(
-            "UnsupportedProtocol", f"{which} of {named} is plain TCP; set appProtocol to http or grpc"
-        )
-    return Target(namespace, name, tuple(ports), context.mesh_name(service), mode)
+        remedy = f"set appProtocol to {' or '.join(sorted(protocols))}"
+        return Missing("UnsupportedProtocol", f"{which} of {named} has another protocol; {remedy}")
+    return tuple(ports)
 
 
 def _is_in_mesh(context: Context, service: Service, mode: MeshServicesMode | None) -> bool:

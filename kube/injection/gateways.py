@@ -6,7 +6,6 @@ from the instance changes, so `kubectl rollout restart` and autoscalers are not 
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Iterable
 from typing import Final
@@ -14,9 +13,9 @@ from typing import Final
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.settings.schema import Config
 from dp.runner import READINESS_PORT
-from kube.api.client import ApiFailure
 from kube.api.cluster import Cluster
 from kube.api.objects import NAMESPACE, SERVICE, ApiKind, Json, Ref, Watch
+from kube.api.owned import Owner, write_owned
 from kube.injection import containers, keys
 from kube.injection.injector import mesh_name
 from kube.injection.trust import control_plane_ca
@@ -30,7 +29,6 @@ from mesh.view import View
 
 DEPLOYMENT: Final = ApiKind("apps", "v1", "Deployment", "deployments")
 OF_INSTANCE: Final = "raftmesh.io/gateway-instance"
-_WRITTEN: Final = "raftmesh.io/checksum"
 _STOP_S: Final = 10  # after the drain
 INSTANCES: Watch[Json] = Watch(GATEWAY_INSTANCE, dict, optional=True)
 _OWNED: tuple[Watch[Json], ...] = tuple(
@@ -45,6 +43,11 @@ def tags_of(instance: Json, spec: InstanceSpec) -> dict[str, str]:
         SERVICE_TAG: service_tag(instance["metadata"]["name"], instance["metadata"]["namespace"]),
         **spec.tags,
     }
+
+
+def admin_port(config: Config) -> int:
+    """Return the port of Envoy's admin interface in a gateway's pod, unless an annotation names another."""
+    return config.bootstrap_server.params.admin_port or 9901
 
 
 def service_of(instance: Json, spec: InstanceSpec, ports: Iterable[int]) -> Json:
@@ -72,7 +75,7 @@ def deployment_of(instance: Json, spec: InstanceSpec, mesh: str, config: Config,
         {"app": instance["metadata"]["name"]},
     )
     values = keys.read_annotations({**(instance["metadata"].get("annotations") or {}), **added.annotations})
-    admin = values.get(keys.ADMIN_PORT) or config.bootstrap_server.params.admin_port or 9901
+    admin = values.get(keys.ADMIN_PORT) or admin_port(config)
     ports = containers.Ports(0, 0, 0, admin, READINESS_PORT, 0, 0)
     url = containers.control_plane_url(config)
     plan = containers.Plan(config.runtime.kubernetes.injector, values, ports, mesh, url, ca)
@@ -165,41 +168,15 @@ class Gateways:
             return Condition("Ready", False, "NoGatewayMatched", message), None
         ports = (each["port"] for each in (gateway.spec.get("conf") or {}).get("listeners") or ())
         pods = deployment_of(instance, spec, mesh, config, control_plane_ca(config))
-        service = await self._write(SERVICE, instance, service_of(instance, spec, ports))
-        return _readiness(service, await self._write(DEPLOYMENT, instance, pods)), _balancer(service)
-
-    async def _write(self, kind: ApiKind, instance: Json, wanted: Json) -> Json:
-        """Create or change an object of an instance, and return it. Raises ValueError if it cannot be written."""
-        identity = {field: instance["metadata"][field] for field in ("namespace", "name")}
-        uid, checksum = (
-            instance["metadata"]["uid"],
-            hashlib.sha256(json.dumps(wanted, sort_keys=True).encode()),
+        metadata = instance["metadata"]
+        owner = Owner(
+            GATEWAY_INSTANCE, Ref(metadata["namespace"], metadata["name"]), metadata["uid"], OF_INSTANCE
         )
-        owner = {
-            "apiVersion": GATEWAY_INSTANCE.api_version,
-            "kind": GATEWAY_INSTANCE.kind,
-            "controller": True,
-        }
-        new: Json = {
-            "metadata": identity | {"ownerReferences": [owner | {"name": identity["name"], "uid": uid}]}
-        }
-        found = await self._api.get(kind, identity["namespace"], identity["name"])
-        metadata: Json = (found or new)["metadata"]
-        if not any(each["uid"] == uid for each in metadata.get("ownerReferences") or ()):
-            raise ValueError(
-                f"metadata.name: another {kind.kind} has this name; delete it, or rename the instance"
-            )
-        if found and (metadata.get("annotations") or {}).get(_WRITTEN) == checksum.hexdigest():
-            return found
-        own = {"labels": {OF_INSTANCE: "true"}, "annotations": {_WRITTEN: checksum.hexdigest()}}
-        metadata |= {part: (metadata.get(part) or {}) | wanted["metadata"][part] | own[part] for part in own}
-        body = {"metadata": metadata, "spec": (found or {}).get("spec", {}) | wanted["spec"]}
-        try:
-            return await (self._api.replace if found else self._api.create)(kind, body)
-        except ApiFailure as failure:
-            if failure.code not in (400, 422):
-                raise
-            raise ValueError(str(failure)) from failure
+        service = await write_owned(
+            self._api, SERVICE, metadata["name"], owner, service_of(instance, spec, ports)
+        )
+        deployment = await write_owned(self._api, DEPLOYMENT, metadata["name"], owner, pods)
+        return _readiness(service, deployment), _balancer(service)
 
 
 CONTROLLER: Controller[Ref] = Controller(

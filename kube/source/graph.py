@@ -135,7 +135,7 @@ class Graph:
         """
         objects = self.objects[watch]
         entries = objects.index_entries(old) | objects.index_entries(new)
-        lookups = ((watch, ref.namespace, *entry) for entry in entries)
+        lookups = ((watch, scope, *entry) for entry in entries for scope in (ref.namespace, None))
         return self.dependents(((watch, *ref), (watch, ref.namespace), (watch, None), *lookups))
 
     def translate(self, source: Source, view: Reader) -> set[ResourceKey]:

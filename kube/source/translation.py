@@ -108,8 +108,8 @@ class Inputs:
         self.dependencies.add((watch, namespace, name))
         return self._listed(watch, namespace).get(namespace, name)
 
-    def lookup(self, watch: Watch[U], namespace: str, index: str, value: Hashable) -> list[U]:
-        """Return a namespace's cached objects that have `value` in the named index, sorted by name.
+    def lookup(self, watch: Watch[U], namespace: str | None, index: str, value: Hashable) -> list[U]:
+        """Return the cached objects that have `value` in the named index, in one namespace or in all if it is None.
 
         The query is recorded, so the calling translator runs again when its result changes.
         """

@@ -15,6 +15,7 @@ from typing import Any
 from mesh.records.guards import Guard, GuardPlan
 from mesh.records.kubernetes import ServiceDetails, SourceStatus
 from mesh.records.links import Allowed, Enrolled, GlobalLink, Holder, LinkStatus, Position, Takeover
+from mesh.records.outside_backends import OutsideBackend
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
 from mesh.records.refusals import Refusal
@@ -98,6 +99,8 @@ CLUSTER_IP = Record("cluster-ip.", str)
 SERVICE_DETAILS = Record("service-details.", ServiceDetails, unreadable=None, cached=256)
 # The public keys of the cluster, for the time in which its API server is away (cp/auth/pod_tokens.py).
 SERVICE_ACCOUNT_KEYS = Record("service-account-keys", ServiceAccountKeys, unreadable=None, cached=1)
+# By SERVICE.NAMESPACE.PORT: exists while a route of a Gateway leads to a Service outside the mesh.
+OUTSIDE_BACKEND = Record("outside-backend.", OutsideBackend, unreadable=None, cached=256)
 # How far the first copy into this log is: "users" once it has what they wrote, "all" once it has the workloads, too.
 KUBERNETES_COPIED = Record("kubernetes-copied", str)
 # What keeps the log from following the API server.

@@ -74,18 +74,26 @@ class Rule:
         return any(found["type"] == "RequestRedirect" for found in self.filters)
 
 
-def routes_of(rules: Iterable[Rule], own: Split, *, is_3_0: bool = False) -> tuple[Route, ...]:
+def routes_of(
+    rules: Iterable[Rule], own: Split, *, is_3_0: bool = False, rejects_unmatched: bool = False
+) -> tuple[Route, ...]:
     """Return the routes of a destination in order.
 
     In Kuma 2.14, requests without a matching rule go to the destination's own cluster, and a rule without an existing
     backend has no route, unless it redirects requests. In 3.0 they get the responses of the Gateway API: 404 and 500.
+
+    Args:
+        rules: The merged rules of all route policies for the destination.
+        own: The destination's own cluster.
+        is_3_0: Whether the mesh follows Kuma 3.0.
+        rejects_unmatched: Whether unmatched requests get 404 in either version, as an HTTPRoute or GRPCRoute demands.
     """
     routes = list(rules)
     if is_3_0:
         return sorted_routes(routes, is_3_0=True)
     covered = any(hash_matches(list(rule.matches or CATCH_ALL)) == CATCH_ALL_NAME for rule in routes)
     ordered = sorted_routes(rule for rule in routes if rule.splits or rule.redirects or rule.fails)
-    return ordered if covered else (*ordered, default_route(own))
+    return ordered if covered or rejects_unmatched else (*ordered, default_route(own))
 
 
 def sorted_routes(rules: Iterable[Rule], *, is_3_0: bool = False) -> tuple[Route, ...]:

@@ -56,6 +56,8 @@ class Kubernetes(Section, frozen=True):
     trusted_namespaces: those that may patch their proxies, and route or log their callers' requests anywhere, as in
     Kuma (docs/security/confinement.md); `*` for all.
     gateway_instances: create a Deployment and a Service for each MeshGatewayInstance.
+    gateways: implement the GatewayClasses and Gateways of the Gateway API, each with a Deployment and a Service.
+    gateway_secrets: let Gateways use the TLS Secrets of all watched namespaces, not only of the system namespace.
     """
 
     kubeconfig: str = ""
@@ -66,5 +68,7 @@ class Kubernetes(Section, frozen=True):
     trusted_namespaces: tuple[str, ...] = ()
     inbound_tags_disabled: bool = False
     gateway_instances: bool = False
+    gateways: bool = False
+    gateway_secrets: bool = False
     injector: Injector = Injector()
     admission_server: AdmissionServer = AdmissionServer()

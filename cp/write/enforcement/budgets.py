@@ -28,12 +28,12 @@ from mesh.kinds.policy_structs import TargetRef
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.limits import FREE_PORTS
 from mesh.policy.matching.destination import resolve
-from mesh.policy.metadata import Meta, Role
+from mesh.policy.metadata import Meta
 from mesh.policy.producers import in_own_namespace
 from mesh.records import CHARGED_POLICIES
 from mesh.records.values import ChargedPolicies
 from mesh.registry import KINDS
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey, reaches_other_namespaces
 from mesh.view import View
 
 Usage = dict[tuple[ResourceKey, str], int]
@@ -66,7 +66,7 @@ def needs_namespace_budget(resource: Resource, stored: Resource | None, config: 
     """Return whether writing a resource from Kubernetes may raise the usage of a namespace that has a budget."""
     if MESH_SERVICE.owns(resource):
         may_grow = stored is None or len(resource.spec.ports) > len(stored.spec.ports)
-    elif KINDS[resource.kind].is_policy and Meta(*resource.key, resource.labels).role is Role.PRODUCER:
+    elif KINDS[resource.kind].is_policy and reaches_other_namespaces(resource.labels):
         may_grow = stored is None or (stored.spec, stored.labels) != (resource.spec, resource.labels)
     else:
         return False

@@ -70,6 +70,10 @@ rules:
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
   - {nonResourceURLs: [/openid/v1/jwks, /.well-known/openid-configuration], verbs: [get]}
   {{- end }}
+  {{- if .Values.gateways }}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [get, list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses/status], verbs: [patch]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -101,7 +105,16 @@ rules:
     resources: [httproutes, grpcroutes, referencegrants]
     verbs: [get, list, watch]
   - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status], verbs: [patch]}
-  {{- if .Values.gatewayInstances }}
+  {{- if .Values.gateways }}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gateways, tlsroutes, tcproutes], verbs: [get, list, watch]}
+  - {apiGroups: [gateway.networking.k8s.io], resources: [gateways/status, tlsroutes/status, tcproutes/status], verbs: [patch]}
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [serviceaccounts], verbs: [get, create, update]}
+  {{- end }}
+  {{- if .Values.gatewaySecrets }}
+  - {apiGroups: [""], resources: [secrets], verbs: [list, watch]}
+  {{- end }}
+  {{- if or .Values.gatewayInstances .Values.gateways }}
   - {apiGroups: [apps], resources: [deployments], verbs: [get, list, watch, create, update]}
   - {apiGroups: [""], resources: [services], verbs: [create, update]}
   {{- end }}

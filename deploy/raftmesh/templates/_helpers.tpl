@@ -165,6 +165,10 @@ seccompProfile: {type: RuntimeDefault}
 {{- fail "controlPlane.tls.kdsZoneClient.cert: is required with create" }}
 {{- else if and (or .Values.ingress.enabled .Values.egress.enabled) (not (include "raftmesh.servesPods" .)) }}
 {{- fail "ingress.enabled, egress.enabled: require controlPlane.mode zone and controlPlane.environment kubernetes" }}
+{{- else if and .Values.gateways (not (include "raftmesh.servesPods" .)) }}
+{{- fail "gateways: requires controlPlane.mode zone and controlPlane.environment kubernetes" }}
+{{- else if and .Values.gatewaySecrets (not .Values.gateways) }}
+{{- fail "gatewaySecrets: has no effect without gateways; set both, or neither" }}
 {{- else if and .Values.gatewayInstances (not (include "raftmesh.servesPods" .)) }}
 {{- fail "gatewayInstances: requires controlPlane.mode zone and controlPlane.environment kubernetes" }}
 {{- else if and .Values.namespaceAllowList (not (include "raftmesh.usesApiServer" .)) }}

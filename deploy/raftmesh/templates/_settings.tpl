@@ -63,6 +63,8 @@ runtime:
     controlPlaneServiceName: {{ include "raftmesh.service" . | toJson }}
     {{- if include "raftmesh.servesPods" . }}
     gatewayInstances: {{ .Values.gatewayInstances }}
+    gateways: {{ .Values.gateways }}
+    gatewaySecrets: {{ .Values.gatewaySecrets }}
     injector:
       {{- if .Values.nodeAgent.enabled }}
       redirection: NodeAgent

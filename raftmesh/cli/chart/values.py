@@ -401,7 +401,9 @@ class Values(Section, frozen=True):
     namespace_allow_list: the only namespaces in which the control plane has rights, besides its own; they must exist.
     Empty for all. skip_rbac: create no roles and bindings. install_crds: install and upgrade the
     CustomResourceDefinitions. gateway_instances: run builtin gateways for MeshGatewayInstances; the control plane then
-    may create Deployments and Services in the namespaces of the mesh."""
+    may create Deployments and Services in the namespaces of the mesh. gateways: implement the Gateways of the Gateway
+    API; the control plane then may create Deployments, Services and ServiceAccounts there. gateway_secrets: let
+    Gateways use TLS Secrets outside the release's namespace; the control plane then may read all Secrets there."""
 
     enabled: bool = True
     name_override: Prefix = ""
@@ -414,6 +416,8 @@ class Values(Section, frozen=True):
     skip_rbac: bool = field(default=False, name="skipRBAC")
     install_crds: bool = True
     gateway_instances: bool = False
+    gateways: bool = False
+    gateway_secrets: bool = False
     global_: Global = field(default=Global(), name="global")
     image: OwnImage = OwnImage()
     control_plane: ControlPlane = field(default_factory=ControlPlane)

@@ -1,24 +1,25 @@
-"""Routes of the Gateway API, and what they become, without an API server."""
+"""Objects of the Gateway API, and what they become, without an API server."""
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-import msgspec
-
+from cp.pki.certificates.x509 import Pair
 from kube.api.cache import Objects
-from kube.api.objects import NAMESPACES, Ref
-from kube.api.reference_grants import GRANTS, GROUP, REFERENCE_GRANT
-from kube.gateway_api.objects import GRPC_ROUTE, HTTP_ROUTE
-from kube.gateway_api.routes import OF_GRPC_ROUTES, OF_HTTP_ROUTES
-from kube.pods.translators import SERVICES
-from kube.source.translation import Inputs
+from kube.api.objects import Ref
+from kube.api.reference_grants import GROUP, REFERENCE_GRANT
+from kube.gateway_api import gateways, routes
+from kube.gateway_api.objects import CONTROLLER_NAME, GATEWAY, GATEWAY_CLASS, ROUTES
+from kube.source.graph import Graph, Source
 from mesh.reader import Reader
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 from tests.support.kubernetes.cluster import Kubernetes
-from tests.support.kubernetes.derived import Json, settings
+from tests.support.kubernetes.derived import Json, kept_by, settings
 from tests.support.waiting import eventually
+
+KINDS = (*(watch.kind for watch in ROUTES.values()), GATEWAY, GATEWAY_CLASS, REFERENCE_GRANT)
 
 
 def route(
@@ -39,51 +40,103 @@ def parent(name: str, **more: Any) -> Json:
     return {"group": "", "kind": "Service", "name": name, **more}
 
 
-def grant(namespace: str, to: str, kind: str = "HTTPRoute", of: str = "shop") -> Json:
-    """A ReferenceGrant for one Service; "" for all."""
+def grant(
+    namespace: str, to: str, kind: str = "HTTPRoute", of: str = "shop", to_kind: str = "Service"
+) -> Json:
+    """A ReferenceGrant for one Service or Secret; "" for all."""
     spec = {
         "from": [{"group": GROUP, "kind": kind, "namespace": of}],
-        "to": [{"group": "", "kind": "Service", **({"name": to} if to else {})}],
+        "to": [{"group": "", "kind": to_kind, **({"name": to} if to else {})}],
     }
     metadata = {"name": "grant", "namespace": namespace}
     return {"apiVersion": f"{GROUP}/v1beta1", "kind": "ReferenceGrant", "metadata": metadata, "spec": spec}
 
 
+def gateway_class(name: str = "raftmesh", controller: str = CONTROLLER_NAME, **metadata: Any) -> Json:
+    """A GatewayClass; by default one of raftmesh."""
+    head = {"apiVersion": f"{GROUP}/v1", "kind": "GatewayClass", "metadata": {"name": name, **metadata}}
+    return head | {"spec": {"controllerName": controller}}
+
+
+def gateway(*listeners: Json, name: str = "edge", namespace: str = "shop", **spec: Any) -> Json:
+    """A Gateway of the class raftmesh."""
+    return {
+        "apiVersion": f"{GROUP}/v1",
+        "kind": "Gateway",
+        "metadata": {"name": name, "namespace": namespace},
+        "spec": {"gatewayClassName": "raftmesh", "listeners": [*listeners], **spec},
+    }
+
+
+def listener(name: str = "http", port: int = 80, protocol: str = "HTTP", **more: Any) -> Json:
+    """A listener of a Gateway."""
+    return {"name": name, "port": port, "protocol": protocol, **more}
+
+
+def tls_secret(pair: Pair, name: str = "site", namespace: str = "shop") -> Json:
+    """A Secret with a certificate and its key."""
+    values = {"tls.crt": pair.certificate, "tls.key": pair.key}
+    return {
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "type": "kubernetes.io/tls",
+        "metadata": {"name": name, "namespace": namespace},
+        "data": {field: base64.b64encode(value).decode() for field, value in values.items()},
+    }
+
+
 class Translated(NamedTuple):
-    """patches: of the status, by the name of each route that needs one."""
+    """What some objects become.
+
+    Attributes:
+        resources: The desired resources.
+        patches: The patch of the status, by the name of each object that needs one.
+        kept: The keys of the stored resources that stay.
+        refusals: What `doctor` reports, by the name of the object.
+    """
 
     resources: list[Resource]
     patches: dict[str, Json]
+    kept: list[ResourceKey]
+    refusals: dict[str, str]
 
     def conditions(self, name: str, position: int = 0) -> dict[str, Json]:
         """Those of one parent of a route, by type."""
-        return {
-            each["type"]: each for each in self.patches[name]["status"]["parents"][position]["conditions"]
-        }
+        return by_type(self.patches[name]["status"]["parents"][position])
 
 
-def translated(objects: Iterable[Json], reader: Reader) -> Translated:
-    """What the routes among some objects become. reader: has the meshes."""
-    translators = (OF_HTTP_ROUTES, OF_GRPC_ROUTES)
-    watches = {
-        each.kind.kind: each for each in (SERVICES, NAMESPACES, GRANTS, *(t.watch for t in translators))
-    }
-    caches: dict[Any, Objects[Any]] = {watch: Objects(watch) for watch in watches.values()}
-    for cache in caches.values():
+def by_type(status: Json) -> dict[str, Json]:
+    """The conditions in a status, by type."""
+    return {condition["type"]: condition for condition in status["conditions"]}
+
+
+def translated(objects: Iterable[Json], reader: Reader, **environ: str) -> Translated:
+    """What the routes, Gateways and classes among some objects become. reader: has the meshes."""
+    config = settings(**environ)
+    translators = (*routes.translators(config), *gateways.translators(config))
+    graph = Graph(config)
+    for watch in {watch for translator in translators for watch in (translator.watch, *translator.reads)}:
+        graph.objects[watch] = cache = Objects(watch)
         cache.replace("", {})
-    for each in objects:
-        if watch := watches.get(each["kind"]):
-            value, metadata = msgspec.convert(each, watch.type), each["metadata"]
-            kept = watch.keep(value) if watch.keep else value
-            caches[watch].put(Ref(metadata.get("namespace", ""), metadata["name"]), "uid", kept)
-    result = Translated([], {})
+    for obj in objects:
+        ref = Ref(obj["metadata"].get("namespace", ""), obj["metadata"]["name"])
+        for watch, cache in graph.objects.items():
+            is_selected = not watch.labels or watch.labels in obj["metadata"].get("labels", ())
+            if watch.kind.kind == obj["kind"] and is_selected:
+                cache.put(ref, "uid", kept_by(watch, obj))
+    result = Translated([], {}, [], {})
     for translator in translators:
-        for kept in caches[translator.watch].values():
-            inputs = Inputs(settings(), reader, caches)
-            inputs.translation = translator.translate(kept, inputs)
-            result.resources.extend(inputs.translation.resources)
-            if patch := translator.report(kept, {}, inputs):
-                result.patches[kept.metadata.name] = patch.body
+        for ref in sorted(graph.objects[translator.watch].refs()):
+            source = Source(translator, ref)
+            graph.translate(source, reader)
+            assert not graph.undecided
+            translation = graph.translation(source)
+            result.resources.extend(translation.resources)
+            result.kept.extend(translation.kept)
+            if translation.refusal:
+                result.refusals[ref.name] = translation.refusal
+            if patch := graph.report(source, {}, reader):
+                result.patches[ref.name] = patch.body
     return result
 
 
@@ -102,16 +155,18 @@ async def install_gateway_api(cluster: Kubernetes) -> None:
                 "metadata": {"name": each.full_name, "annotations": approved},
                 "spec": {
                     "group": GROUP,
-                    "scope": "Namespaced",
+                    "scope": "Namespaced" if each.namespaced else "Cluster",
                     "names": {"kind": each.kind, "plural": each.plural},
                     "versions": [{"name": each.version} | served],
                 },
             }
-            for each in (HTTP_ROUTE, GRPC_ROUTE, REFERENCE_GRANT)
+            for each in KINDS
         )
     )
 
     async def are_served() -> bool:
-        return len((await cluster.kubectl("api-resources", f"--api-group={GROUP}", "-oname")).split()) == 3
+        return len((await cluster.kubectl("api-resources", f"--api-group={GROUP}", "-oname")).split()) == len(
+            KINDS
+        )
 
     await eventually(are_served)

@@ -10,6 +10,7 @@ from xds.model.inputs.facts import Pairs
 from xds.model.inputs.kubernetes_services import unmeshed_endpoints
 from xds.model.inputs.localities import ClientLocality
 from xds.model.inputs.other_zones import endpoints_for_zone, service_endpoints_for_zone
+from xds.model.inputs.outside_backends import outside_endpoints
 from xds.model.inputs.versions import in_subsets, tagged_split, version_split
 from xds.types import Encoded
 
@@ -32,6 +33,12 @@ def assignment(
 def egress_assignment(ctx: Context, cluster: str, mesh: str, name: str, zone: str) -> Encoded:
     """Return the egresses to which a ZoneIngress forwards the calls of other zones to an external service."""
     return locality_assignment(cluster, external_endpoints(ctx, mesh, name, zone, True), ClientLocality(zone))
+
+
+@derivation
+def outside_assignment(ctx: Context, cluster: str, record: str, place: ClientLocality) -> Encoded:
+    """Return the assignment of a gateway's backend outside the mesh."""
+    return locality_assignment(cluster, outside_endpoints(ctx, record, place.zone), place)
 
 
 @derivation

@@ -66,6 +66,7 @@ from xds.model.inputs.kubernetes_services import (
 )
 from xds.model.inputs.localities import ClientLocality
 from xds.model.inputs.other_zones import is_in_other_zones, other_zones
+from xds.model.inputs.outside_backends import outside_protocol
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.protocols import service_exists, service_protocol
 from xds.model.inputs.versions import global_split, tagged_split, version_split
@@ -210,6 +211,23 @@ class Backends:
             self._items[name] = service_backend_items(self._ctx, self._profile, name, tags)
             self._configs[name] = partial(tagged_configs, self._ctx, self._profile, tags)
         return name
+
+    def add_outside(self, ref: Mapping[str, Any]) -> str:
+        """Return a gateway's cluster for a Kubernetes Service outside the mesh; "" if a backendRef names none."""
+        name, namespace, port = ref.get("name", ""), ref.get("namespace", ""), ref.get("port", 0)
+        record = f"{name}.{namespace}.{port}"
+        if (
+            self._profile.gateway is None
+            or ref["kind"] != "MeshService"
+            or not outside_protocol(self._ctx, record)
+        ):
+            return ""
+        cluster = tagged_cluster_name(
+            {SERVICE_TAG: f"{name}_{namespace}_outside_{port}"}, dict(self._profile.gateway)
+        )
+        if cluster not in self._items:
+            self._items[cluster] = outside_backend_items(self._ctx, self._profile, cluster, record)
+        return cluster
 
     def add_ref(self, kri: str, ref: Mapping[str, Any], *, http: bool = False) -> str:
         """The cluster of a backendRef in the route policy `kri`; "" if its destination does not exist. http: only if
@@ -482,6 +500,25 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
     backend, place = _with_unmeshed(ctx, profile, backend, place, [of_tags(profile.mesh, tags)])
     query = assignments.service_assignment.query(name, profile.mesh, tags, place)
     return eds_items(ctx, backend, query)
+
+
+@derivation
+def outside_backend_items(ctx: Context, profile: Profile, cluster: str, record: str) -> tuple[Item, ...]:
+    """Return the cluster and the assignment for a gateway's backend outside the mesh, in plain text (ADR 234)."""
+    protocol = outside_protocol(ctx, record)
+    policies = policy_sets.service_configs(ctx, profile.policies, "")
+    backend = Backend(
+        name=cluster,
+        protocol=protocol,
+        http2=_http2(profile, protocol),
+        buffer_limit_bytes=_buffer_bytes(profile),
+        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
+        log_dirs=profile.log_dirs,
+        caps_rto=profile.caps_rto,
+        has_unmeshed=True,
+    )
+    backend, place = _with_fallbacks(profile, backend, locality_of(profile, policies))
+    return eds_items(ctx, backend, assignments.outside_assignment.query(cluster, record, place))
 
 
 def locality_of(profile: Profile, policies: KindConfigs) -> ClientLocality:

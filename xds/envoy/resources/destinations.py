@@ -303,7 +303,9 @@ def routes_to(
     http = policy_config.raw_config("MeshHTTPRoute", policies) if is_http(protocol) else None
     if http is not None:
         rules = _rules(ctx, profile, policies, http, own, backends)
-        http_routes = routes.routes_of(rules, own, is_3_0=profile.is_3_0)
+        http_routes = routes.routes_of(
+            rules, own, is_3_0=profile.is_3_0, rejects_unmatched="rejectsUnmatched" in http
+        )
         if not http_routes and not profile.bind and not profile.proxyless:
             # Without a listener, redirected calls would take the passthrough, in plain text and without policies.
             return (routes.FAILING_ROUTE,), None
@@ -389,7 +391,11 @@ def mirrors_of(
     """(cluster, percentage) of each mirror in the filters of a rule."""
     for route_filter in filters:
         mirror = route_filter.get("requestMirror")
-        cluster = backends.add_ref(kri, mirror["backendRef"]) if mirror else ""
+        cluster = (
+            (backends.add_ref(kri, mirror["backendRef"]) or backends.add_outside(mirror["backendRef"]))
+            if mirror
+            else ""
+        )
         if mirror and cluster:
             percentage = mirror.get("percentage")
             yield cluster, "" if percentage is None else str(percentage)

@@ -33,7 +33,7 @@ from mesh.policy.precedence import sort_outbound
 from mesh.policy.values import Entry, Item, target_of
 from mesh.proxies.host_addresses import at_ips
 from mesh.registry import POLICY_KINDS, ROUTE_KINDS, PolicyKind
-from mesh.resource import SERVICE_TAG, ConfigT
+from mesh.resource import GATEWAY_API_ROUTE, SERVICE_TAG, ConfigT
 from xds.engine import Context, derivation
 from xds.model.inputs.otel_backends import resolve_backends
 
@@ -242,7 +242,9 @@ def _is_for_route(ctx: Context, kind: str, entry: Entry, route: str) -> bool:
 
 def _text_of_rule(kind: str, rule: Rule, config_index: int = 0) -> str:
     if kind == "MeshHTTPRoute":
-        return text_of({"confs": [{**config, "origins": _origins(rule, config)} for config in rule.configs]})
+        confs = [{**config, "origins": _origins(rule, config)} for config in rule.configs]
+        is_of_gateway_api = any(GATEWAY_API_ROUTE in entry.source.meta.labels for entry in rule.entries)
+        return text_of({"confs": confs} | ({"rejectsUnmatched": True} if is_of_gateway_api else {}))
     config = rule.configs[config_index]
     if kind == "MeshTCPRoute":
         return text_of({"conf": config, "origin": rule.origins[-1].meta.kri if rule.origins else ""})

@@ -150,7 +150,7 @@ EVERYTHING = route(
 
 @pytest.mark.slow
 def test_matches_and_filters(tmp_path: Path) -> None:
-    redirect, _, _, _, _, changed, matched, _ = routes(EVERYTHING)
+    redirect, _, _, _, _, changed, matched = routes(EVERYTHING)
     assert redirect["redirect"] == {"schemeRedirect": "https", "portRedirect": 443, "responseCode": "FOUND"}
     assert changed["responseHeadersToAdd"][0]["header"] == {"key": "x-share", "value": "100%%"}
     assert (changed["route"]["hostRewriteLiteral"], changed["route"]["prefixRewrite"]) == (
@@ -235,10 +235,50 @@ def test_a_route_that_cannot_work_is_not_accepted(obj: Json, reason: str, messag
     assert message in accepted["message"]
 
 
+@pytest.mark.slow
+def test_a_request_that_matches_no_rule_has_no_route() -> None:
+    found = routes(route("r", rule("/api", to("next"))))
+    assert [each["match"] for each in found] == [{"path": "/api"}, {"prefix": "/api/"}]
+
+
+CORS = {"type": "CORS", "cors": {"allowOrigins": ["https://example.com"]}}
+
+
+def edited(before: Json, after: Json, *grants_after: Json) -> tuple[Translated, Translated]:
+    """What a route becomes while it has a grant for the namespace bank, and what it becomes after an edit."""
+    first = of(before, grant("bank", ""))
+    stored = view_of([mesh(meshServices={"mode": "Exclusive"}), *first.resources])
+    return first, translated([*OBJECTS, after, *grants_after], stored)
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        [rule("/", to("next")), rule("/api", to("web"), filters=[CORS])],
+        [rule("/", to("next"), filters=[CORS])],
+        [{"matches": [{"path": {"type": "RegularExpression", "value": "("}}]}],
+    ],
+)
+def test_the_last_valid_version_of_an_invalid_route_stays_in_effect(rules: list[Json]) -> None:
+    valid = route("r", rule("/slow", to("gone"), timeouts={"request": "1s"}), rule("/", to("next")))
+    before, after = edited(valid, route("r", *rules))
+    assert len(before.resources) == 3
+    assert (after.resources, after.kept) == ([], [each.key for each in before.resources])
+    assert after.refusals["r"].endswith("the last valid version stays in effect")
+    assert after.conditions("r")["Accepted"]["message"] == after.refusals["r"]
+
+
+def test_an_invalid_edit_does_not_let_a_route_outlast_its_grant() -> None:
+    valid = route("r", rule("/", to("pay", namespace="bank")))
+    invalid = route("r", rule("/", to("web"), filters=[CORS]))
+    assert edited(valid, invalid, grant("bank", "pay"))[1].kept
+    assert not edited(valid, invalid)[1].kept
+
+
 def test_the_parents_of_other_controllers_are_left_alone() -> None:
     others = [{"name": "edge"}, parent("plain", namespace="outside")]
     theirs = [{"parentRef": each, "controllerName": "example.com/a", "conditions": []} for each in others]
-    assert of(route("r", parents=others) | {"status": {"parents": theirs}}) == ([], {})
+    assert of(route("r", parents=others) | {"status": {"parents": theirs}}) == ([], {}, [], {})
     obj = route("r", parents=[*others, parent("web")], resourceVersion="7") | {"status": {"parents": theirs}}
     patch = of(obj).patches["r"]
     assert (patch["metadata"], patch["status"]["parents"][:2]) == ({"resourceVersion": "7"}, theirs)

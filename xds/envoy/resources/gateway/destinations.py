@@ -70,7 +70,7 @@ def shares(backends: Backends, origin: str, refs: Sequence[Mapping[str, Any]]) -
 
 def _cluster(backends: Backends, origin: str, ref: Mapping[str, Any]) -> str:
     """The cluster of a backendRef. A service known by its tag keeps its cluster while no proxy offers it."""
-    if cluster := backends.add_ref(origin, ref):
+    if cluster := backends.add_ref(origin, ref) or backends.add_outside(ref):
         return cluster
     return (
         backends.add_service(((SERVICE_TAG, ref.get("name") or ""),))
