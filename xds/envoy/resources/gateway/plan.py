@@ -32,7 +32,7 @@ from xds.envoy.resources.gateway.listeners import Entry, served_gateway
 from xds.envoy.resources.gateway.virtual_hosts import (
     ListenerRoutes,
     VirtualHost,
-    foreign_hosts,
+    unrouted_hosts,
     virtual_hosts,
 )
 from xds.envoy.resources.servers import server_items, servers_of
@@ -204,7 +204,10 @@ class _Planner:
             return
         for name, each in served.items():
             own = [host for host in hosts if host.listener == name]
-            others = [Host(host.hostname, (), misdirected=True) for host in foreign_hosts(list(served), own)]
+            others = [
+                Host(host.hostname, (), misdirected=host.listener != name, listener=host.listener)
+                for host in unrouted_hosts(name, list(served), own)
+            ]
             yield each.entry.hostname, (*(self._host(host, each) for host in own), *others)
 
     def _host(self, virtual_host: VirtualHost[int], served: _Served) -> Host:

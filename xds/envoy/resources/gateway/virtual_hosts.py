@@ -61,6 +61,25 @@ def _hosts_of(listener: ListenerRoutes[Routes]) -> Iterator[VirtualHost[Routes]]
         yield VirtualHost(host, listener.hostname, fitting)
 
 
+def unrouted_hosts(
+    own: str, listeners: Sequence[str], hosts: Sequence[VirtualHost[Routes]]
+) -> Iterator[VirtualHost[Routes]]:
+    """Yield the virtual hosts without routes for a filter chain that serves only one of a port's listeners.
+
+    Args:
+        own: The host name of that listener.
+        listeners: The host names of all listeners of the port.
+        hosts: The virtual hosts of that listener.
+    """
+    spend(len(listeners))
+    others = [hostname for hostname in listeners if hostname != own]
+    yield from (VirtualHost(hostname, hostname, ()) for hostname in others)
+    # Its own requests that no route serves must not pass for those of a wider listener.
+    is_served = any(host.hostname == own for host in hosts)
+    if not is_served and any(covers(hostname, own) for hostname in others):
+        yield VirtualHost(own, own, ())
+
+
 def foreign_hosts(
     listeners: Sequence[str], hosts: Sequence[VirtualHost[Routes]]
 ) -> Iterator[VirtualHost[Routes]]:

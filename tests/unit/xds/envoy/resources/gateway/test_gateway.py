@@ -496,6 +496,9 @@ def test_requests_on_a_connection_for_another_host_are_sent_back(tmp_path: Path)
     hosts = config(found)[ROUTE]["edge:HTTPS:443:*.test"]["virtualHosts"]
     answers = {host["name"]: host["routes"][0].get("directResponse") for host in hosts}
     assert answers == {"*.test": None, "a.test": {"status": 421}}
+    hosts = config(found)[ROUTE]["edge:HTTPS:443:a.test"]["virtualHosts"]
+    answers = {host["name"]: host["routes"][0].get("directResponse") for host in hosts}
+    assert answers == {"a.test": None, "*.test": {"status": 421}}
 
 
 def test_idle_connections_are_closed_after_five_minutes() -> None:
