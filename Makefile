@@ -309,6 +309,10 @@ kubernetes: setup opa ## as root, run all tests on a real Kubernetes cluster, al
 	@$(ON_KUBERNETES) $(BIN)/python -m pytest tests/kubernetes -rs $(ARGS)
 	@$(ON_KUBERNETES) [ -n '$(ARGS)' ] || $(BIN)/python -m tests.pairwise --only other_zone=PODS --worlds 2
 
+.PHONY: gateway-api
+gateway-api: setup ## as root and with Go, run the Gateway API's conformance suite on a real cluster: [ARGS=--sidecars]
+	@$(ON_KUBERNETES) $(BIN)/python -m tests.support.kubernetes.gateway_api_suite $(ARGS)
+
 .PHONY: demo-kubernetes
 demo-kubernetes: setup ## as root, follow the guides for Kubernetes on a real cluster, without a registry: [ARGS=--keep]
 	@$(ON_KUBERNETES) $(BIN)/python -m tests.support.kubernetes.guides $(ARGS)
