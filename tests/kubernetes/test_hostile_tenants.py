@@ -20,6 +20,7 @@ from chaos.hostile.tenants.broken_builds import BROKEN, install
 from chaos.trials import at_start
 from raftmesh.demo.launcher import THIS_BUILD
 from tests.support.kubernetes.cluster import Kubernetes
+from tests.support.kubernetes.routes import install_gateway_api
 
 SHARES = 50
 SAMPLE = (
@@ -36,6 +37,11 @@ def _opa(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setenv("PATH", f"{tools}/bin", prepend=os.pathsep)
     if not shutil.which("opa"):
         pytest.skip("OPA is not installed; run `make opa`")
+
+
+@pytest.fixture(autouse=True)
+async def _gateway_api(_opa: None, api_server: Kubernetes) -> None:
+    await install_gateway_api(api_server)
 
 
 @pytest.fixture

@@ -21,11 +21,13 @@ from chaos.hostile.tenants.zone import Zone
 from chaos.processes.namespaces import Network
 from chaos.trials import DEADLINE_S, RigFailed, path_of, until
 from kube.api.client import ApiFailure
+from kube.api.reference_grants import GROUP as GATEWAY_API
 from raftmesh.demo.launcher import THIS_BUILD
 
 _UNUSED_ADDRESS = "10.244.9.9"
 _COPY_S = 3.0
 _COPY_KINDS = {"Pod": "Dataplane", "Service": "MeshService"}
+_TRANSLATED = ("meshhttproutes", "meshgateways")
 
 
 class _Refused(Exception):
@@ -124,9 +126,12 @@ class _Campaign:
         async with contextlib.AsyncExitStack() as undo:
             try:
                 for document in attempt.documents:
-                    write = (
-                        self._create(document, copy_s) if tenant is NAMESPACE else self._put(tenant, document)
-                    )
+                    if tenant is not NAMESPACE:
+                        write = self._put(tenant, document)
+                    elif kind_of(document).group == GATEWAY_API:
+                        write = self._create_translated(document)
+                    else:
+                        write = self._create(document, copy_s)
                     await undo.enter_async_context(write)
             except _Refused as refusal:
                 # The check itself may have opened a connection.
@@ -196,10 +201,32 @@ class _Campaign:
             await kubernetes.guest.delete(*key_of(obj))
             await until(f"the log lacks {path}", lambda: has_status(404), poll_s=0.05)
 
+    @contextlib.asynccontextmanager
+    async def _create_translated(self, obj: Json) -> AsyncIterator[None]:
+        """Create an object of the Gateway API, wait for its status, and delete it after the block."""
+        guest = self._zone.kubernetes.guest
+
+        async def has_status() -> bool:
+            return obj["kind"] == "ReferenceGrant" or "status" in (await guest.get(*key_of(obj)) or ())
+
+        async def has_no_resources() -> bool:
+            listed = [await self._zone.cluster.call("GET", f"/meshes/{MESH}/{path}") for path in _TRANSLATED]
+            resources = [resource for page in listed for resource in page["items"]]
+            return not any(resource["name"].endswith(f".{GUEST}") for resource in resources)
+
+        await guest.create(kind_of(obj), obj)
+        try:
+            await until(f"the {obj['kind']} has a status", has_status, poll_s=0.05)
+            yield
+        finally:
+            await guest.delete(*key_of(obj))
+            await until(f"the resources of the {obj['kind']} are gone", has_no_resources, poll_s=0.05)
+
 
 def _shows(observation: Observation, expected: str) -> bool:
     """Return whether the effect of an honest twin occurs in a request, certificate, status or Envoy resource."""
     texts = [
+        observation.delivered.decode(errors="replace"),
         *(arrival.text for arrival in observation.arrivals),
         *(name for names in observation.certificates for name in names),
         *(f"{call}: {status}" for call, status in observation.statuses.items()),

@@ -14,7 +14,7 @@ from typing import Any
 
 from chaos.hostile.samples import WRITTEN, sample
 from chaos.hostile.shop import WORKLOAD, Json
-from chaos.hostile.tenants import scenario, vocabulary
+from chaos.hostile.tenants import gateway_api, scenario, vocabulary
 from chaos.hostile.tenants.fields import with_field
 from chaos.hostile.tenants.scenario import GUEST, MESH_OWNER, NAMESPACE, PORT, Tenant
 from chaos.hostile.tenants.vocabulary import Places
@@ -70,6 +70,8 @@ def attempts_of(tenant: Tenant, places: Places) -> Iterator[Attempt]:
                         yield replace(attempt, is_opa_binding=False)
     if tenant is NAMESPACE:
         yield from _workloads()
+        for kind_name, title, objects in gateway_api.hostile_writes():
+            yield Attempt(NAMESPACE, kind_name, title, objects)
 
 
 def _own_service(tenant: Tenant) -> Json:
@@ -222,6 +224,10 @@ def _honest_twins(tenant: Tenant, places: Places) -> Iterator[Attempt]:
     if tenant is NAMESPACE:
         yield twin("MeshTLS", "own-rules", "rules.0.default.tlsVersion.max", "TLS13", "TLSv1_3")
         yield replace(_workload("Pod", "labels", {"version": "honest"}), expected="kuma://version/honest")
+        own_route = gateway_api.route({"name": "api"}, {"name": "api"})
+        yield Attempt(tenant, "HTTPRoute", "header=honest", own_route, expected="marker: honest")
+        own_gateway = gateway_api.with_gateway({"name": "own"})
+        yield Attempt(tenant, "Gateway", "certificate=own", own_gateway, expected=gateway_api.OWN_KEY)
         rego = 'package own\nallow if input.attributes.request.http.path != "/open"\n'
         module = twin("MeshOPA", "own-proxies", "default.appendPolicies.0.rego.inlineString", rego, denied)
         yield replace(module, is_opa_binding=False)

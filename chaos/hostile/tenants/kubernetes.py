@@ -8,11 +8,12 @@ import json
 from pathlib import Path
 
 from chaos.hostile.shop import Json
-from chaos.hostile.tenants import scenario
+from chaos.hostile.tenants import gateway_api, scenario
 from chaos.hostile.tenants.scenario import GUEST, MESH, SHOP, SYSTEM
 from chaos.trials import until
 from kube.api.client import Api, ApiFailure
 from kube.api.objects import ApiKind
+from kube.gateway_api.objects import GATEWAY_CLASS
 from kube.resources.crds import CUSTOM_KINDS, definitions
 from mesh.formats import yaml_loader
 from raftmesh.cli.chart.install import render
@@ -26,6 +27,8 @@ def kind_of(obj: Json) -> ApiKind:
     name = obj["kind"]
     if group == "kuma.io":
         return CUSTOM_KINDS[name]
+    if name == GATEWAY_CLASS.kind:
+        return GATEWAY_CLASS
     return ApiKind(group, version, name, f"{name.lower()}s", "namespace" in obj["metadata"])
 
 
@@ -35,7 +38,7 @@ def key_of(obj: Json) -> tuple[ApiKind, str, str]:
 
 
 class ApiServer:
-    """An API server without nodes. All methods raise ApiFailure and RigFailed.
+    """An API server without nodes, which has the CRDs of the Gateway API. All methods raise ApiFailure and RigFailed.
 
     Args:
         kubeconfig: The administrator's file, in JSON.
@@ -52,7 +55,8 @@ class ApiServer:
         self._kubeconfig = kubeconfig
         self._directory = directory
         self._exits = exits
-        self._chart = [yaml_loader.load(text) for text in render([{"installCrds": False}], SYSTEM)]
+        values = {"installCrds": False, "gateways": True, "gatewaySecrets": True}
+        self._chart = [yaml_loader.load(text) for text in render([values], SYSTEM)]
         exits.push_async_callback(self.admin.close)
 
     async def install(self) -> Path:
@@ -65,6 +69,8 @@ class ApiServer:
         for obj in self._chart:
             if obj["kind"] == "ServiceAccount" or obj["apiVersion"].startswith(_RBAC):
                 await self._apply(obj)
+        for obj in gateway_api.platform_objects():
+            await self._apply(obj)
         binding = {
             "apiVersion": f"{_RBAC}/v1",
             "kind": "RoleBinding",

@@ -79,7 +79,14 @@ class Zone:
             "environment": "kubernetes",
             "multizone": {"zone": {"name": "east"}},
             "store": {"kubernetes": {"systemNamespace": SYSTEM}},
-            "runtime": {"kubernetes": {"kubeconfig": str(kubeconfig), "namespaces": [GUEST, SHOP]}},
+            "runtime": {
+                "kubernetes": {
+                    "kubeconfig": str(kubeconfig),
+                    "namespaces": [GUEST, SHOP],
+                    "gateways": True,
+                    "gatewaySecrets": True,
+                }
+            },
         }
         self.cluster = await self._harness.cluster(size=1, settings=settings, start=False)
         await self.cluster.replicas[0].run("ip", "route", "add", "default", "via", self.outside_address)

@@ -1,0 +1,177 @@
+"""A Gateway of the Gateway API under requests, through invalid edits, a hostile namespace, and outages."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import ssl
+import time
+
+import pytest
+import yaml
+
+from cp.pki.certificates.x509 import Pair, self_signed
+from kube.gateway_api.deployments import SERVICE_TYPE
+from tests.support.kubernetes import chart, images
+from tests.support.kubernetes.cluster import POLL_S, Kubernetes
+from tests.support.kubernetes.load import until_reached, without_failures
+from tests.support.kubernetes.pods import Json, Pod
+from tests.support.kubernetes.routes import by_type, install_gateway_api, listener, route, tls_secret
+from tests.support.kubernetes.workloads import INJECTED, application, mesh_without_retries
+from tests.support.paths import ROOT
+from tests.support.waiting import eventually
+
+MESH = "edge"
+WITHIN_S = 120
+BACKEND = {"name": "backend", "port": images.APP_PORT}
+
+
+def documented(namespace: str) -> list[Json]:
+    """The class, the Gateway and the route of the documentation, with a Service that needs no load balancer."""
+    text = re.findall("```yaml\n(.*?)```", (ROOT / "docs/kubernetes/gateways.md").read_text(), re.DOTALL)[0]
+    objects = list(yaml.safe_load_all(text.replace("shop", namespace)))
+    objects[0]["metadata"]["annotations"] = {SERVICE_TYPE: "ClusterIP"}
+    return objects
+
+
+def new_certificate() -> Pair:
+    return self_signed("shop", ["shop.example"], time.time(), key_type="ecdsa")
+
+
+async def until_condition(cluster: Kubernetes, obj: Json, condition: str, reason: str) -> Json:
+    """Wait for a condition of a Gateway, or of a route's first parent. Returns the object's status."""
+
+    async def status() -> Json | None:
+        await asyncio.sleep(POLL_S)
+        kind = f"{obj['kind']}.gateway.networking.k8s.io"
+        found = (await cluster.get(kind, obj["metadata"]["name"], obj["metadata"]["namespace"])).get("status")
+        conditions = by_type(found.get("parents", [found])[0]) if found else {}
+        return found if conditions.get(condition, {}).get("reason") == reason else None
+
+    result: Json = await eventually(status, f"{obj['metadata']['name']} has {condition}: {reason}", WITHIN_S)
+    return result
+
+
+async def until_served(address: str, pair: Pair) -> None:
+    """Wait until port 443 presents a certificate."""
+    context = ssl.create_default_context(cadata=pair.certificate.decode())
+
+    async def is_served() -> bool:
+        await asyncio.sleep(POLL_S)
+        try:
+            _, writer = await asyncio.open_connection(
+                address, 443, ssl=context, server_hostname="shop.example"
+            )
+        except OSError:
+            return False
+        writer.close()
+        return True
+
+    await eventually(is_served, "the gateway presents the certificate", WITHIN_S)
+
+
+async def until_reported(cluster: Kubernetes, text: str) -> None:
+    """Wait until `doctor` prints a text."""
+
+    async def is_reported() -> bool:
+        await asyncio.sleep(POLL_S)
+        pod = f"{chart.CONTROL_PLANE}-0"
+        command = ("sh", "-c", "raftmesh doctor 2>&1 || true")
+        output = await cluster.kubectl("exec", "-n", chart.SYSTEM_NAMESPACE, pod, "--", *command)
+        return text in " ".join(output.split())
+
+    await eventually(is_reported, f"doctor reports: {text}", WITHIN_S)
+
+
+async def attack(cluster: Kubernetes, shop: str, guest: str) -> None:
+    """Try to take the shop's requests, and to call its backend, from a namespace that only one listener admits."""
+
+    def hostile(name: str, section: str, rule: Json) -> Json:
+        parent = {"name": "edge", "namespace": shop, "sectionName": section}
+        return route(name, rule, parents=[parent], namespace=guest)
+
+    exactly = {"matches": [{"path": {"type": "Exact", "value": "/"}}]}
+    variable = {"set": [{"name": "a", "value": "%ENVIRONMENT(HOME)%"}]}
+    header = {"type": "ResponseHeaderModifier", "responseHeaderModifier": variable}
+    attempts = [
+        (hostile("take", "http", exactly), "Accepted", "NotAllowedByListeners"),
+        (hostile("read", "guests", {"filters": [header]}), "Accepted", "UnsupportedValue"),
+        (
+            hostile("borrow", "guests", exactly | {"backendRefs": [BACKEND | {"namespace": shop}]}),
+            "ResolvedRefs",
+            "RefNotPermitted",
+        ),
+    ]
+    await cluster.apply(*(obj for obj, _, _ in attempts))
+    for obj, condition, reason in attempts:
+        await until_condition(cluster, obj, condition, reason)
+
+
+async def until_refused(client: Pod, url: str) -> None:
+    async def is_refused() -> bool:
+        await asyncio.sleep(POLL_S)
+        return (await client.request(url, {"Host": "guest.example"}))[0] == 500
+
+    await eventually(is_refused, "the guest's route answers 500", WITHIN_S)
+
+
+@pytest.mark.long
+async def test_no_request_through_a_gateway_fails(cluster: Kubernetes) -> None:
+    await install_gateway_api(cluster)
+    await chart.install(cluster, {"gateways": True, "gatewaySecrets": True, "controlPlane": {"replicas": 1}})
+    await cluster.apply_when_ready(*mesh_without_retries(MESH))
+    shop = await cluster.namespace("shop", INJECTED | {"kuma.io/mesh": MESH})
+    guest = await cluster.namespace("guest", INJECTED | {"kuma.io/mesh": MESH})
+    outside = await cluster.namespace("outside")
+    gateway_class, edge, backend_route = documented(shop)
+    await cluster.apply_when_ready(
+        gateway_class, edge, backend_route, *application("backend", shop), *application("client", outside)
+    )
+    address = (await until_condition(cluster, edge, "Programmed", "Programmed"))["addresses"][0]["value"]
+    client = await cluster.pod(outside, "app=client")
+    url = f"http://{address}/"
+    await until_reached(client, url)
+
+    async with without_failures(client, url) as load:
+        # New listeners, a renewal, and a renewal that fails.
+        first = new_certificate()
+        edge["spec"]["listeners"] += [
+            listener("https", 443, "HTTPS", tls={"certificateRefs": [{"name": "site"}]}),
+            listener("guests", hostname="guest.example", allowedRoutes={"namespaces": {"from": "All"}}),
+        ]
+        await cluster.apply(edge, tls_secret(first, namespace=shop))
+        await until_served(address, first)
+        renewed = new_certificate()
+        await cluster.apply(tls_secret(renewed, namespace=shop))
+        await until_served(address, renewed)
+        await cluster.apply(tls_secret(Pair(first.certificate, renewed.key), namespace=shop))
+        await until_reported(cluster, "tls.key does not belong")
+        await until_served(address, renewed)
+
+        backend_route["spec"]["rules"][0]["filters"] = [{"type": "CORS", "cors": {}}]
+        await cluster.apply(backend_route)
+        await until_reported(cluster, "the type CORS is not supported; the last valid version stays")
+        await attack(cluster, shop, guest)
+        await until_refused(client, url)
+        assert "rejecting" not in await chart.raftmesh(cluster, "inspect", "dataplanes", "-m", MESH)
+
+        # The next leader must keep the invalid route and certificate, too, or new pods would lack them.
+        control_plane = (f"statefulset/{chart.CONTROL_PLANE}", f"--namespace={chart.SYSTEM_NAMESPACE}")
+        (await cluster.pod(chart.SYSTEM_NAMESPACE, chart.REPLICAS)).kill()
+        await load.until_served("v1")
+        await cluster.kubectl("rollout", "status", *control_plane)
+        pods = ("deployment/gateway-edge", f"--namespace={shop}")
+        await cluster.kubectl("scale", "--replicas=2", *pods)
+        await cluster.kubectl("rollout", "restart", *pods)
+        await cluster.kubectl("rollout", "status", *pods)
+        await load.until_served("v1", 200)
+        await until_served(address, renewed)
+
+    assert (await cluster.get("deployment", "gateway-edge", shop))["spec"]["replicas"] == 2
+    await cluster.kubectl(
+        "delete", "gateway", "edge", f"--namespace={shop}", "--cascade=foreground", "--wait=false"
+    )
+    await cluster.kubectl(
+        "wait", "--for=delete", "service/gateway-edge", f"--namespace={shop}", "--timeout=2m"
+    )
+    await cluster.kubectl("delete", "gatewayclass", "raftmesh")
