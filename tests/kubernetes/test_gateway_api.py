@@ -1,8 +1,9 @@
-"""A Gateway of the Gateway API under requests, through invalid edits, a hostile namespace, and outages."""
+"""Gateways of the Gateway API: compared with direct calls, and under requests through attacks and outages."""
 
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 import ssl
 import time
@@ -12,12 +13,20 @@ import yaml
 
 from cp.pki.certificates.x509 import Pair, self_signed
 from kube.gateway_api.deployments import SERVICE_TYPE
-from tests.support.kubernetes import chart, images
+from tests.support.kubernetes import chart, differences, images
 from tests.support.kubernetes.cluster import POLL_S, Kubernetes
 from tests.support.kubernetes.load import until_reached, without_failures
 from tests.support.kubernetes.pods import Json, Pod
-from tests.support.kubernetes.routes import by_type, install_gateway_api, listener, route, tls_secret
-from tests.support.kubernetes.workloads import INJECTED, application, mesh_without_retries
+from tests.support.kubernetes.routes import (
+    by_type,
+    gateway,
+    gateway_class,
+    install_gateway_api,
+    listener,
+    route,
+    tls_secret,
+)
+from tests.support.kubernetes.workloads import INJECTED, application, mesh_with_defaults, mesh_without_retries
 from tests.support.paths import ROOT
 from tests.support.waiting import eventually
 
@@ -123,9 +132,9 @@ async def test_no_request_through_a_gateway_fails(cluster: Kubernetes) -> None:
     shop = await cluster.namespace("shop", INJECTED | {"kuma.io/mesh": MESH})
     guest = await cluster.namespace("guest", INJECTED | {"kuma.io/mesh": MESH})
     outside = await cluster.namespace("outside")
-    gateway_class, edge, backend_route = documented(shop)
+    its_class, edge, backend_route = documented(shop)
     await cluster.apply_when_ready(
-        gateway_class, edge, backend_route, *application("backend", shop), *application("client", outside)
+        its_class, edge, backend_route, *application("backend", shop), *application("client", outside)
     )
     address = (await until_condition(cluster, edge, "Programmed", "Programmed"))["addresses"][0]["value"]
     client = await cluster.pod(outside, "app=client")
@@ -174,4 +183,83 @@ async def test_no_request_through_a_gateway_fails(cluster: Kubernetes) -> None:
     await cluster.kubectl(
         "wait", "--for=delete", "service/gateway-edge", f"--namespace={shop}", "--timeout=2m"
     )
+    await cluster.kubectl("delete", "gatewayclass", "raftmesh")
+
+
+# Of the differential suite's Services: the port to call, and the pods that respond without a gateway or a mesh.
+DIRECT = {
+    ("far", 80): "far",
+    ("both", 80): "far and near",
+    ("ports", 81): "far",
+    ("ports", 82): "far",
+    ("headless", 80): "near",
+    ("early", 80): "unready",
+    ("node-port", 80): "far",
+    ("balancer", 80): "far",
+    ("by-hand", 80): "far",
+    ("alias", 80): "far",
+    ("sticky", 80): "one pod",
+}
+# The differences that docs/kubernetes/gateways.md declares.
+OUTSIDE_THE_MESH = {("alias", 80): "500", ("sticky", 80): "far and near"}
+WITH_STRICT_MTLS = {("alias", 80): "500", ("by-hand", 80): "503"}
+_CALLS = 24
+
+
+async def run_services(cluster: Kubernetes, labels: dict[str, str]) -> str:
+    """Run the differential suite's manifests on one node, with a Gateway that has a host name for each port."""
+    namespace = await cluster.namespace("same", labels)
+    objects = list(differences.manifests(namespace))
+    for obj in objects:
+        obj["spec"].pop("nodeName", None)
+    await cluster.apply(*objects, namespace=namespace)
+    await cluster.pods(namespace, "app=server", 2)
+    far = await cluster.pod(namespace, "name=far")
+    await cluster.apply(differences.endpoints_by_hand(far.address), namespace=namespace)
+    routes = []
+    for name, port in DIRECT:
+        rule = {"backendRefs": [{"name": name, "port": port}]}
+        routes.append(route(f"{name}-{port}", rule, parents=[{"name": "edge"}], namespace=namespace))
+        routes[-1]["spec"]["hostnames"] = [f"{name}-{port}.example"]
+    await cluster.apply(gateway(listener(), namespace=namespace), *routes)
+    return namespace
+
+
+async def responders(client: Pod, namespace: str, *, through_gateway: bool) -> dict[tuple[str, int], str]:
+    """Return the pods that respond to the calls of each port, or the status of those that fail."""
+    observed = {}
+    for name, port in DIRECT:
+        # Nothing translates the port of a headless Service.
+        direct = f"{name}.{namespace}:{images.APP_PORT if name == 'headless' else port}"
+        url = f"http://gateway-edge.{namespace}/" if through_gateway else f"http://{direct}/"
+        seen = set()
+        for _ in range(_CALLS if name in ("both", "sticky") else 1):
+            status, body = await client.request(url, {"Host": f"{name}-{port}.example"})
+            seen.add(json.loads(body)["version"] if status == 200 else str(status))
+        is_sticky = name == "sticky" and seen in ({"near"}, {"far"})
+        observed[name, port] = "one pod" if is_sticky else " and ".join(sorted(seen))
+    return observed
+
+
+@pytest.mark.long
+async def test_calls_through_a_gateway_end_as_direct_calls_do(cluster: Kubernetes) -> None:
+    await install_gateway_api(cluster)
+    await chart.install(cluster, {"gateways": True, "controlPlane": {"replicas": 1}})
+    await cluster.apply_when_ready(
+        gateway_class(annotations={SERVICE_TYPE: "ClusterIP"}), *mesh_with_defaults(MESH, mtls=True)
+    )
+    plain = await run_services(cluster, {})
+    meshed = await run_services(cluster, INJECTED | {"kuma.io/mesh": MESH})
+    client = await cluster.pod(plain, "name=near")
+    for namespace, through_gateway, declared in (
+        (plain, False, {}),
+        (plain, True, OUTSIDE_THE_MESH),
+        (meshed, True, WITH_STRICT_MTLS),
+    ):
+        deadline = time.monotonic() + WITHIN_S
+        while (
+            seen := await responders(client, namespace, through_gateway=through_gateway)
+        ) != DIRECT | declared:
+            assert time.monotonic() < deadline, f"{namespace}, {through_gateway=}: {seen}"
+            await asyncio.sleep(POLL_S)
     await cluster.kubectl("delete", "gatewayclass", "raftmesh")
