@@ -166,7 +166,7 @@ def _resources(
     name = mesh_gateway_name(gateway)
     selector = {"match": {SERVICE_TAG: service_tag(instance_name(gateway), gateway.metadata.namespace)}}
     yield resource("MeshGateway", name, selectors=[selector], conf={"listeners": entries})
-    if any(ROUTE_TAG in entry["tags"] for entry in entries):
+    if any(entry["tags"].get(ROUTE_TAG) == NO_ROUTE for entry in entries):
         # Without a route of their own, such host names would fall to a less specific listener.
         closing = connection_route(gateway, {ROUTE_TAG: NO_ROUTE}, [FAILING_BACKEND])
         yield resource("MeshTCPRoute", f"unrouted.{name}", spec=closing)

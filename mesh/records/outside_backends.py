@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from msgspec import Struct
 
 
@@ -15,3 +18,9 @@ class OutsideBackend(Struct, frozen=True):
 
     protocol: str
     endpoints: tuple[tuple[str, int], ...] = ()
+
+
+def record_name(ref: Mapping[str, Any]) -> str:
+    """Return the name that the record for a backendRef would have; "" if the reference cannot have one."""
+    is_service_port = ref["kind"] == "MeshService" and ref.get("namespace") and ref.get("port")
+    return f"{ref.get('name')}.{ref['namespace']}.{ref['port']}" if is_service_port else ""

@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import Any, Literal, NamedTuple
 
 from mesh.analysis.status.population import backend_refs, backends_of
+from mesh.documents.ownership import SOURCE_KIND
 from mesh.errors import closest
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.rollout import rollout_of
@@ -22,6 +23,8 @@ from mesh.proxies.external_access import stand_in
 from mesh.proxies.identity import identities_selecting, services_of, valid_id, zone_of_proxy
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
+from mesh.records import OUTSIDE_BACKEND
+from mesh.records.outside_backends import record_name
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, ORIGIN, SERVICE_TAG, Resource
 from mesh.work import spend
@@ -121,7 +124,7 @@ class References:
             may_be_tag(ref) and self._has_tags({SERVICE_TAG: ref.get("name") or ""})
         ):
             yield from self._tagged(_tags_of(ref), path)
-        elif ref["kind"] not in REAL_KINDS:
+        elif ref["kind"] not in REAL_KINDS or self._needs_no_resource(route, ref):
             return
         elif not (resolved := backends_of(self._reader, route, ref)):
             yield from () if self._is_pending(ref) else [self._absent(ref, path)]
@@ -129,6 +132,13 @@ class References:
             yield from missing
         elif all(map(self._is_empty, resolved)):
             yield Missing(path, f"{describe_ref(ref)}, which has no instances", resolved[0].meta.display_name)
+
+    def _needs_no_resource(self, route: Item, ref: TargetRef) -> bool:
+        """Return whether a backend at a Gateway of Kubernetes is outside the mesh, or is meant to close connections."""
+        if route.meta.labels.get(SOURCE_KIND) == "Gateway":
+            return True
+        is_at_gateway = target_of(route)["kind"] == "MeshGateway"
+        return is_at_gateway and OUTSIDE_BACKEND.get(self._reader, record_name(ref)) is not None
 
     def _is_pending(self, ref: TargetRef) -> bool:
         """Return whether a reference names a MeshService that is about to be generated from existing Dataplanes."""

@@ -21,6 +21,7 @@ from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.metadata import Meta, with_section
 from mesh.proxies.coverage import has_issuing_identity
 from mesh.proxies.external_access import is_open_to_all
+from mesh.records.outside_backends import record_name
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
@@ -214,17 +215,11 @@ class Backends:
 
     def add_outside(self, ref: Mapping[str, Any]) -> str:
         """Return a gateway's cluster for a Kubernetes Service outside the mesh; "" if a backendRef names none."""
-        name, namespace, port = ref.get("name", ""), ref.get("namespace", ""), ref.get("port", 0)
-        record = f"{name}.{namespace}.{port}"
-        if (
-            self._profile.gateway is None
-            or ref["kind"] != "MeshService"
-            or not outside_protocol(self._ctx, record)
-        ):
+        record = record_name(ref)
+        if self._profile.gateway is None or not outside_protocol(self._ctx, record):
             return ""
-        cluster = tagged_cluster_name(
-            {SERVICE_TAG: f"{name}_{namespace}_outside_{port}"}, dict(self._profile.gateway)
-        )
+        service = f"{ref['name']}_{ref['namespace']}_outside_{ref['port']}"
+        cluster = tagged_cluster_name({SERVICE_TAG: service}, dict(self._profile.gateway))
         if cluster not in self._items:
             self._items[cluster] = outside_backend_items(self._ctx, self._profile, cluster, record)
         return cluster

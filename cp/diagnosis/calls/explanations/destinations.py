@@ -38,8 +38,10 @@ from mesh.policy.values import target_of
 from mesh.proxies.external_access import stand_in
 from mesh.proxies.layout import destinations_of, ports_of
 from mesh.reader import Reader
+from mesh.records import OUTSIDE_BACKEND
+from mesh.records.outside_backends import record_name
 from mesh.registry import ROUTE_KINDS
-from mesh.resource import DISPLAY_NAME, MESH, Resource, ResourceKey, namespace_in
+from mesh.resource import DISPLAY_NAME, GATEWAY_API_ROUTE, MESH, Resource, ResourceKey, namespace_in
 from xds.model.inputs.facts import destination, is_http
 from xds.model.inputs.protocols import service_protocol
 from xds.model.routes import CATCH_ALL
@@ -484,6 +486,8 @@ def _missing_backends(evidence: Evidence, route: Resource, rule: Json) -> str:
 
     for ref in backends_of(rule):
         name = ref.get("name") or ""
+        if GATEWAY_API_ROUTE in route.labels and OUTSIDE_BACKEND.get(evidence.view, record_name(ref)):
+            return ""
         if ref["kind"] == "MeshServiceSubset" or (may_be_tag(ref) and evidence.services(route.mesh, name)):
             faults.append(of_protocol(Target(TAGGED, route.mesh, name)))
             continue

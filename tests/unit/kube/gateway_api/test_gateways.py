@@ -12,6 +12,7 @@ from chaos.stored_resources import view_of
 from cp.pki.certificates.x509 import Pair
 from cp.write.enforcement.budgets import namespace_refusal, needs_namespace_budget
 from kube.gateway_api.gateways import SUPPORTED_FEATURES
+from mesh.analysis.status.references import References
 from mesh.records import OUTSIDE_BACKEND
 from mesh.resource import Resource
 from tests.support.identity.documents import root
@@ -216,6 +217,24 @@ def test_a_route_moves_to_a_backend_outside_the_mesh_only_after_its_endpoints_ar
     # The last valid version of a route needs its endpoints, too.
     invalid = route("r", {"filters": [{"type": "CORS"}]}, parents=[EDGE])
     assert record in of(*MANUAL, invalid, stored=(after, record)).resources
+
+
+@pytest.mark.slow
+def test_a_working_gateway_has_no_unresolved_references() -> None:
+    objects = [*MANUAL, gateway(listener(), listener("tcp", 81, "TCP")), to("manual")]
+    record = of(*objects).resources[0]
+    made = of(*objects, stored=(record,)).resources
+    routes = [each for each in made if each.kind.endswith("Route")]
+    assert len(routes) == 2
+
+    def unresolved(resources: list[Resource]) -> list[str]:
+        view = zone_of(WORKLOADS, [MESH, *resources]).view
+        return [
+            missing.path for each in routes for missing in References(view, "default", ZONE).missing(each)
+        ]
+
+    assert not unresolved(made)
+    assert unresolved([each for each in made if each != record])
 
 
 @pytest.mark.parametrize("address", ["10.96.0.2", "None"])
@@ -477,7 +496,7 @@ def test_an_unsupported_field_is_reported_and_removes_no_listener(spec: Json, re
 def test_any_name_of_a_gateway_or_route_gives_valid_resources(name: str) -> None:
     tcp = gateway(listener("b" * 253, 81, "TCP"), name=name)
     made = of(tcp, to("web", "r" * 253, "TCPRoute", parent={"name": name}))
-    assert (len(made.resources), made.refusals) == (3, {})
+    assert (len(made.resources), made.refusals) == (2, {})
 
 
 def test_the_features_of_a_class_are_sorted_as_the_specification_demands() -> None:
