@@ -151,7 +151,7 @@ def _resources(
         stored = inputs.reader.get(kind, mesh, name)
         # Whoever may write a Gateway must not replace the resources of the mesh's operator.
         if stored is not None and stored.labels.get(SOURCE_KIND) != GATEWAY.kind:
-            raise Unsupported(f"the {kind} {name} exists already; delete it, or choose another name")
+            raise Unsupported(f"the {kind} {name} already exists; delete it, or choose another name")
         head = {"type": kind, "mesh": mesh, "name": name, "labels": {ENV: "kubernetes"}}
         return admitted(inputs, head | fields)
 

@@ -45,7 +45,7 @@ from mesh.confinement.uses import values_with
 from mesh.documents.json_form import plain
 from mesh.kinds.policy_checks import UNRESOLVED_BACKEND
 from mesh.kinds.services.service_key import ServiceKey
-from mesh.registry import KINDS
+from mesh.registry import KINDS, ROUTE_KINDS
 from mesh.resource import (
     DISPLAY_NAME,
     ENV,
@@ -164,7 +164,7 @@ class Policies(ABC):
     def last_valid(self) -> list[ResourceKey]:
         """Return the keys of the stored policies, to leave them in effect, and resolve their backends (ADR 233)."""
         reader, mesh = self._inputs.reader, self.backends.mesh
-        kinds = ("MeshHTTPRoute", "MeshTimeout", "MeshTCPRoute")
+        kinds = (*sorted(ROUTE_KINDS), "MeshTimeout")
         stored: list[Resource] = []
         for number in count():
             found = list(filter(None, (reader.get(kind, mesh, self._stored_name(number)) for kind in kinds)))

@@ -7,10 +7,9 @@ from xds.engine import Context, Query, derivation
 from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.resources.external_service import external_endpoints
 from xds.model.inputs.facts import Pairs
-from xds.model.inputs.kubernetes_services import unmeshed_endpoints
+from xds.model.inputs.kubernetes_services import outside_endpoints, unmeshed_endpoints
 from xds.model.inputs.localities import ClientLocality
 from xds.model.inputs.other_zones import endpoints_for_zone, service_endpoints_for_zone
-from xds.model.inputs.outside_backends import outside_endpoints
 from xds.model.inputs.versions import in_subsets, tagged_split, version_split
 from xds.types import Encoded
 

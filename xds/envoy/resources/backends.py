@@ -63,11 +63,11 @@ from xds.model.inputs.kubernetes_services import (
     has_unmeshed_pods,
     of_destination,
     of_tags,
+    outside_protocol,
     with_affinity,
 )
 from xds.model.inputs.localities import ClientLocality
 from xds.model.inputs.other_zones import is_in_other_zones, other_zones
-from xds.model.inputs.outside_backends import outside_protocol
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.protocols import service_exists, service_protocol
 from xds.model.inputs.versions import global_split, tagged_split, version_split

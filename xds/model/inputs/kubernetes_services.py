@@ -8,7 +8,7 @@ from typing import NamedTuple
 from mesh.kinds.proxies.pods import is_of_service, parse_service_tag
 from mesh.policy.fallbacks import INACTIVE, LOAD_BALANCING
 from mesh.proxies.coverage import accepts_plain_text
-from mesh.records import SERVICE_DETAILS
+from mesh.records import OUTSIDE_BACKEND, SERVICE_DETAILS
 from mesh.records.kubernetes import ServiceDetails, UnmeshedGroup, UnmeshedPort
 from mesh.resource import SERVICE_TAG, ZONE_TAG
 from xds.encode import endpoint_rest, socket_endpoint_frame
@@ -104,3 +104,23 @@ def _reachable(ctx: Context, service: ServicePort) -> Iterator[tuple[UnmeshedGro
 def _accepts_plain_text(ctx: Context, mesh: str, labels: Pairs, port: UnmeshedPort) -> bool:
     """A derivation of its own, so that policies are not matched again when pods come and go."""
     return accepts_plain_text(ctx, mesh, labels, port)
+
+
+# --- the backends of gateways outside the mesh (ADR 234) ---------------------------------------------
+
+
+@derivation
+def outside_protocol(ctx: Context, record: str) -> str:
+    """Return the protocol of a backend, or "" if it has no record. Changes of its endpoints end here."""
+    backend = OUTSIDE_BACKEND.get(ctx, record)
+    return "" if backend is None else backend.protocol
+
+
+def outside_endpoints(ctx: Context, record: str, zone: str) -> tuple[Endpoint, ...]:
+    """Return the ready endpoints of a backend, all of which are in the gateway's zone."""
+    backend = OUTSIDE_BACKEND.get(ctx, record)
+    rest = endpoint_rest((), ())
+    return tuple(
+        Endpoint(zone, socket_endpoint_frame(address, port, rest), (), address, port)
+        for address, port in (backend.endpoints if backend is not None else ())
+    )

@@ -427,7 +427,7 @@ def test_a_failed_renewal_leaves_the_last_valid_certificate_in_use() -> None:
 
 def test_a_gateway_cannot_replace_a_resource_of_the_operator() -> None:
     made = of(gateway(https()), tls_secret(PAIR), stored=(secret("gateway-certificate.site.shop", b"key"),))
-    assert not made.resources and "exists already" in made.refusals["edge"]
+    assert not made.resources and "already exists" in made.refusals["edge"]
 
 
 # --- status --------------------------------------------------------------------------------------
