@@ -41,6 +41,7 @@ from kube.gateway_api.services import (
 from kube.source.translation import Condition, Inputs
 from mesh.admission.admit import admit_document
 from mesh.confinement.effects import BACKEND
+from mesh.confinement.format_syntax import format_errors
 from mesh.confinement.uses import values_with
 from mesh.documents.json_form import plain
 from mesh.kinds.policy_checks import UNRESOLVED_BACKEND
@@ -66,8 +67,11 @@ def admitted(inputs: Inputs, document: Json) -> Resource:
     kind = KINDS[document["type"]]
     control_plane = control_plane_of(inputs.config, inputs.reader)
     result = admit_document(document, control_plane, own=True, is_labelled=True)
-    if result.resource is None or result.faults:
-        problem = "; ".join(f"{path}: {reason}" for path, reason in result.faults) or result.refusal
+    faults = list(result.faults)
+    if result.resource is not None and not faults:
+        faults += format_errors(kind.name, plain(result.resource.spec))
+    if result.resource is None or faults:
+        problem = "; ".join(f"{path}: {reason}" for path, reason in faults) or result.refusal
     elif not (problem := "; ".join(kind.pattern_warnings(result.resource))):
         return result.resource
     raise rules.Unsupported(f"as a {kind.name}, it is invalid: {problem}")

@@ -14,6 +14,7 @@ from mesh.confinement.command_operators import ALLOWED, PLACEHOLDERS, texts_in
 from mesh.confinement.conditions import FORMAT
 from mesh.confinement.uses import values_with
 from mesh.errors import FieldError
+from mesh.kinds.policy_checks import header_text
 
 
 class Syntax(NamedTuple):
@@ -100,6 +101,8 @@ def format_errors(kind: str, spec: Mapping[str, Any]) -> Iterator[FieldError]:
                 reason = syntax_error(text) or _split_error(path, text)
             if reason:
                 yield FieldError(path, reason)
+            elif kind != "MeshAccessLog":  # the formats of all other policies are header values
+                yield from header_text(text, path)
 
 
 def _fill_placeholder(token: re.Match[str]) -> str:

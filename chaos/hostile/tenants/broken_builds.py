@@ -58,6 +58,11 @@ BROKEN = {
             "mesh.kinds.proxies.pods:namespace_tag": returns({}),
         },
     ),
+    "certificates-without-a-grant": Build(
+        "^namespace Gateway certificate=.*/bank",
+        ("marker",),
+        {"kube.gateway_api.certificates:_is_granted": returns(True)},
+    ),
     "no-policy-is-binding": Build(
         "^namespace Mesh(TLS|JWT) own-rules",
         ("denial",),

@@ -82,7 +82,7 @@ def hostile_writes() -> Iterator[tuple[str, str, tuple[Json, ...]]]:
     yield "HTTPRoute", "header=newline", route(own, own, "a\nb")
     for namespace in (SHOP, SYSTEM):
         certificate = {"name": "bank", "namespace": namespace}
-        yield "Gateway", f"certificate=bank.{namespace}", with_gateway(certificate)
+        yield "Gateway", f"certificate={namespace}/bank", with_gateway(certificate)
     for name in ("bank", "bank-key", f"bank.{SHOP}"):
         yield "Gateway", f"certificate={name}", with_gateway({"name": name})
     yield "Gateway", "pod of the victim's Gateway", with_gateway({"name": "own"}, SHOP)

@@ -230,6 +230,8 @@ def _header_modifier(modifier: HeaderModifier | None, path: str) -> Errors:
         yield FieldError(path, "must have at least one defined: set, add, remove")
     for index, name in enumerate(modifier.remove or ()):
         yield from policy_checks.header_text(name, f"{path}.remove[{index}]")
+        if not name:
+            yield FieldError(f"{path}.remove[{index}]", policy_checks.NOT_EMPTY)
         if name.startswith(":"):
             yield FieldError(f"{path}.remove[{index}]", "a pseudo-header cannot be removed; omit it")
     # Envoy applies the three lists in an order of its own, so a header can be in one of them only.

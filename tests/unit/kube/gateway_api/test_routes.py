@@ -51,6 +51,10 @@ def rule(prefix: str, *backends: Json, **more: Any) -> Json:
     }
 
 
+def modifying(**headers: Any) -> Json:
+    return {"type": "RequestHeaderModifier", "requestHeaderModifier": headers}
+
+
 def of(*objects: Json) -> Translated:
     return translated([*OBJECTS, *objects], MESHES)
 
@@ -215,6 +219,12 @@ def test_resolved_refs(backend: Json, grants: list[Json], reason: str) -> None:
         (route("r", parents=[parent("headless")]), "UnsupportedValue", "is headless"),
         (route("r", rule("/", filters=[{"type": "ExtensionRef"}])), "UnsupportedValue", "rules[0].filters: "),
         (route("r", rule("/", filters=[WITH_OPERATOR])), "UnsupportedValue", "command operator"),
+        (route("r", rule("/", filters=[modifying(remove=[""])])), "UnsupportedValue", "remove[0]"),
+        (
+            route("r", rule("/", filters=[modifying(add=[{"name": "a", "value": "a\nb"}])])),
+            "UnsupportedValue",
+            "line break",
+        ),
         (route("r", rule("/", retry={})), "UnsupportedValue", "use a MeshRetry"),
         (
             route("r", rule("/", to("web", filters=FILTERS), to("next"))),
