@@ -37,6 +37,7 @@ def mesh_gateway(scene: Scene, *ports: int) -> Json:
 async def test_a_gateway_instance_gets_a_deployment_and_a_service(scene: Scene, tmp_path: Path) -> None:
     labels = {"pod-security.kubernetes.io/enforce": "restricted", "kuma.io/mesh": scene.mesh}
     instance = custom("MeshGatewayInstance", "edge", scene.shop, replicas=2, serviceType="ClusterIP")
+    instance["spec"]["serviceTemplate"] = {"metadata": {"annotations": {"example.com/internal": "true"}}}
     in_the_way = {"kind": "Service", "metadata": instance["metadata"], "spec": {"ports": [{"port": 1}]}}
     namespace = {"kind": "Namespace", "metadata": {"name": scene.shop, "labels": labels}}
     await scene.apply(namespace, scene.the_mesh(), instance, in_the_way)
@@ -66,9 +67,15 @@ async def test_a_gateway_instance_gets_a_deployment_and_a_service(scene: Scene, 
     pod, *_ = await eventually(pods, "Pod Security admits its pods")
     assert pod["metadata"]["labels"]["kuma.io/mesh"] == scene.mesh
     instance["spec"] |= {"replicas": 1, "serviceType": "LoadBalancer"}
+    del instance["spec"]["serviceTemplate"]
     await scene.apply(instance)
     await scene.until_condition(instance, "Ready", "DeploymentNotAvailable")
-    after = (await scene.admin.get(SERVICE, scene.shop, "edge"))["spec"]
+    changed = await scene.admin.get(SERVICE, scene.shop, "edge")
+    assert (
+        "example.com/internal"
+        in before["metadata"]["annotations"].keys() - changed["metadata"]["annotations"].keys()
+    )
+    after = changed["spec"]
     assert (after["type"], after["clusterIP"]) == ("LoadBalancer", before["spec"]["clusterIP"])
     assert (await scene.admin.get(DEPLOYMENT, scene.shop, "edge"))["spec"]["replicas"] == 1
 
