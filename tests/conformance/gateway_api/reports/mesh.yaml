@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-31T01:24:27Z"
+date: "2026-12-31T01:43:18Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.1
 implementation:
