@@ -27,6 +27,11 @@ _KEPT = {
     "argocd.argoproj.io/sync-options": "Delete=false,Prune=false,ServerSideApply=true",
     "kustomize.toolkit.fluxcd.io/prune": "disabled",
 }
+_GIVEN = {"not": {"const": ""}}
+_COMPLETE_IMAGE = {
+    "properties": {"repository": _GIVEN},
+    "anyOf": [{"properties": {"tag": _GIVEN}}, {"properties": {"digest": _GIVEN}}],
+}
 _HEAD = """\
 # Values of the Helm chart
 
@@ -91,10 +96,14 @@ def _schema() -> dict[str, Any]:
                 section["required"].append(name)
     for shared in SHARED_SECTIONS:
         del sections[shared.__name__]["additionalProperties"]
+    values = sections.pop(root["$ref"].rpartition("/")[2])
+    # `global.image` may be a parent chart's own image, in any form. It is checked only if our image comes from it.
     of_global = sections["Global"]["properties"]
-    of_global["image"] = {"anyOf": [of_global["image"], {"type": "string"}]}  # a parent chart's own image
-    draft = "http://json-schema.org/draft-07/schema#"
-    return {"$schema": draft, **sections.pop(root["$ref"].rpartition("/")[2]), "definitions": sections}
+    usable = {"anyOf": [of_global["image"], {"type": "string"}]}
+    of_global["image"] = {}
+    values["if"] = {"properties": {"image": _COMPLETE_IMAGE}}
+    values["else"] = {"properties": {"global": {"properties": {"image": usable}}}}
+    return {"$schema": "http://json-schema.org/draft-07/schema#", **values, "definitions": sections}
 
 
 def page() -> list[str]:

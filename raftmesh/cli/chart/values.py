@@ -47,7 +47,7 @@ class Image(Section, frozen=True):
     repository: Annotated[str, Meta(min_length=1)] = "raftmesh"
     tag: str | int = ""
     digest: Digest = ""
-    pull_policy: Literal["Always", "IfNotPresent", "Never"] = "IfNotPresent"
+    pull_policy: Literal["", "Always", "IfNotPresent", "Never"] = "IfNotPresent"
 
 
 class OwnImage(Section, frozen=True):
