@@ -18,6 +18,7 @@ global:
     tag: ''
     digest: ''
     pullPolicy: IfNotPresent
+  imageRegistry: ''
   imagePullSecrets: []
 image:
   registry: ''

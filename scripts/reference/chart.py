@@ -101,6 +101,8 @@ def _schema() -> dict[str, Any]:
     of_global = sections["Global"]["properties"]
     usable = {"anyOf": [of_global["image"], {"type": "string"}]}
     of_global["image"] = {}
+    sections["Global"]["required"].remove("imageRegistry")  # other charts accept a null for it
+    of_global["imageRegistry"]["type"] = ["string", "null"]
     values["if"] = {"properties": {"image": _COMPLETE_IMAGE}}
     values["else"] = {"properties": {"global": {"properties": {"image": usable}}}}
     return {"$schema": "http://json-schema.org/draft-07/schema#", **values, "definitions": sections}

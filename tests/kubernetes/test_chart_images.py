@@ -47,3 +47,18 @@ async def test_a_parents_own_image_may_have_any_form(
 async def test_the_global_image_is_checked_if_it_is_used(api_server: Kubernetes, tmp_path: Path) -> None:
     with pytest.raises(CommandFailed, match=r"global.image.tag"):
         await images(api_server, tmp_path, {"image": {"tag": 1.5}}, {"repository": "raftmesh"})
+
+
+@pytest.mark.parametrize(
+    ("shared", "image"),
+    [
+        ({"imageRegistry": "mirror.test"}, "mirror.test/raftmesh:7"),
+        ({"imageRegistry": "mirror.test/"}, "mirror.test/raftmesh:7"),
+        ({"imageRegistry": "mirror.test", "image": {"registry": "own.test"}}, "own.test/raftmesh:7"),
+        ({"imageRegistry": None}, "raftmesh:7"),
+    ],
+)
+async def test_the_global_registry_reaches_every_workload(
+    api_server: Kubernetes, tmp_path: Path, shared: dict[str, Any], image: str
+) -> None:
+    assert await images(api_server, tmp_path, shared, OWN) == {image}

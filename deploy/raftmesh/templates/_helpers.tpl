@@ -34,7 +34,7 @@ A parent chart and all of its dependencies share the names of templates, so each
 {{- $shared := include "raftmesh.sharedImage" . | fromYaml }}
 {{- $version := $shared }}
 {{- if or $own.tag $own.digest }}{{ $version = $own }}{{ end }}
-{{- with $own.registry | default $shared.registry }}{{ . }}/{{ end }}
+{{- with $own.registry | default $shared.registry | default .Values.global.imageRegistry }}{{ trimSuffix "/" . }}/{{ end }}
 {{- $own.repository | default $shared.repository }}:
 {{- $tag := $version.tag | default .Chart.AppVersion }}
 {{- if kindIs "string" $tag }}{{ $tag }}{{ else }}{{ int $tag }}{{ end }}

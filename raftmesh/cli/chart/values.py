@@ -66,10 +66,12 @@ class OwnImage(Section, frozen=True):
 class Global(Section, frozen=True):
     """Shared with a parent chart, so Helm accepts unknown values here.
 
-    image_pull_secrets: Secrets for the chart's own pods, each as a name or as `{name: NAME}`.
+    image_registry: the registry, if neither `image` nor `global.image` names one. image_pull_secrets: Secrets for the
+    chart's own pods, each as a name or as `{name: NAME}`.
     """
 
     image: Image = Image()
+    image_registry: str = ""
     image_pull_secrets: tuple[str | dict[Literal["name"], str], ...] = ()
 
 
