@@ -150,7 +150,7 @@ def sidecar(plan: Plan) -> Json:
     return {
         "name": SIDECAR,
         "image": plan.image,
-        "imagePullPolicy": "IfNotPresent",
+        "imagePullPolicy": plan.settings.sidecar_container.image_pull_policy,
         "command": ["raftmesh", "dp"],
         "args": ["run", "--log-level=info"],
         "env": _environment(plan),
@@ -194,7 +194,7 @@ def init_container(plan: Plan, uid: int) -> Json:
     return {
         "name": INIT,
         "image": plan.settings.init_container.image or plan.image,
-        "imagePullPolicy": "IfNotPresent",
+        "imagePullPolicy": plan.settings.sidecar_container.image_pull_policy,
         "command": ["raftmesh", "install", "transparent-proxy"],
         "args": arguments,
         "env": [{"name": "XTABLES_LOCKFILE", "value": f"{RECORD_DIR}/xtables.lock"}],

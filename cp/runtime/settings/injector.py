@@ -47,10 +47,12 @@ class SidecarContainer(Section, frozen=True):
     """image: an image of raftmesh; "" for `raftmesh:VERSION`. uid: the user whose traffic is not redirected; no
     application may run as it. gid: its group. drain_time: the longest wait for callers when a pod terminates.
     env_vars: more variables of the runner. ip_family_mode: `ipv4` does not redirect IPv6. redirect_port_inbound:
-    Envoy's port for requests to the pod. redirect_port_outbound: for requests of the pod.
+    Envoy's port for requests to the pod. redirect_port_outbound: for requests of the pod. image_pull_policy: of the
+    sidecar and the init container.
     """
 
     image: str = ""
+    image_pull_policy: Literal["Always", "IfNotPresent", "Never"] = "IfNotPresent"
     uid: Count = 5678
     gid: Count = 5678
     drain_time: Duration = 30.0

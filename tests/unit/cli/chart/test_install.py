@@ -8,8 +8,9 @@ import pytest
 import yaml
 
 from raftmesh.cli import main
-from raftmesh.cli.chart.install import chart_folder
+from raftmesh.cli.chart.install import chart_folder, render
 from raftstore.build import RELEASE
+from tests.support.kube.injection import injected, pod
 
 COMMAND = ["install", "control-plane", "--set", "installCrds=false"]
 
@@ -51,3 +52,15 @@ def test_errors_name_what_is_wrong(
 def test_the_chart_has_the_version_of_this_release() -> None:
     chart = yaml.safe_load((chart_folder() / "Chart.yaml").read_text())
     assert chart["version"] == chart["appVersion"] == RELEASE
+
+
+@pytest.mark.slow
+def test_the_pull_policy_reaches_the_injected_containers() -> None:
+    manifests = map(
+        yaml.safe_load, render([{"installCrds": False, "image": {"pullPolicy": "Always"}}], "mesh")
+    )
+    (files,) = (each["data"] for each in manifests if each["kind"] == "ConfigMap")
+    result = injected(pod(), settings=yaml.safe_load(files["settings.yaml"])["runtime"]["kubernetes"])
+    assert [result.container(name)["imagePullPolicy"] for name in ("kuma-init", "kuma-sidecar")] == [
+        "Always"
+    ] * 2
