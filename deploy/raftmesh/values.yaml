@@ -97,7 +97,7 @@ controlPlane:
       secretName: ''
       certManager:
         enabled: false
-        duration: 2160h
+        duration: 2880h
         renewBefore: ''
         issuerRef:
           name: ''

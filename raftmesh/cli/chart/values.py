@@ -145,7 +145,8 @@ class CertManager(Section, frozen=True):
     """
 
     enabled: bool = False
-    duration: Duration = "2160h"
+    # A third of it must exceed the 30 days before its expiry in which doctor and the alerts warn of a certificate.
+    duration: Duration = "2880h"
     renew_before: OptionalDuration = ""
     issuer_ref: IssuerRef = IssuerRef()
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from cp.diagnosis.expirations import CERTIFICATE_NOTICE_S
 from raftmesh.cli import main
 from raftmesh.cli.chart.install import chart_folder, render
 from raftstore.build import RELEASE
@@ -64,3 +65,14 @@ def test_the_pull_policy_reaches_the_injected_containers() -> None:
     assert [result.container(name)["imagePullPolicy"] for name in ("kuma-init", "kuma-sidecar")] == [
         "Always"
     ] * 2
+
+
+@pytest.mark.slow
+def test_cert_manager_renews_before_the_expiry_is_announced() -> None:
+    values = {"installCrds": False, "controlPlane": {"tls": {"general": {"certManager": {"enabled": True}}}}}
+    manifests = map(yaml.safe_load, render([values], "mesh"))
+    (spec,) = (each["spec"] for each in manifests if "dnsNames" in each.get("spec", {}))
+    # Without renewBefore, cert-manager renews with a third of the lifetime left.
+    left_h = int(spec["duration"].removesuffix("h")) / 3
+    assert "renewBefore" not in spec
+    assert left_h * 3600 > CERTIFICATE_NOTICE_S
