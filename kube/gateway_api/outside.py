@@ -8,7 +8,7 @@ import msgspec
 
 from kube.api.objects import SERVICE, ApiKind, ApiObject, Fields, Json, Meta, Watch
 from kube.pods.objects import Service, ServicePort, service_of
-from kube.pods.services import protocol_of
+from kube.pods.protocols import protocol_of
 from kube.source.translation import Inputs
 from mesh.records import OUTSIDE_BACKEND
 from mesh.records.outside_backends import OutsideBackend

@@ -9,7 +9,8 @@ from kube.api.objects import Json
 from kube.gateway_api.outside import SERVICES_WITHOUT_SELECTOR, outside_backend
 from kube.pods.context import Context
 from kube.pods.objects import Service, ServicePort
-from kube.pods.services import is_ignored, protocol_of
+from kube.pods.protocols import protocol_of
+from kube.pods.services import is_ignored
 from kube.pods.translators import SERVICES, context_of
 from kube.source.translation import Inputs
 from mesh.kinds.mesh import MeshServicesMode

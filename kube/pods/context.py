@@ -84,6 +84,11 @@ class Context:
         """Whether all pods of the namespace get a sidecar."""
         return is_on(self.namespace.labels.get(INJECTION))
 
+    def workload(self, labels: Mapping[str, str], service_account: str) -> str:
+        """Return the name of the workload of a pod with these labels."""
+        names = (labels.get(name) for name in self.config.runtime.kubernetes.workload_labels)
+        return next(filter(None, names), service_account)
+
     def labels(self, of: Pod | Service, name: str, *, in_mesh: bool = True) -> dict[str, str]:
         """Return the labels that say where a resource of this object is from. name: its display name."""
         labels = {

@@ -11,12 +11,12 @@ from kube.api.objects import Event
 from kube.pods.annotations import Annotations, is_on, role_of
 from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.objects import SIDECAR, ContainerPort, Pod, Service, ServicePort
+from kube.pods.protocols import protocol_of
 from kube.pods.services import (
     ZONE_PROXY_TYPE,
     is_ignored,
     of_other_meshes,
     outside_the_mesh,
-    protocol_of,
     public_address,
     services_of_pod,
     while_leaving,
@@ -131,8 +131,7 @@ class _Derivation:
             raise _Refused(f"the mesh {context.mesh_name(pod)!r} does not exist; create it, or change {MESH}")
         else:
             kind, mesh_name, spec = "Dataplane", context.mesh_name(pod), self._dataplane(mesh)
-            workloads = (pod.labels.get(name) for name in context.config.runtime.kubernetes.workload_labels)
-            own[WORKLOAD] = next(filter(None, workloads), pod.service_account)
+            own[WORKLOAD] = context.workload(pod.labels, pod.service_account)
             own |= {PROXYLESS: "true"} if is_on(pod.annotations.get(PROXYLESS)) else {}
             own |= {} if context.has_tags(mesh) else self._of_node
             own |= {f"{EXCLUDED_PORT}{port}": "true" for port in self._excluded_ports(mesh)}

@@ -11,7 +11,8 @@ from kube.api.objects import Event
 from kube.pods.annotations import GATEWAY, INJECTION, SWITCHES, is_on, role_of
 from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.differences import differences
-from kube.pods.objects import Pod, Service, ServicePort
+from kube.pods.objects import Pod, Service
+from kube.pods.protocols import OF_KUBERNETES, protocol_of
 from kube.pods.unmeshed import PODS_MAX, UnmeshedPod, grouped, left_out
 from kube.resources.conversion import NO_ZONE_PROXIES, allows_zone_proxies
 from mesh.kinds import checks
@@ -35,7 +36,6 @@ ZONE_PROXY_TYPE = "k8s.kuma.io/zone-proxy-type"
 UPSTREAM_ANNOTATIONS = tuple(f"{each}ingress.kubernetes.io/service-upstream" for each in ("", "nginx."))
 """They make ingress controllers call the cluster IP, which their sidecars know, and not the addresses of pods."""
 
-_OF_KUBERNETES = {"kubernetes.io/h2c": "http2", "kubernetes.io/ws": "tcp", "kubernetes.io/wss": "tcp"}
 _OF_STATEFUL_SETS = ("statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index")
 _PROTOCOL_ANNOTATION = re.compile(r"[0-9]+\.service\.kuma\.io/protocol")
 _IGNORE = "kuma.io/ignore"
@@ -45,13 +45,6 @@ _HASH_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 
 def is_ignored(service: Service) -> bool:
     return is_on(service.annotations.get(_IGNORE))
-
-
-def protocol_of(service: Service, port: ServicePort) -> str:
-    """Return the protocol of a port, for inbounds and MeshServices alike; "" if it has none that proxies know."""
-    given = (port.app_protocol, service.annotations.get(f"{port.port}.service.kuma.io/protocol", ""))
-    names = (_OF_KUBERNETES.get(each, each.lower()) for each in given)
-    return next((each for each in names if each and not checks.protocol_error(each)), "")
 
 
 def derive_service(
@@ -272,7 +265,7 @@ def _annotation_problems(service: Service) -> Iterator[Event]:
             )
         elif (
             _PROTOCOL_ANNOTATION.fullmatch(name)
-            and value not in _OF_KUBERNETES
+            and value not in OF_KUBERNETES
             and checks.protocol_error(value.lower())
         ):
             known = ", ".join(checks.PROTOCOLS)

@@ -9,10 +9,12 @@ from kube.api.objects import POD, ApiObject, Event, Fields, Meta, Watch
 from kube.pods.annotations import role_of
 from kube.pods.context import Context, as_tags, chosen
 from kube.pods.objects import SIDECAR, Service
+from kube.pods.protocols import protocol_of
+from mesh.admission.labels import PROXY_TYPE
 from mesh.kinds.proxies.pods import SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT, service_tag
 from mesh.proxies.coverage import accepts_plain_text
 from mesh.records.kubernetes import UnmeshedGroup, UnmeshedPort
-from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, SERVICE_TAG, ZONE_TAG
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG
 
 # Of one Service. Its record is written whole whenever one of them changes.
 PODS_MAX: Final = 1_000
@@ -125,6 +127,8 @@ def _group_of(context: Context, service: Service, pod: UnmeshedPod) -> UnmeshedG
     """The labels and inbounds that the Dataplane of a pod would have, without those that differ between replicas."""
     labels = chosen(pod.metadata.labels) | context.labels(service, "")
     labels[SERVICE_ACCOUNT] = pod.spec.service_account_name
+    labels[WORKLOAD] = context.workload(pod.metadata.labels, pod.spec.service_account_name)
+    labels[PROXY_TYPE] = "sidecar"
     del labels[DISPLAY_NAME]
     tags = as_tags(pod.metadata.labels) | {
         SERVICE_NAME: service.name,
@@ -136,6 +140,7 @@ def _group_of(context: Context, service: Service, pod: UnmeshedPod) -> UnmeshedG
         if (target := pod.port(port.target)) is not None:
             own = {SERVICE_TAG: service_tag(service.name, service.namespace, port.port)}
             own[SERVICE_PORT] = str(port.port)
+            own[PROTOCOL_TAG] = protocol_of(service, port) or "tcp"
             ports.append(UnmeshedPort(port.port, target.container_port, target.name, _sorted(tags | own)))
     return UnmeshedGroup(_sorted(labels), tuple(ports))
 

@@ -1,0 +1,16 @@
+"""The protocol of a port of a Service."""
+
+from __future__ import annotations
+
+from kube.pods.objects import Service, ServicePort
+from mesh.kinds import checks
+
+OF_KUBERNETES = {"kubernetes.io/h2c": "http2", "kubernetes.io/ws": "tcp", "kubernetes.io/wss": "tcp"}
+"""The values of `appProtocol` that Kubernetes defines, and our names for them."""
+
+
+def protocol_of(service: Service, port: ServicePort) -> str:
+    """Return the protocol of a port, for inbounds and MeshServices alike; "" if it has none that proxies know."""
+    given = (port.app_protocol, service.annotations.get(f"{port.port}.service.kuma.io/protocol", ""))
+    names = (OF_KUBERNETES.get(each, each.lower()) for each in given)
+    return next((each for each in names if each and not checks.protocol_error(each)), "")

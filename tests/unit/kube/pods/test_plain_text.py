@@ -1,0 +1,56 @@
+"""Which pods without a sidecar get plain text from the mesh, and what the operator is told about them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pytest
+
+from chaos.builders import mesh, policy
+from mesh.resource import Resource
+from tests.support.kubernetes.derived import Json, Zone, namespace, pod, service, unmeshed_pod, zone_of
+from tests.support.xds.envoy.worlds import node, rendered
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import ENDPOINT
+
+MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
+PERMISSIVE = policy("MeshTLS", "permissive", rules=[{"default": {"mode": "Permissive"}}])
+UNMESHED_ADDRESS = "10.244.0.3"
+WEB = (service(), unmeshed_pod("web-2", UNMESHED_ADDRESS, account="web"))
+
+
+def zone(*objects: Json, more: Iterable[Json | Resource] = (), mode: str = "Exclusive") -> Zone:
+    """A zone with strict mTLS, in which the pod client-1 has a sidecar."""
+    documents = [mesh(meshServices={"mode": mode}, mtls=MTLS), *more]
+    return zone_of([namespace(), pod("client-1", "10.244.0.9"), *objects], documents)
+
+
+def of_client(found: Zone, type_url: str) -> list[Json]:
+    """The client's resources of one type for the Service web."""
+    handle = DerivedConfigSource(found.view, zone="east").connect(node("client-1.shop"), lambda deltas: None)
+    return [each for name, each in rendered(handle.snapshot())[type_url].items() if "web_" in name]
+
+
+def endpoints(found: Zone) -> set[str]:
+    groups = (group for each in of_client(found, ENDPOINT) for group in each.get("endpoints", ()))
+    return {
+        each["endpoint"]["address"]["socketAddress"]["address"]
+        for group in groups
+        for each in group["lbEndpoints"]
+    }
+
+
+@pytest.mark.parametrize(
+    ("target", "is_called"),
+    [
+        ({"kind": "Dataplane", "labels": {"kuma.io/workload": "web"}}, False),
+        ({"kind": "Dataplane", "labels": {"kuma.io/workload": "other"}}, True),
+        ({"kind": "Dataplane", "labels": {"kuma.io/proxy-type": "sidecar"}}, False),
+        ({"kind": "MeshSubset", "tags": {"kuma.io/protocol": "http"}}, False),
+    ],
+)
+def test_a_strict_policy_holds_by_the_labels_that_the_control_plane_gives(
+    target: Json, is_called: bool
+) -> None:
+    strict = policy("MeshTLS", "strict", targetRef=target, rules=[{"default": {"mode": "Strict"}}])
+    assert (UNMESHED_ADDRESS in endpoints(zone(*WEB, more=[PERMISSIVE, strict]))) == is_called
