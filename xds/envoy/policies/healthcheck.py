@@ -42,8 +42,9 @@ def edit_backend(draft: Draft, backend: Backend | External) -> None:
     probe = _probe(config, backend.protocol, backend.client_tags)
     if probe is not None:
         draft["health_checks"] = [_common(config, backend.log_dirs) | probe]
-        if isinstance(backend, Backend) and backend.remote:
-            # Otherwise Envoy uses removed endpoints while they are healthy, and a disabled zone keeps its traffic.
+        if isinstance(backend, Backend) and (backend.remote or backend.has_unmeshed):
+            # Otherwise Envoy uses removed endpoints while they are healthy: a disabled zone keeps its traffic, and a
+            # pod without a sidecar gets plain text after mTLS has become strict for it.
             draft["ignore_health_on_host_removal"] = True
             # Their replacements are then needed at once; by default, Envoy would use them a second after their check.
             draft.setdefault("common_lb_config", {})["update_merge_window"] = seconds(0)

@@ -11,7 +11,7 @@ from mesh.resource import Resource
 from tests.support.kubernetes.derived import Json, Zone, namespace, pod, service, unmeshed_pod, zone_of
 from tests.support.xds.envoy.worlds import node, rendered
 from xds.envoy.proxies.derived_config import DerivedConfigSource
-from xds.types import ENDPOINT
+from xds.types import CLUSTER, ENDPOINT
 
 MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
 PERMISSIVE = policy("MeshTLS", "permissive", rules=[{"default": {"mode": "Permissive"}}])
@@ -54,3 +54,10 @@ def test_a_strict_policy_holds_by_the_labels_that_the_control_plane_gives(
 ) -> None:
     strict = policy("MeshTLS", "strict", targetRef=target, rules=[{"default": {"mode": "Strict"}}])
     assert (UNMESHED_ADDRESS in endpoints(zone(*WEB, more=[PERMISSIVE, strict]))) == is_called
+
+
+def test_a_health_check_does_not_keep_a_pod_that_is_no_endpoint_any_more() -> None:
+    """By default, Envoy goes on calling a removed endpoint for as long as it passes its checks."""
+    check = policy("MeshHealthCheck", "all", to=[{"targetRef": {"kind": "Mesh"}, "default": {"http": {}}}])
+    (cluster,) = of_client(zone(*WEB, more=[PERMISSIVE, check]), CLUSTER)
+    assert cluster["healthChecks"] and cluster.get("ignoreHealthOnHostRemoval")
