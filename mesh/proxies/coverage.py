@@ -21,7 +21,6 @@ from mesh.policy.metadata import Meta
 from mesh.policy.precedence import sort_policies
 from mesh.proxies.identity import identities_selecting, spiffe_id
 from mesh.reader import Reader
-from mesh.records import MTLS_STEP
 from mesh.records.kubernetes import UnmeshedPort
 from mesh.resource import Resource
 
@@ -112,15 +111,14 @@ def accepts_plain_text(
     """Return whether a Dataplane with these labels would accept plain text at a port; false without its Mesh.
 
     Callers may reach a pod without a sidecar exactly then (ADR 218). So one MeshTLS opens both directions while a
-    namespace joins or leaves the mesh, and strict mTLS never falls back to plain text.
+    namespace joins or leaves the mesh, and strict mTLS never falls back to plain text. The steps in which mTLS is
+    switched on do not count: they would only delay the end of these calls, and hide it from the plan of that change.
     """
     resource = MESH.get(reader, "", mesh)
     if resource is None:
         return False
     if not has_mtls(reader, mesh):
         return True
-    if MTLS_STEP.get(reader, mesh) is not None:
-        return True  # while mTLS is switched on or off, all inbounds accept both
 
     proxy = proxy_for(mesh, labels, port)
     (inbound,) = proxy.endpoints

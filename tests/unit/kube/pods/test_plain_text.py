@@ -7,6 +7,8 @@ from collections.abc import Iterable
 import pytest
 
 from chaos.builders import mesh, policy
+from mesh.proxies import mtls_rollout
+from mesh.records import MTLS_STEP
 from mesh.resource import Resource
 from tests.support.kubernetes.derived import Json, Zone, namespace, pod, service, unmeshed_pod, zone_of
 from tests.support.xds.envoy.worlds import node, rendered
@@ -61,3 +63,10 @@ def test_a_health_check_does_not_keep_a_pod_that_is_no_endpoint_any_more() -> No
     check = policy("MeshHealthCheck", "all", to=[{"targetRef": {"kind": "Mesh"}, "default": {"http": {}}}])
     (cluster,) = of_client(zone(*WEB, more=[PERMISSIVE, check]), CLUSTER)
     assert cluster["healthChecks"] and cluster.get("ignoreHealthOnHostRemoval")
+
+
+def test_the_first_step_towards_strict_mtls_shows_which_calls_end() -> None:
+    """A plan and the warnings of a write only see this step."""
+    found = zone(*WEB, more=[MTLS_STEP.resource(mtls_rollout.SENDS_PLAIN, "default")])
+    assert endpoints(found) == set()
+    assert "PodsWithoutSidecar" in found.reasons("web")
