@@ -25,6 +25,7 @@ from raftmesh.api.topology import ServiceSummary
 # renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.
 LIFETIME_LEFT_MIN = 0.15
 
+LEFT_OUT = "strict mTLS keeps callers from its pods without a sidecar (see `raftmesh doctor namespace`)"
 _HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies became unreachable at once"}
 
 
@@ -110,11 +111,12 @@ def _of_omitted_sni(proxy: ProxySummary) -> Iterator[Diagnostic]:
 
 def _of_service(service: ServiceSummary) -> Iterator[Diagnostic]:
     subject = "Service", service.mesh, service.name, service.zone
+    left_out = f"; {LEFT_OUT}" if service.left_out else ""
     if service.status == "offline":
         message = f"has no healthy endpoint: 0 of {len(service.proxies)} proxies are connected and ready"
-        yield diagnostic("no-healthy-endpoint", subject, message)
+        yield diagnostic("no-healthy-endpoint", subject, message + left_out)
     elif service.status == "empty":
-        yield diagnostic("no-proxies", subject, "has no available proxy")
+        yield diagnostic("no-proxies", subject, f"has no available proxy{left_out}")
 
 
 def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:

@@ -9,17 +9,22 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from mesh.analysis.proxies import ProxySummary, zone_of
 from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS, ZONE_SERVICES, ZoneIngress, ZoneServices
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.services.service_key import ServiceKey
+from mesh.policy.binding import TLS
+from mesh.proxies.coverage import accepts_plain_text
 from mesh.reader import Reader
+from mesh.records import SERVICE_DETAILS
 from mesh.resource import Resource, ResourceKey
 from raftmesh.api.topology import ServiceSummary
 
 Proxies = Mapping[ResourceKey, ProxySummary]
 _ROLES = {"MeshService": "service", "MeshExternalService": "external", "MeshMultiZoneService": "multizone"}
-# The kinds that `services_of` reads.
-SERVICE_INPUTS = (*_ROLES, MESH.name, ZONE_INGRESS.name, ZONE_SERVICES.name)
+# The kinds that `services_of` reads, besides the records SERVICE_DETAILS.
+SERVICE_INPUTS = (*_ROLES, MESH.name, ZONE_INGRESS.name, ZONE_SERVICES.name, TLS, MESH_IDENTITY.name)
 
 
 class _Services:
@@ -86,7 +91,19 @@ def services_of(
         if own_zone and (zone := zone_of(ingress, own_zone)) != own_zone:
             for offered in ingress.spec.available_services:
                 services.add(offered.mesh, offered.service, zone, "service").status = "online"
-    return [service for service in services.finished() if names is None or service.name in names]
+    wanted = [service for service in services.finished() if names is None or service.name in names]
+    for service in wanted:
+        if service.zone == own_zone:
+            _count_unmeshed(reader, service)
+    return wanted
+
+
+def kubernetes_port(service: ServiceSummary) -> tuple[str, int]:
+    """Return the SERVICE.NAMESPACE for which a service may stand, else "", and its port, or 0 for all."""
+    if service.type == MESH_SERVICE.name:
+        return service.resource, 0
+    name, namespace, port = parse_service_tag(service.name) or ("", "", 0)
+    return (f"{name}.{namespace}" if port else ""), port
 
 
 def service_name(resource: Resource) -> str:
@@ -116,3 +133,19 @@ def _count(service: ServiceSummary, members: list[ProxySummary]) -> None:
     service.calls = sorted({name for calls in {proxy.calls for proxy in members} for name in calls})
     is_whole = service.serving == len(members) and not any(proxy.rejections for proxy in members)
     service.status = "online" if is_whole else "degraded" if service.serving else "offline"
+
+
+def _count_unmeshed(reader: Reader, service: ServiceSummary) -> None:
+    """Add the pods without a sidecar, which keep a service available while its namespace joins or leaves the mesh."""
+    name, port = kubernetes_port(service)
+    details = SERVICE_DETAILS.get(reader, name) if name else None
+    if details is None or details.mesh != service.mesh:
+        return
+    for pods in details.unmeshed:
+        ports = [each for each in pods.ports if port in (0, each.port)]
+        if any(accepts_plain_text(reader, service.mesh, pods.labels, each) for each in ports):
+            service.unmeshed += len(pods.addresses)
+        elif ports:
+            service.left_out += len(pods.addresses)
+    if service.unmeshed:
+        service.status = {"empty": "online", "offline": "degraded"}.get(service.status, service.status)

@@ -7,11 +7,13 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from mesh.analysis.proxies import ProxySummary, summarise, zone_of
-from mesh.analysis.services import SERVICE_INPUTS, service_name, services_of
+from mesh.analysis.services import SERVICE_INPUTS, kubernetes_port, service_name, services_of
 from mesh.kinds.base import required
 from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.selection import dataplanes_of, is_selected
 from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.records import SERVICE_DETAILS
+from mesh.records.record import RECORD_KIND
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftmesh.api.topology import ServiceSummary
@@ -57,7 +59,9 @@ def topology_of(view: View, own_zone: str, earlier: Topology = Topology()) -> To
     for kind, insight_kind in INSIGHT_OF_KIND.items():
         changed |= written[kind]
         changed |= {key._replace(kind=kind) for key in view.changed_keys(earlier.view, insight_kind)}
-    if not changed and not any(written.values()):
+    records = view.changed_keys(earlier.view, RECORD_KIND)
+    detailed = {SERVICE_DETAILS.suffix_of(key) for key in records if SERVICE_DETAILS.matches(key)}
+    if not changed and not detailed and not any(written.values()):
         return earlier._replace(view=view)
     topology = _with_proxies(earlier._replace(view=view), changed)
     topology = topology._replace(selected=_selected(view, earlier, written))
@@ -68,6 +72,8 @@ def topology_of(view: View, own_zone: str, earlier: Topology = Topology()) -> To
         # A Dataplane that no MeshService selects is listed by its tags.
         changed.update(earlier.selected.get(key, ()), topology.selected.get(key, ()))
     names = _service_names(earlier, changed) | _service_names(topology, changed)
+    if detailed:
+        names |= {service.name for service in earlier.services if kubernetes_port(service)[0] in detailed}
     services = [service for service in earlier.services if service.name not in names]
     services += services_of(view, topology.proxies, topology.selected, own_zone, names)
     return topology._replace(services=sorted(services, key=attrgetter("mesh", "name", "zone")))

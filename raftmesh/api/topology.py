@@ -73,6 +73,8 @@ class ServiceSummary(Struct, rename="camel"):
         proxies: The names of its Dataplanes in this cluster.
         callers: The names of these proxies as sources of traffic.
         calls: The destinations that they name.
+        unmeshed: How many ready pods without a sidecar get its calls.
+        left_out: How many more are ready, but get none, because mTLS is strict for them.
     """
 
     mesh: str
@@ -87,6 +89,8 @@ class ServiceSummary(Struct, rename="camel"):
     proxies: list[str] = field(default_factory=list)
     callers: list[str] = field(default_factory=list)
     calls: list[str] = field(default_factory=list)
+    unmeshed: int = 0
+    left_out: int = 0
 
 
 class MeshSummary(Model, frozen=True):

@@ -121,6 +121,9 @@ def of_service(client: Client, mesh: str, service: str, caller: str = "") -> lis
                 f"{summary.serving} of {len(summary.proxies)} are connected and ready in zone {summary.zone}"
             )
             rows.append(CheckResult(f"{mesh}/{service}", "instances", "ok", message))
+        if summary.name == service and summary.unmeshed:
+            message = f"ready pods without a sidecar, which get its calls in plain text: {summary.unmeshed}"
+            rows.append(CheckResult(f"{mesh}/{service}", "instances", "ok", message))
     # A pod calls as NAME_NAMESPACE_svc_PORT.
     source = caller or service
     sources = {source, *(name for each in known if each.name == source for name in each.callers)}

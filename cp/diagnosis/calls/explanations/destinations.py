@@ -26,6 +26,7 @@ from cp.diagnosis.incremental.change_log import IndexedSuspects
 from cp.observability.traffic.edges import TAGGED, Edge, Source, Target
 from cp.observability.traffic.names import Names
 from mesh.analysis.diagnostic import diagnostic
+from mesh.analysis.proxy_state import LEFT_OUT
 from mesh.analysis.services import service_name as name_of_resource
 from mesh.kinds.proxies.dataplane_networking import Outbound
 from mesh.kinds.proxies.pods import is_of_headless, name_in_zone, parse_service_tag
@@ -256,6 +257,8 @@ def without_instances(evidence: Evidence, target: Target) -> ProbableCause:
             selector.dataplane_labels.match_labels if selector.dataplane_labels else selector.dataplane_tags
         )
         detail = f"no Dataplane has {_pairs(labels)}" if labels else ""
+    if service is not None and service.left_out:
+        detail = LEFT_OUT
     subject = "Service", target.mesh, name, target.zone or evidence.zone
     problem = diagnostic("no-instances", subject, "is called, but has no instances", detail, name)
     return ProbableCause(problem, of_service(target.mesh, target.service.qualified_name), is_configured=True)

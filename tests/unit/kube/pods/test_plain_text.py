@@ -7,9 +7,11 @@ from collections.abc import Iterable
 import pytest
 
 from chaos.builders import mesh, policy
+from mesh.analysis.proxy_state import diagnose_topology
+from mesh.analysis.topology import topology_of
 from mesh.proxies import mtls_rollout
-from mesh.records import MTLS_STEP
-from mesh.resource import Resource
+from mesh.records import MTLS_STEP, SERVICE_DETAILS
+from mesh.resource import Resource, ResourceKey
 from tests.support.kubernetes.derived import Json, Zone, namespace, pod, service, unmeshed_pod, zone_of
 from tests.support.xds.envoy.worlds import node, rendered
 from xds.envoy.proxies.derived_config import DerivedConfigSource
@@ -70,3 +72,38 @@ def test_the_first_step_towards_strict_mtls_shows_which_calls_end() -> None:
     found = zone(*WEB, more=[MTLS_STEP.resource(mtls_rollout.SENDS_PLAIN, "default")])
     assert endpoints(found) == set()
     assert "PodsWithoutSidecar" in found.reasons("web")
+
+
+def problems_of_web(found: Zone) -> list[tuple[str, str]]:
+    problems = diagnose_topology(topology_of(found.view, "east"), 0.0)
+    return [(each.code, each.message) for each in problems if each.type == "Service" and "web" in each.name]
+
+
+@pytest.mark.parametrize("mode", ["Exclusive", "Everywhere", "Disabled"])
+@pytest.mark.parametrize("starting", [(), (pod("web-1", unready=["app"]),)])
+def test_a_service_that_pods_without_a_sidecar_serve_has_no_problem(mode: str, starting: tuple[Json]) -> None:
+    assert problems_of_web(zone(*WEB, *starting, more=[PERMISSIVE], mode=mode)) == []
+
+
+def test_a_service_whose_pods_are_not_ready_still_has_a_problem() -> None:
+    found = zone(service(), unmeshed_pod(unready=["app"]), more=[PERMISSIVE])
+    assert [code for code, _ in problems_of_web(found)] == ["no-proxies"]
+
+
+@pytest.mark.parametrize("starting", [(), (pod("web-1", unready=["app"]),)])
+def test_under_strict_mtls_the_problem_names_the_pods_without_a_sidecar(starting: tuple[Json]) -> None:
+    ((_, message),) = problems_of_web(zone(*WEB, *starting))
+    assert "strict mTLS keeps callers from its pods without a sidecar" in message
+
+
+@pytest.mark.parametrize(
+    "gone", [SERVICE_DETAILS.key("web.shop"), ResourceKey("MeshTLS", "default", "permissive")]
+)
+def test_the_status_follows_these_pods_and_the_mode(gone: ResourceKey) -> None:
+    view = zone(*WEB, more=[PERMISSIVE]).view
+    before = topology_of(view, "east")
+    after = topology_of(view.with_changes(view.index + 1, [(gone, None)])[0], "east", before)
+    statuses = [
+        each.status for topology in (before, after) for each in topology.services if each.name == "web.shop"
+    ]
+    assert statuses == ["online", "empty"]
