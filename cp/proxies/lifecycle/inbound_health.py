@@ -27,6 +27,7 @@ from cp.proxies.lifecycle.presence import insight_key, newest, newest_replaced, 
 from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
 from mesh.documents.codec import encode_value
 from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.pods import is_pod
 from mesh.proxies.service_checks import with_results
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -131,6 +132,8 @@ class InboundHealth:
         drain = _drain_change(proxy, view.get(*insight_key(key)))
         if drain is not None or key.kind != "Dataplane":
             return drain
+        if is_pod(dataplane):
+            return None  # Kubernetes decides whether a pod is ready, however healthy its Envoy is
         networking = with_results(dataplane.spec.networking, proxy.services, proxy.envoy)
         if networking is dataplane.spec.networking:
             return None

@@ -10,6 +10,7 @@ from cp.proxies.lifecycle.presence import belongs_to_proxy
 from cp.runtime.reconciliation.reconciler import Attempt
 from mesh.documents.codec import decode, decode_value
 from mesh.kinds.observability.insights import DataplaneInsight, DiscoverySubscription
+from mesh.kinds.proxies.pods import POD_UID
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Put, Write
@@ -62,6 +63,12 @@ def test_what_changes_is_written_once() -> None:
     assert states(rig.report(GOOD, 5)) == []
     assert states(rig.report(BAD, 10)) == ["NotReady"]
     assert states(rig.report(BAD, 15)) == [], "the write is pending"
+
+
+def test_a_healthy_envoy_does_not_make_an_unready_pod_ready() -> None:
+    unready = dataplane(state="NotReady", health={"ready": False})
+    assert states(Rig(unready).report(GOOD, 5)) == ["Ready"]
+    assert states(Rig(replace(unready, labels={POD_UID: "uid"})).report(GOOD, 5)) == []
 
 
 def test_a_first_check_may_take_its_time() -> None:
