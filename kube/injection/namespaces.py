@@ -94,8 +94,9 @@ def _of_service(context: Context, service: Service, pods: list[UnmeshedPod]) -> 
             )
             yield finding("mtls", "error", message)
         elif len(excluded) < len(bare):
+            calls = "do not reach" if service.cluster_ip else "send plain text to"
             message = (
-                f"mTLS is strict at port {ports}: callers in the mesh do not reach its {len(bare)} pods without a "
+                f"mTLS is strict at port {ports}: callers in the mesh {calls} its {len(bare)} pods without a "
                 f"sidecar, and pods with one refuse callers without; {_PERMISSIVE}"
             )
             yield finding("mtls", "error", message)

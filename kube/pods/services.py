@@ -13,11 +13,11 @@ from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.differences import differences
 from kube.pods.objects import Pod, Service
 from kube.pods.protocols import OF_KUBERNETES, protocol_of
-from kube.pods.unmeshed import PODS_MAX, UnmeshedPod, grouped, left_out
+from kube.pods.unmeshed import PODS_MAX, UnmeshedPod, grouped, has_proxies, left_out
 from kube.resources.conversion import NO_ZONE_PROXIES, allows_zone_proxies
 from mesh.kinds import checks
 from mesh.kinds.common import LabelSelector, Vip
-from mesh.kinds.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME, is_of_service, service_tag
+from mesh.kinds.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME, is_of_service
 from mesh.kinds.services.meshservice import (
     MESH_SERVICE,
     DataplaneRef,
@@ -65,6 +65,13 @@ def derive_service(
         _add_details(context, service, unmeshed(), derived)
     elif _is_still_called(context, service):
         derived.kept.append(SERVICE_DETAILS.key(f"{service.name}.{service.namespace}"))
+    elif (
+        not service.cluster_ip
+        and context.injects
+        and not is_ignored(service)
+        and context.mesh(service) is not None
+    ):
+        derived.problems += left_out(context, service, grouped(context, service, unmeshed()[:PODS_MAX]))
     return derived
 
 
@@ -120,9 +127,7 @@ def _is_still_called(context: Context, service: Service) -> bool:
     if details is None:
         return False
     stored = MESH_SERVICE.get(view, details.mesh, name)
-    tags = (service_tag(service.name, service.namespace, port.port) for port in service.ports)
-    has_proxies = any(view.lookup("dataplane_by_service", details.mesh, tag) for tag in tags)
-    return has_proxies or (stored is not None and is_of_service(stored.labels))
+    return has_proxies(view, details.mesh, service) or (stored is not None and is_of_service(stored.labels))
 
 
 def while_leaving(context: Context, service: Service, pod: Pod) -> Service:

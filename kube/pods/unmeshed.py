@@ -13,6 +13,7 @@ from kube.pods.protocols import protocol_of
 from mesh.admission.labels import PROXY_TYPE
 from mesh.kinds.proxies.pods import SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT, service_tag
 from mesh.proxies.coverage import accepts_plain_text
+from mesh.reader import Reader
 from mesh.records.kubernetes import UnmeshedGroup, UnmeshedPort
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG
 
@@ -158,11 +159,34 @@ def strict_ports(context: Context, service: Service, groups: Iterable[UnmeshedGr
                 yield port.port
 
 
+def has_listener(context: Context, service: Service) -> bool:
+    """Return whether sidecars handle the calls to a Service's pods without a sidecar; otherwise they pass through."""
+    mesh = context.mesh(service)
+    if not service.cluster_ip or mesh is None:
+        return False
+    return mesh.mesh_services_mode != "Disabled" or has_proxies(
+        context.meshes, context.mesh_name(service), service
+    )
+
+
+def has_proxies(view: Reader, mesh: str, service: Service) -> bool:
+    """Return whether a Dataplane has the tag of a port of a Service."""
+    tags = (service_tag(service.name, service.namespace, port.port) for port in service.ports)
+    return any(view.lookup("dataplane_by_service", mesh, tag) for tag in tags)
+
+
 def left_out(context: Context, service: Service, groups: Iterable[UnmeshedGroup]) -> Iterator[Event]:
-    """Yield a warning if strict mTLS keeps the callers in the mesh from pods of a Service."""
-    if any(strict_ports(context, service, groups)):
+    """Yield a warning if mTLS is strict for pods of a Service that have no sidecar."""
+    if not any(strict_ports(context, service, groups)):
+        return
+    if has_listener(context, service):
         message = (
             "its pods without a sidecar get no requests from the mesh, because mTLS is strict; recreate them with a "
-            f"sidecar, or allow plain text until then: see `raftmesh doctor namespace {service.namespace}`"
+            "sidecar, or allow plain text until then"
         )
-        yield Event("PodsWithoutSidecar", message)
+    else:
+        message = (
+            "mTLS is strict, but its pods without a sidecar are outside the mesh, and are called in plain text "
+            "unless the Mesh forbids passthrough; recreate them with a sidecar"
+        )
+    yield Event("PodsWithoutSidecar", f"{message}: see `raftmesh doctor namespace {service.namespace}`")

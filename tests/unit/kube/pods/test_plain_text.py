@@ -107,3 +107,20 @@ def test_the_status_follows_these_pods_and_the_mode(gone: ResourceKey) -> None:
         each.status for topology in (before, after) for each in topology.services if each.name == "web.shop"
     ]
     assert statuses == ["online", "empty"]
+
+
+@pytest.mark.parametrize(("more", "is_reported"), [((), True), ((PERMISSIVE,), False)])
+def test_a_headless_service_says_that_strict_mtls_does_not_cover_such_pods(
+    more: tuple[Json], is_reported: bool
+) -> None:
+    found = zone(service(address="None"), unmeshed_pod(), more=more)
+    messages = [each.message for each in found.events["web"] if each.reason == "PodsWithoutSidecar"]
+    assert ["in plain text" in each for each in messages] == [True] * is_reported
+
+
+@pytest.mark.parametrize(("others", "is_plain"), [((), True), ((pod("web-1"),), False)])
+def test_so_does_a_service_known_by_tags_until_it_has_a_sidecar(others: tuple[Json], is_plain: bool) -> None:
+    found = zone(*WEB, *others, mode="Disabled")
+    assert bool(of_client(found, CLUSTER)) != is_plain, "without a cluster, calls take the passthrough"
+    (event,) = found.events["web"]
+    assert ("in plain text" in event.message) == is_plain
