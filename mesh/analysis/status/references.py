@@ -23,7 +23,7 @@ from mesh.proxies.external_access import stand_in
 from mesh.proxies.identity import identities_selecting, services_of, valid_id, zone_of_proxy
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
-from mesh.records import OUTSIDE_BACKEND
+from mesh.records import OUTSIDE_BACKEND, SERVICE_DETAILS
 from mesh.records.outside_backends import record_name
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, ORIGIN, SERVICE_TAG, Resource
@@ -152,7 +152,7 @@ class References:
         return is_served and not ServiceKey(self._mesh, "", "", name).mesh_services(reader)
 
     def _is_empty(self, destination: Destination) -> bool:
-        """Return whether a destination is a MeshService of this zone that selects no Dataplane."""
+        """Return whether a destination is a MeshService of this zone with no Dataplane and no other pod."""
         service = self._reader.get(*destination.meta.key)
         if (
             service is None
@@ -161,7 +161,10 @@ class References:
             or destination.meta.is_of_other_zone
         ):
             return False
-        return not dataplanes_of(self._reader, service)
+        if dataplanes_of(self._reader, service):
+            return False
+        details = SERVICE_DETAILS.get(self._reader, service.name)
+        return details is None or details.mesh != service.mesh or not details.unmeshed
 
     def _port(self, ref: TargetRef, resolved: list[Destination], port: Any, path: str) -> Iterator[Missing]:
         specs = (item_of(each).spec for one in resolved if (each := self._reader.get(*one.meta.key)))

@@ -8,6 +8,7 @@ import pytest
 
 from chaos.builders import mesh, policy
 from mesh.analysis.proxy_state import diagnose_topology
+from mesh.analysis.status.references import References
 from mesh.analysis.topology import topology_of
 from mesh.proxies import mtls_rollout
 from mesh.records import MTLS_STEP, SERVICE_DETAILS
@@ -124,3 +125,13 @@ def test_so_does_a_service_known_by_tags_until_it_has_a_sidecar(others: tuple[Js
     assert bool(of_client(found, CLUSTER)) != is_plain, "without a cluster, calls take the passthrough"
     (event,) = found.events["web"]
     assert ("in plain text" in event.message) == is_plain
+
+
+@pytest.mark.parametrize(("objects", "count"), [(WEB, 0), ((service(),), 1)])
+def test_such_pods_are_instances_of_the_backend_of_a_route(objects: tuple[Json, ...], count: int) -> None:
+    web = {"kind": "MeshService", "name": "web.shop"}
+    rules = [{"default": {"backendRefs": [web | {"port": 80}]}}]
+    route = policy("MeshTCPRoute", "all", to=[{"targetRef": web, "rules": rules}])
+    view = zone(*objects, more=[PERMISSIVE, route]).view
+    (stored,) = view.list("MeshTCPRoute")
+    assert len(list(References(view, "default", "east").missing(stored))) == count
