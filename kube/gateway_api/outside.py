@@ -10,6 +10,7 @@ from kube.api.objects import SERVICE, ApiKind, ApiObject, Fields, Json, Meta, Wa
 from kube.pods.objects import Service, ServicePort, service_of
 from kube.pods.protocols import protocol_of
 from kube.source.translation import Inputs
+from mesh.kinds.checks import is_ip, is_port
 from mesh.records import OUTSIDE_BACKEND
 from mesh.records.outside_backends import OutsideBackend
 from mesh.resource import Resource
@@ -67,9 +68,15 @@ def outside_backend(inputs: Inputs, service: Service, port: ServicePort) -> Reso
     """Return the record with the ready endpoints of one port of a Service."""
     slices = inputs.lookup(SLICES, service.namespace, "service", service.name)
     # A dual-stack Service lists each pod in both families.
-    endpoints = set(_ready(slices, "IPv4", port)) or set(_ready(slices, "IPv6", port))
+    endpoints = _usable(slices, "IPv4", port) or _usable(slices, "IPv6", port)
     value = OutsideBackend(protocol_of(service, port) or "tcp", tuple(sorted(endpoints)[:ENDPOINTS_MAX]))
     return OUTSIDE_BACKEND.resource(value, f"{service.name}.{service.namespace}.{port.port}")
+
+
+def _usable(slices: Sequence[EndpointSlice], family: str, port: ServicePort) -> set[tuple[str, int]]:
+    # The API server admits endpoints that Envoy rejects, along with those of other backends in the same update.
+    ready = _ready(slices, family, port)
+    return {(address, target) for address, target in ready if is_ip(address) and is_port(target)}
 
 
 def _ready(slices: Sequence[EndpointSlice], family: str, port: ServicePort) -> Iterator[tuple[str, int]]:
