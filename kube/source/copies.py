@@ -28,7 +28,7 @@ from mesh.documents.ownership import SOURCE_KIND, is_from_kubernetes, without_so
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.reader import Reader
-from mesh.records import ZONE_REMOVAL
+from mesh.records import OUTSIDE_BACKEND, ZONE_REMOVAL
 from mesh.registry import KINDS
 from mesh.resource import ORIGIN, Resource, ResourceKey
 from mesh.transactions import put_of, require_unchanged
@@ -43,6 +43,8 @@ IN_USE_CHECK_S = 2.0
 OWNER_CHECK_S = 0.5
 # The wait before a resource that exceeds its budget is tried again, for each refused resource of its namespace.
 BUDGET_CHECK_S = 2.0
+# How long the endpoints of a Gateway's backend outlast its last route (ADR 234).
+BACKEND_LINGER_S = 10.0
 
 
 class FromKubernetes:
@@ -146,6 +148,8 @@ class Copies:
         self._charged: dict[ResourceKey, Resource] = {}
         # The approved deletions, each with its actor for the audit history.
         self._deleted_by: dict[ResourceKey, str] = {}
+        # The event-loop time until which each of those that linger is kept.
+        self._lingers_until: dict[ResourceKey, float] = {}
 
     def concerns(self, key: ResourceKey, view: View) -> bool:
         """Return whether Kubernetes manages or wants this resource, so that a change in the store needs reconciling."""
@@ -197,20 +201,29 @@ class Copies:
         stored = view.get(*key)
         if self._graph.claimants(key):
             # An object that has come back cancels an approved deletion.
-            self._deleted_by.pop(key, None)
+            self._cancel_deletion(key)
             result = self._plan_update(key, batch, view, now)
             if result is None and stored is not None and rules.owns(stored):
                 return self._hand_over(stored, view)
             return result
         if stored is None or not rules.owns(stored):
             # The resource is gone or has another owner, and the approval must not apply to a later one of that name.
-            self._deleted_by.pop(key, None)
+            self._cancel_deletion(key)
             return None
         if key in self._deleted_by:
+            if OUTSIDE_BACKEND.matches(key):
+                # A gateway would lose these endpoints before it gets the route that no longer leads to them.
+                due = self._lingers_until.setdefault(key, now + BACKEND_LINGER_S)
+                if now < due:
+                    return due
             return self._plan_deletion(stored, batch, view) or now + IN_USE_CHECK_S
         # No deletion was observed, so the object may have been lost. kube/source/losses.py decides.
         self.missing.add(key)
         return None
+
+    def _cancel_deletion(self, key: ResourceKey) -> None:
+        self._deleted_by.pop(key, None)
+        self._lingers_until.pop(key, None)
 
     def _plan_update(self, key: ResourceKey, batch: Batch, view: View, now: float) -> Result:
         """Plan the creation or update of a resource from Kubernetes, or record why it is rejected.

@@ -11,12 +11,13 @@ from cp.runtime.reconciliation.reconciler import Result, Writes
 from kds.rules.receiver import Refused
 from kube.api.cache import Objects
 from kube.api.objects import ApiKind, Ref, Watch
-from kube.source.copies import Copies, FromKubernetes
+from kube.source.copies import BACKEND_LINGER_S, Copies, FromKubernetes
 from kube.source.graph import Graph, Source
 from kube.source.translation import Lifecycle, Translation, Translator
 from mesh.documents.codec import decode
 from mesh.documents.ownership import SOURCE_KIND
-from mesh.records import ZONE_REMOVAL
+from mesh.records import OUTSIDE_BACKEND, ZONE_REMOVAL
+from mesh.records.outside_backends import OutsideBackend
 from mesh.resource import ORIGIN, Resource
 from mesh.view import View
 from raftstore.types import Put
@@ -175,3 +176,24 @@ def test_only_newly_synced_configuration_counts_towards_the_restore_counter(
     copies = Copies(config_of(), graph, view)
     assert written(copies.reconcile(TIMEOUT.key, view, NOW))
     assert copies.created == expected
+
+
+def test_the_endpoints_of_a_gateways_backend_outlast_its_last_route_each_time() -> None:
+    record = OUTSIDE_BACKEND.resource(OutsideBackend("http"), "web.shop.80")
+    stored = replace(record, labels={**record.labels, SOURCE_KIND: "Custom"})
+    view = View.of([stored])
+    graph = Graph(config_of())
+    copies = Copies(config_of(), graph, view)
+    copies.allow_deletion(stored.key, Lifecycle.CONFIGURATION)
+    assert copies.reconcile(stored.key, view, NOW) == NOW + BACKEND_LINGER_S
+
+    route = add_object(graph, Translation(kept=[stored.key]))
+    assert copies.reconcile(stored.key, view, NOW + 1) is None
+    graph.objects[route.translator.watch].put(route.ref, "uid", Translation())
+    graph.translate(route, view)
+    copies.allow_deletion(stored.key, Lifecycle.CONFIGURATION)
+
+    later = NOW + BACKEND_LINGER_S
+    due = later + BACKEND_LINGER_S
+    assert copies.reconcile(stored.key, view, later) == due
+    assert written(copies.reconcile(stored.key, view, due)) == [(stored.kind, stored.name)]
