@@ -418,7 +418,7 @@ def broken_route(
         of_all_requests: Whether to consider only catch-all rules. A narrower rule may never match a real request.
     """
     for route, rule in route_rules(evidence, source, target):
-        is_relevant = not of_all_requests or (rule.get("matches") or list(CATCH_ALL)) == list(CATCH_ALL)
+        is_relevant = not of_all_requests or _is_catch_all(route, rule)
         if is_relevant and (fault := _missing_backends(evidence, route, rule)):
             name = service_name(target)
             subject = "Service", target.mesh, name, target.zone or evidence.zone
@@ -426,6 +426,12 @@ def broken_route(
             problem = diagnostic("route-without-backend", subject, message, fault, name)
             return ProbableCause(problem, of_resources(route.key), is_configured=True, covers={route.key})
     return None
+
+
+def _is_catch_all(route: Resource, rule: Json) -> bool:
+    # At a gateway, a route for some host names has no bearing on the requests for others.
+    is_for_all_hosts = any(not entry.get("hostnames") for entry in item_of(route).spec.get("to") or ())
+    return is_for_all_hosts and (rule.get("matches") or list(CATCH_ALL)) == list(CATCH_ALL)
 
 
 def routed_to(reader: Reader, mesh: str, service: str) -> set[str]:

@@ -555,6 +555,31 @@ def test_a_route_whose_backends_exist_can_lead_nowhere(
     assert [(each.code, each.detail) for each in found] == [("route-without-backend", detail)] * bool(detail)
 
 
+@pytest.mark.parametrize(
+    ("limit", "expected"), [({}, ["error route-without-backend b"]), ({"hostnames": ["other.test"]}, [])]
+)
+def test_a_broken_route_for_one_host_name_does_not_break_all_backends_of_a_gateway(
+    limit: Json, expected: list[str]
+) -> None:
+    networking = {"address": "10.0.0.9", "gateway": {"type": "BUILTIN", "tags": {"kuma.io/service": "e"}}}
+    gateway = mesh_gateway("default", "e", [{"port": 80, "protocol": "HTTP"}])
+    rule = {
+        "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],
+        "default": {"backendRefs": [{"kind": "MeshService", "name": "absent", "port": 80}]},
+    }
+    to = {"targetRef": {"kind": "Mesh"}, "rules": [rule]} | limit
+    route = builders.policy("MeshHTTPRoute", "r", targetRef={"kind": "MeshGateway", "name": "e"}, to=[to])
+    (((source, target), values),) = call("eb", failed=0).items()
+    used = {(source._replace(kind="Gateway"), target): values}
+    edge = proxy("e-1") | {"networking": networking}
+    backend = proxy("b-1", b="Ready")
+    backend["networking"]["inbound"][0]["tags"]["kuma.io/protocol"] = "http"
+
+    found = problems(used, edge, insight("e-1"), backend, gateway, route)
+
+    assert brief(found) == expected
+
+
 def test_timeouts_at_the_only_instance_which_has_frozen_are_no_second_problem() -> None:
     edges = call("ab", Failure(Reason.TIMEOUT, instance="b-1"))
     (problem,) = problems(edges, insight("b-1", disconnectTime=ago(20)))
