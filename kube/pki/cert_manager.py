@@ -135,7 +135,7 @@ class CertManagerCa:
             "request": base64.b64encode(request).decode(),
             "duration": f"{lifetime_s}s",
             "usages": ["digital signature", "server auth", "client auth"],
-            "issuerRef": msgspec.to_builtins(self._issuer),
+            "issuerRef": {"name": self._issuer.name, "kind": self._issuer.kind, "group": self._issuer.group},
         }
         return {"metadata": metadata, "spec": spec}
 

@@ -18,6 +18,7 @@ API = {"kind": "MeshService", "name": "api"}
 API_PORT = API | {"sectionName": "http"}
 DB = {"kind": "MeshService", "name": "db"}
 FAR = {"kind": "MeshService", "labels": {"kuma.io/display-name": "far-api"}}
+OUTSIDE = {"kind": "MeshService", "name": "legacy", "namespace": "shop"}  # a Service outside the mesh
 EVERYWHERE = {"kind": "MeshMultiZoneService", "name": "everywhere"}
 PAYPAL = {"kind": "MeshExternalService", "name": "paypal"}
 OLD = {"kind": "MeshService", "name": "old"}  # known by its tag only
@@ -140,8 +141,8 @@ SPECS: dict[str, tuple[Json, ...]] = {
         routes(API, http_rules([backend(PAYPAL, 443)], "/pay", filters=[HEADER])),
         routes(API_PORT, http_rules([], "/lost"), WEB),
         routes(OLD, http_rules([OLD_V2])),
-        routes(MESH, http_rules([backend(API, 80)], filters=[MIRROR]), EDGE),
-        routes(MESH, http_rules([backend(FAR, 80)]), EDGE),
+        routes(MESH, http_rules([backend(API, 80), backend(OUTSIDE, 80)], filters=[MIRROR]), EDGE),
+        routes(MESH, http_rules([backend(FAR, 80), backend(OUTSIDE, 80)]), EDGE),
     ),
     "MeshTCPRoute": (
         routes(DB, [{"default": {"backendRefs": [backend(DB, 5432, 3), backend(EVERYWHERE, 80)]}}]),

@@ -11,7 +11,9 @@ from typing import Any
 
 from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from mesh.kinds.proxies.pods import HEADLESS, INSTANCE_TAG, MANAGER, POD_UID
-from mesh.records import CLUSTER_IP
+from mesh.records import CLUSTER_IP, OUTSIDE_BACKEND, SERVICE_DETAILS
+from mesh.records.kubernetes import ServiceDetails, UnmeshedGroup, UnmeshedPort
+from mesh.records.outside_backends import OutsideBackend
 from tests.support.identity.documents import root
 from xds.config_source import NodeInfo
 
@@ -299,6 +301,13 @@ def of_service(address: str, is_headless: str, target: int | str = 8080) -> Json
     return of_mesh("MeshService", "cart.shop", spec, labels=labels, status={"vips": [{"ip": address}]})
 
 
+def details(*unmeshed: str, has_affinity: bool = False) -> Json:
+    """Those of the Service `cart`. unmeshed: the addresses of its ready pods without a sidecar."""
+    port = UnmeshedPort(80, 8080, "http", (("kuma.io/service", "cart_shop_svc_80"),))
+    group = UnmeshedGroup(tuple(sorted(IN_SHOP.items())), (port,), unmeshed)
+    return SERVICE_DETAILS.document(ServiceDetails("default", has_affinity, (group,)), "cart.shop")
+
+
 def pool() -> list[Variants]:
     """One entry for each resource: what it may be. The first of each is the calmest."""
     return [
@@ -340,6 +349,11 @@ def pool() -> list[Variants]:
             *(of_service("10.244.0.2", "true", port) for port in (8080, "http")),
         ),
         tuple(CLUSTER_IP.document(address, "cart.shop") for address in ("10.96.0.2", "10.96.0.3")),
+        (details("10.244.0.7"), details(has_affinity=True), details("10.244.0.7", "10.244.0.8")),
+        tuple(
+            OUTSIDE_BACKEND.document(OutsideBackend(protocol, ((address, 8080),)), "legacy.shop.80")
+            for protocol, address in (("http", "10.244.0.5"), ("http2", "10.244.0.6"))
+        ),
     ]
 
 
@@ -365,6 +379,7 @@ PROXIES = (
     node("api-1", *UNIFIED, "feature-opa-agent", workDir="/tmp"),
     node("old-3"),
     node("rpc-6"),
+    node("cart-0.shop"),
     node("edge", **ADMIN),
     node("kong"),
     NodeInfo("other.visitor", metadata={"features": []}),
