@@ -238,7 +238,7 @@ async def test_requests_follow_a_route(zone: Kubernetes) -> None:
     await zone.apply(route("split", *rules, parents=[parent("web")], namespace=shop))
     await until_reached(client, f"{url}gone", 500)
     assert {(await client.request(f"{url}?half=1"))[0] for _ in range(40)} == {200, 500}
-    assert json.loads((await client.request(url))[1])["service"] == "web"
+    assert (await client.request(url))[0] == 404  # no rule matches
     async with client.session() as session, session.get(url, headers={"X-Canary": "yes"}) as response:
         assert ((await response.json(content_type=None))["service"], response.headers["X-A"]) == (
             "next",

@@ -118,7 +118,8 @@ def test_under_a_global_of_raftmesh_in_pods(cluster: Kubernetes, tmp_path: Path)
 def test_custom_resources_of_a_global_decide_the_requests_of_a_zone(
     cluster: Kubernetes, tmp_path: Path
 ) -> None:
-    address, call = "10.96.0.99", "curl -s --max-time 5 http://127.0.0.1:10003; echo"
+    # Not the address of the test above, whose namespace may still be terminating.
+    address, call = "10.96.0.98", "curl -s --max-time 5 http://127.0.0.1:10003; echo"
     values = {
         "mode": "global",
         "tls": {"hostNames": [address]},
