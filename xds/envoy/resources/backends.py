@@ -7,7 +7,7 @@ a listener also returns all clusters to which it refers (make before break needs
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
@@ -47,7 +47,6 @@ from xds.model.identity.server_identities import answering, service_certified, s
 from xds.model.identity.server_names import server_names
 from xds.model.inputs import policy_config, policy_sets
 from xds.model.inputs.client import Counting
-from xds.model.inputs.endpoints import multi_zone_members
 from xds.model.inputs.facts import (
     HTTP2_PROTOCOLS,
     Destination,
@@ -59,8 +58,6 @@ from xds.model.inputs.facts import (
     pairs,
 )
 from xds.model.inputs.kubernetes_services import (
-    ServicePort,
-    has_unmeshed_pods,
     of_destination,
     of_tags,
     outside_protocol,
@@ -73,6 +70,7 @@ from xds.model.inputs.protocols import service_exists, service_protocol
 from xds.model.inputs.versions import global_split, tagged_split, version_split
 from xds.model.outbound import Backend
 from xds.model.telemetry import TelemetrySource
+from xds.model.unmeshed import kubernetes_ports, with_unmeshed
 from xds.types import CLUSTER, ENDPOINT, SECRET
 
 # Gateways accept untrusted clients, so the data buffered per connection is limited.
@@ -298,7 +296,8 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     if not external and not backend.remote:
         backend, place = _with_fallbacks(profile, backend, place)
         backend, place = with_split(backend, place, version_split(ctx, profile.mesh, name))
-    backend, place = _with_unmeshed(ctx, profile, backend, place, _kubernetes_ports(ctx, facts, port_number))
+    services = kubernetes_ports(ctx, facts, port_number)
+    backend, place = with_unmeshed(ctx, backend, place, services, is_proxyless=profile.proxyless)
     query = assignments.assignment.query(backend.name, kind, profile.mesh, name, port_number, place)
     return eds_items(ctx, backend, query)
 
@@ -315,35 +314,6 @@ def _with_fallbacks(
     configs, kinds = activate_fallbacks(backend.configs, backend.protocol)
     backend = msgspec.structs.replace(backend, configs=configs, fallbacks=kinds)
     return backend, replace(place, ejects_by_default=CIRCUIT_BREAKER in kinds)
-
-
-def _kubernetes_ports(ctx: Context, facts: Destination, port: int) -> Iterator[ServicePort | None]:
-    """For a MeshMultiZoneService, those of its members."""
-    if facts.kind != "MeshMultiZoneService":
-        yield of_destination(facts, port)
-        return
-    for name in multi_zone_members(ctx, facts.mesh, facts.name):
-        if (member := destination(ctx, "MeshService", facts.mesh, name)) is not None:
-            yield of_destination(member, port)
-
-
-def _with_unmeshed(
-    ctx: Context,
-    profile: Profile,
-    backend: Backend,
-    place: ClientLocality,
-    services: Iterable[ServicePort | None],
-) -> tuple[Backend, ClientLocality]:
-    """Let a client also call the pods without a sidecar that these Services have (ADR 218)."""
-    if profile.proxyless and backend.tls is not None:
-        return backend, place  # gRPC has one TLS setting for all endpoints
-    unmeshed = tuple(each for each in services if each is not None and has_unmeshed_pods(ctx, each))
-    if not unmeshed:
-        return backend, place
-    # A cluster has one HTTP version, and sidecars understand that of the application.
-    http2 = backend.protocol in HTTP2_PROTOCOLS if is_http(backend.protocol) else backend.http2
-    backend = msgspec.structs.replace(backend, http2=http2, has_unmeshed=True)
-    return backend, replace(place, unmeshed=unmeshed)
 
 
 def eds_items(ctx: Context, backend: Backend, assignment: Query) -> tuple[Item, Item]:
@@ -492,7 +462,8 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
     spans_zones = is_remote and global_split(ctx, profile.mesh, service) is not None
     split = tagged_split(ctx, profile.mesh, service)
     backend, place = with_split(backend, place, split, spans_zones=spans_zones)
-    backend, place = _with_unmeshed(ctx, profile, backend, place, [of_tags(profile.mesh, tags)])
+    services = [of_tags(profile.mesh, tags)]
+    backend, place = with_unmeshed(ctx, backend, place, services, is_proxyless=profile.proxyless)
     query = assignments.service_assignment.query(name, profile.mesh, tags, place)
     return eds_items(ctx, backend, query)
 
