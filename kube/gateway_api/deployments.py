@@ -30,11 +30,13 @@ from kube.gateway_api.objects import (
 from kube.injection import keys
 from kube.injection.gateways import DEPLOYMENT, deployment_of, service_of
 from kube.injection.trust import control_plane_ca
+from kube.pods.translators import SERVICES
 from kube.resources.gateway_instances import spec_of
-from kube.source.translation import Condition
+from kube.source.translation import Condition, Inputs
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
-from mesh.resource import ResourceKey
+from mesh.kinds.proxies.pods import service_tag
+from mesh.resource import SERVICE_TAG, ResourceKey
 from mesh.view import View
 
 SERVICE_ACCOUNT: Final = ApiKind("", "v1", "ServiceAccount", "serviceaccounts")
@@ -136,20 +138,40 @@ def _problems(gateway: Gateway, gateway_class: GatewayClass) -> Iterator[tuple[s
         yield "Invalid", "spec.allowedListeners: ListenerSets are not supported; remove it"
 
 
+def name_conflict(inputs: Inputs, gateway: Gateway) -> str:
+    """Return the problem of a Gateway whose Service cannot be created because its name is taken, or an empty string."""
+    name = instance_name(gateway)
+    service = inputs.get(SERVICES, gateway.metadata.namespace, name)
+    if service is None or _OF_GATEWAY in service.labels:
+        return ""
+    return f"metadata.name: another Service has the name {name}; delete it, or rename the Gateway"
+
+
+def proxy_tags(gateway: Gateway) -> dict[str, str]:
+    """Return the tags of a Gateway's proxies, by which its MeshGateway selects them."""
+    return {
+        SERVICE_TAG: service_tag(instance_name(gateway), gateway.metadata.namespace),
+        # A MeshGatewayInstance can have the same service, and its pods must not serve the routes of this Gateway.
+        GATEWAY_NAME: shortened(gateway.metadata.name, LABEL_CHARS_MAX),
+    }
+
+
 def objects_of(
     gateway: Gateway, gateway_class: GatewayClass, mesh: str, ports: Iterable[int], config: Config, ca: str
 ) -> dict[ApiKind, Json]:
     """Return the objects of a valid Gateway by kind, in the order of their creation. Pure. Raises Refused."""
     name = instance_name(gateway)
     infrastructure = gateway.spec.infrastructure
+    tags = proxy_tags(gateway)
     metadata = {
-        "labels": infrastructure.labels | {GATEWAY_NAME: shortened(gateway.metadata.name, LABEL_CHARS_MAX)},
+        "labels": infrastructure.labels | {GATEWAY_NAME: tags[GATEWAY_NAME]},
         "annotations": infrastructure.annotations,
     }
     annotations = gateway_class.metadata.annotations | gateway.metadata.annotations
     instance = {
         "metadata": {"name": name, "namespace": gateway.metadata.namespace},
         "spec": {
+            "tags": tags,
             "serviceType": annotations.get(SERVICE_TYPE, _SERVICE_TYPES[0]),
             "serviceTemplate": {"metadata": metadata},
             # With a MeshIdentity, the service account is the gateway's identity, so no other workload may share it.

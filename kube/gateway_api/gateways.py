@@ -17,6 +17,8 @@ from kube.gateway_api.deployments import (
     Provided,
     class_problem,
     gateway_problem,
+    name_conflict,
+    proxy_tags,
 )
 from kube.gateway_api.listeners import ACCEPTED, CONFLICTS, NO_ROUTE, CheckedListener, check_listeners
 from kube.gateway_api.objects import (
@@ -31,6 +33,7 @@ from kube.gateway_api.objects import (
 )
 from kube.gateway_api.policies import admitted, connection_route
 from kube.gateway_api.rules import Unsupported
+from kube.pods.translators import SERVICES
 from kube.resources.conversion import missing_mesh
 from kube.source.translation import (
     Condition,
@@ -44,8 +47,7 @@ from kube.source.translation import (
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.kinds.mesh import MESH
 from mesh.kinds.policy_checks import FAILING_BACKEND
-from mesh.kinds.proxies.pods import service_tag
-from mesh.resource import ENV, SERVICE_TAG, Resource, ResourceKey
+from mesh.resource import ENV, Resource, ResourceKey
 
 SUPPORTED_FEATURES = (
     "GRPCRoute",
@@ -94,7 +96,7 @@ class Checked(NamedTuple):
     Attributes:
         accepted: Its condition `Accepted`.
         listeners: Its listeners.
-        problem: Why its MeshGateway could not be made; empty if it could.
+        problem: Why its MeshGateway or its Service cannot be made; empty if they can.
     """
 
     accepted: Condition
@@ -115,12 +117,13 @@ def translate(gateway: Gateway, inputs: Inputs) -> Translation:
     except Unsupported as unsupported:
         # Nothing is kept, because a stored listener must not outlast the grant for its certificate.
         return Translation(refusal=str(unsupported), detail=Checked(accepted, listeners, str(unsupported)))
-    problems = [accepted.message, *map(_listener_problem, listeners)]
+    conflict = name_conflict(inputs, gateway)
+    problems = [conflict, accepted.message, *map(_listener_problem, listeners)]
     return Translation(
         resources=resources,
         kept=[ResourceKey("Secret", mesh, each.name) for each in certificates if each.bundle.problem],
         refusal=next(filter(None, problems), ""),
-        detail=Checked(accepted, listeners),
+        detail=Checked(accepted, listeners, conflict),
     )
 
 
@@ -164,7 +167,7 @@ def _resources(
         if bundle.pem:
             yield resource("Secret", name, data=base64.b64encode(bundle.pem).decode())
     name = mesh_gateway_name(gateway)
-    selector = {"match": {SERVICE_TAG: service_tag(instance_name(gateway), gateway.metadata.namespace)}}
+    selector = {"match": proxy_tags(gateway)}
     yield resource("MeshGateway", name, selectors=[selector], conf={"listeners": entries})
     if any(entry["tags"].get(ROUTE_TAG) == NO_ROUTE for entry in entries):
         # Without a route of their own, such host names would fall to a less specific listener.
@@ -268,6 +271,7 @@ def translators(config: Config) -> list[Translator[Any]]:
         secrets_watch(config),
         DEPLOYMENTS,
         GATEWAY_SERVICES,
+        SERVICES,
         *ROUTES.values(),
     )
     return [

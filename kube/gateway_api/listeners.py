@@ -23,6 +23,7 @@ from kube.gateway_api.certificates import Certificate, find_certificate, invalid
 from kube.gateway_api.objects import Gateway, Listener, Route
 from kube.injection.gateways import admin_port
 from kube.source.translation import Condition, Inputs
+from mesh.limits import LIST_ITEMS_MAX
 from xds.envoy.resources.gateway.hostnames import covers, specificity
 
 ACCEPTED = Condition("Accepted", True, "Accepted")
@@ -73,7 +74,10 @@ def check_listeners(
             if not certificates:
                 continue
         if listener.accepted.ok:
-            listener.entries = list(_entries(gateway, spec, routes[spec.name], certificates))
+            served, problem = _within_limit(gateway, spec, routes[spec.name])
+            if problem and listener.resolved.ok:
+                listener.resolved = problem
+            listener.entries = list(_entries(gateway, spec, served, certificates))
             used += certificates
     return listeners, used
 
@@ -131,6 +135,35 @@ def _certificates(
         problems.append(invalid_certificate("must not be empty"))
     # A MeshGateway takes one RSA and one ECDSA certificate.
     return usable[:2], next(iter(problems), None)
+
+
+def _within_limit(
+    gateway: Gateway, listener: Listener, routes: Sequence[Route]
+) -> tuple[Sequence[Route], Condition | None]:
+    """Return the routes whose host names a listener can serve, oldest first, and the problem of the first other one.
+
+    Each host name of a TLSRoute is an entry of the MeshGateway, and too many would make that invalid as a whole.
+    """
+    if listener.protocol != "TLS":
+        return routes, None
+    # With equal shares, the routes of one listener cannot displace those of another.
+    sharing = sum(other.protocol == "TLS" for other in gateway.spec.listeners)
+    share = (LIST_ITEMS_MAX - len(gateway.spec.listeners)) // sharing
+    served: list[Route] = []
+    hostnames: set[str] = set()
+    problem = None
+    for route in routes:
+        added = set(common_hostnames(listener, route).values()) - hostnames
+        if len(hostnames) + len(added) <= share:
+            served.append(route)
+            hostnames |= added
+        elif problem is None:
+            message = (
+                f"the TLSRoute {route.metadata.ref} is not served, because the listener would have more than "
+                f"{share} host names; use a wildcard, or another Gateway"
+            )
+            problem = Condition("ResolvedRefs", False, "TooManyHostnames", message)
+    return served, problem
 
 
 def _entries(

@@ -98,9 +98,17 @@ def translate(kind: str, route: Route, inputs: Inputs) -> Translation:
         kept=kept,
         events=[Event(_UNSUPPORTED, refusal)] if refusal else (),
         author=route.author,
-        refusal=refusal,
+        refusal=refusal or _missing_grant(parents),
         detail=parents,
     )
+
+
+def _missing_grant(parents: Sequence[Parent]) -> str:
+    """Return the message for a backend that lacks its ReferenceGrant, or an empty string."""
+    for parent in parents:
+        if parent.accepted.ok and parent.resolved.reason == "RefNotPermitted":
+            return f"{parent.resolved.message}; until one does, the traffic for that backend fails"
+    return ""
 
 
 def _outcome(policies: Policies, inputs: Inputs) -> _Outcome:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import re
 import ssl
 import time
+from collections.abc import AsyncIterator
 
 import pytest
 import yaml
@@ -16,7 +18,7 @@ from kube.gateway_api.deployments import SERVICE_TYPE
 from tests.support.kubernetes import chart, differences, images
 from tests.support.kubernetes.cluster import POLL_S, Kubernetes
 from tests.support.kubernetes.load import until_reached, without_failures
-from tests.support.kubernetes.pods import Json, Pod
+from tests.support.kubernetes.pods import REQUEST_S, Json, Pod
 from tests.support.kubernetes.routes import (
     by_type,
     gateway,
@@ -183,6 +185,127 @@ async def test_no_request_through_a_gateway_fails(cluster: Kubernetes) -> None:
     await cluster.kubectl(
         "wait", "--for=delete", "service/gateway-edge", f"--namespace={shop}", "--timeout=2m"
     )
+    await cluster.kubectl("delete", "gatewayclass", "raftmesh")
+
+
+TCP_PORT, TLS_PORT = 5432, 8443
+# With a pause of POLL_S before each, so many requests outlast a proxy's drain time of 30 seconds.
+BEYOND_THE_DRAIN = int(40 / POLL_S)
+Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+@contextlib.asynccontextmanager
+async def connection(address: str, server_name: str = "") -> AsyncIterator[Stream]:
+    """Connect to the TLS listeners with a server name, or to the TCP listener without one."""
+    if server_name:
+        context = ssl.create_default_context()
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+        stream = await asyncio.open_connection(address, TLS_PORT, ssl=context, server_hostname=server_name)
+    else:
+        stream = await asyncio.open_connection(address, TCP_PORT)
+    with contextlib.closing(stream[1]):
+        yield stream
+
+
+async def responder(stream: Stream) -> str:
+    """Return the service that answers a request on a connection. Raises OSError and EOFError."""
+    reader, writer = stream
+    writer.write(b"GET / HTTP/1.1\r\nHost: app\r\n\r\n")
+    async with asyncio.timeout(REQUEST_S):
+        await reader.readuntil(b"\r\n\r\n")
+        return str(json.loads(await reader.readuntil(b"}"))["service"])
+
+
+async def until_responder(address: str, server_name: str, service: str) -> None:
+    """Wait until a new connection leads to a service; with "", until it is closed."""
+
+    async def responds() -> bool:
+        await asyncio.sleep(POLL_S)
+        try:
+            async with connection(address, server_name) as stream:
+                return await responder(stream) == service
+        except (OSError, EOFError):
+            return not service
+
+    await eventually(responds, f"{server_name or 'TCP'} leads to {service or 'nothing'}", WITHIN_S)
+
+
+def connection_route(name: str, namespace: str, parent: Json, backend: str, *hostnames: str) -> Json:
+    """Return a TLSRoute for some host names, or a TCPRoute without any."""
+    rule = {"backendRefs": [BACKEND | {"name": backend}]}
+    kind = "TLSRoute" if hostnames else "TCPRoute"
+    made = route(name, rule, parents=[parent], kind=kind, namespace=namespace)
+    made["spec"] |= {"hostnames": list(hostnames)} if hostnames else {}
+    return made
+
+
+@pytest.mark.long
+async def test_connections_through_a_gateway_outlast_edits_and_attacks(cluster: Kubernetes) -> None:
+    await install_gateway_api(cluster)
+    await chart.install(cluster, {"gateways": True, "gatewaySecrets": True, "controlPlane": {"replicas": 1}})
+    await cluster.apply_when_ready(*mesh_without_retries(MESH))
+    shop = await cluster.namespace("shop", INJECTED | {"kuma.io/mesh": MESH})
+    guest = await cluster.namespace("guest")
+    tls = {"mode": "Terminate", "certificateRefs": [{"name": "site"}]}
+    from_all = {"namespaces": {"from": "All"}}
+    edge = gateway(
+        listener("tcp", TCP_PORT, "TCP"),
+        listener("own", TLS_PORT, "TLS", hostname="shop.example", tls=tls),
+        listener("guests", TLS_PORT, "TLS", hostname="*.example", tls=tls, allowedRoutes=from_all),
+        namespace=shop,
+    )
+    parent = {"name": "edge", "namespace": shop}
+
+    def own_routes(backend: str) -> list[Json]:
+        return [
+            connection_route("tcp", shop, parent, backend),
+            connection_route("tls", shop, parent, backend, "shop.example"),
+        ]
+
+    await cluster.apply_when_ready(
+        gateway_class(annotations={SERVICE_TYPE: "ClusterIP"}),
+        edge,
+        tls_secret(new_certificate(), namespace=shop),
+        *own_routes("backend"),
+        *application("backend", shop),
+        *application("next", shop),
+        *application("thief", guest),
+    )
+    address = (await until_condition(cluster, edge, "Programmed", "Programmed"))["addresses"][0]["value"]
+    await until_responder(address, "", "backend")
+    await until_responder(address, "shop.example", "backend")
+
+    async with connection(address) as plain, connection(address, "shop.example") as encrypted:
+
+        async def check_connections(times: int = 1) -> None:
+            for _ in range(times):
+                await asyncio.sleep(POLL_S)
+                assert [await responder(plain), await responder(encrypted)] == ["backend", "backend"]
+
+        await check_connections()
+        refused = connection_route("take", guest, parent, "thief")
+        flood = [f"h{number}.example" for number in range(1024)]
+        await cluster.apply(
+            refused,
+            connection_route("flood", guest, parent, "thief", *flood),
+            connection_route("names", guest, parent, "thief", "shop.example", "guest.example"),
+        )
+        await until_condition(cluster, refused, "Accepted", "NotAllowedByListeners")
+        await until_reported(cluster, f"the TLSRoute {guest}/flood is not served")
+        await until_responder(address, "guest.example", "thief")
+        await until_responder(address, "h1.example", "")
+        await until_responder(address, "shop.example", "backend")
+        await check_connections()
+
+        await cluster.apply(*own_routes("next"), tls_secret(new_certificate(), namespace=shop))
+        await until_responder(address, "", "next")
+        await until_responder(address, "shop.example", "next")
+        await check_connections(BEYOND_THE_DRAIN)
+
+    # Without a route, the shop's host name must not fall to the guest's route.
+    await cluster.kubectl("delete", "tlsroute", "tls", f"--namespace={shop}")
+    await until_responder(address, "shop.example", "")
     await cluster.kubectl("delete", "gatewayclass", "raftmesh")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 import time
 from collections.abc import Iterator
 
@@ -11,6 +12,7 @@ from chaos.hostile.tenants import scenario
 from chaos.hostile.tenants.scenario import BANK, GUEST, PORT, SHOP, SYSTEM, VARIABLE
 from cp.pki.certificates.x509 import Pair, self_signed
 from kube.api.reference_grants import GROUP
+from kube.gateway_api.deployments import GATEWAY_NAME
 from kube.gateway_api.objects import CONTROLLER_NAME
 
 _CLASS = "hostile-tenants"
@@ -55,7 +57,7 @@ def platform_objects() -> list[Json]:
 def with_gateway(certificate: Json, pod_namespace: str = GUEST) -> tuple[Json, ...]:
     """Return a Gateway of the hostile namespace, and a pod that claims to serve that of `pod_namespace`."""
     pod = scenario.pod(_NAME, GUEST)
-    tags = f'{{"kuma.io/service": "gateway-{_NAME}_{pod_namespace}_svc"}}'
+    tags = json.dumps({"kuma.io/service": f"gateway-{_NAME}_{pod_namespace}_svc", GATEWAY_NAME: _NAME})
     pod["metadata"]["labels"]["kuma.io/sidecar-injection"] = "disabled"
     pod["metadata"]["annotations"] = {"kuma.io/gateway": "builtin", "kuma.io/tags": tags}
     return _gateway(GUEST, certificate), pod

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,8 @@ from cp.pki.certificates.x509 import Pair
 from cp.write.enforcement.budgets import namespace_refusal, needs_namespace_budget
 from kube.gateway_api.gateways import SUPPORTED_FEATURES
 from mesh.analysis.status.references import References
+from mesh.policy.matching.proxy import gateway_for
+from mesh.policy.metadata import Meta
 from mesh.records import OUTSIDE_BACKEND
 from mesh.resource import Resource
 from tests.support.identity.documents import root
@@ -28,6 +31,7 @@ from tests.support.kubernetes.routes import (
     tls_secret,
     translated,
 )
+from tests.support.mesh.gateways import mesh_gateway
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import node, rendered
 from xds.envoy.proxies.derived_config import DerivedConfigSource
@@ -35,7 +39,8 @@ from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
 GATEWAYS = {"RAFTMESH_RUNTIME_KUBERNETES_GATEWAYS": "true"}
 WITH_SECRETS = GATEWAYS | {"RAFTMESH_RUNTIME_KUBERNETES_GATEWAY_SECRETS": "true"}
-BUILTIN = {"kuma.io/gateway": "builtin", "kuma.io/tags": '{"kuma.io/service": "gateway-edge_shop_svc"}'}
+TAGS = {"kuma.io/service": "gateway-edge_shop_svc", "gateway.networking.k8s.io/gateway-name": "edge"}
+BUILTIN = {"kuma.io/gateway": "builtin", "kuma.io/tags": json.dumps(TAGS)}
 WORKLOADS = [
     namespace(),
     namespace("bank", {"kuma.io/sidecar-injection": "enabled", "team": "bank"}),
@@ -303,9 +308,10 @@ def test_a_backend_needs_a_grant_even_in_the_namespace_of_the_gateway() -> None:
     guest["spec"]["rules"][0]["backendRefs"][0]["namespace"] = "shop"
     shared = gateway(listener(allowedRoutes=FROM_ALL))
     assert of(shared, guest).conditions("r")["ResolvedRefs"]["reason"] == "RefNotPermitted"
-    assert (
-        of(shared, guest, grant("shop", "web", of="bank")).conditions("r")["ResolvedRefs"]["status"] == "True"
-    )
+    assert of(shared, guest).refusals["r"].startswith("no ReferenceGrant in namespace shop")
+    granted = of(shared, guest, grant("shop", "web", of="bank"))
+    assert granted.conditions("r")["ResolvedRefs"]["status"] == "True"
+    assert not granted.refusals
 
 
 def test_an_invalid_route_stays_in_effect_only_while_the_listener_admits_it() -> None:
@@ -425,9 +431,48 @@ def test_a_failed_renewal_leaves_the_last_valid_certificate_in_use() -> None:
     assert not of(gateway(https()), stored=(copy,)).kept
 
 
+def test_a_route_with_too_many_host_names_takes_nothing_from_other_routes() -> None:
+    shared = listener("shared", 443, "TLS", tls=PASSTHROUGH, allowedRoutes=FROM_ALL)
+    private = listener("private", 8443, "TLS", tls=PASSTHROUGH)
+    many = [f"h{number}.example.com" for number in range(1024)]
+    made = of(
+        gateway(listener(), shared, private),
+        to("pay", "greedy", "TLSRoute", hostnames=many, namespace="bank"),
+        to("web", "modest", "TLSRoute", hostnames=["web.example.com"]),
+    )
+    assert served_ports(made) == [80, 443, 443, 8443, 8443]
+    assert made.refusals["edge"].startswith("listener shared: the TLSRoute bank/greedy is not served")
+
+
+def test_listeners_that_are_full_of_host_names_fit_into_a_mesh_gateway() -> None:
+    listeners = [listener(f"l{port}", port, "TLS", tls=PASSTHROUGH) for port in (443, 8443)]
+    names = [f"h{number}.example.com" for number in range(499)]
+    made = of(gateway(*listeners), to("web", kind="TLSRoute", hostnames=names))
+    assert (len(served_ports(made)), made.refusals) == (1000, {})
+
+
 def test_a_gateway_cannot_replace_a_resource_of_the_operator() -> None:
     made = of(gateway(https()), tls_secret(PAIR), stored=(secret("gateway-certificate.site.shop", b"key"),))
     assert not made.resources and "already exists" in made.refusals["edge"]
+
+
+def test_a_gateway_does_not_take_the_pods_of_a_gateway_instance_with_the_same_service() -> None:
+    of_instance = {"kuma.io/service": TAGS["kuma.io/service"]}
+    operators = mesh_gateway("default", "public", [{"port": 443, "protocol": "HTTP"}])
+    operators["selectors"] = [{"match": of_instance}]
+    view = view_of([MESH, operators, *of(gateway(listener())).resources], ZONE)
+    proxy = Meta("Dataplane", "default", "", {})
+    selected = [gateway_for(view, proxy, tags) for tags in (of_instance, TAGS)]
+    assert [found and found.meta.name for found in selected] == ["public", "gateway-edge.shop"]
+
+
+def test_a_gateway_whose_service_name_is_taken_says_so() -> None:
+    made = of(gateway(listener()), service("gateway-edge", "10.96.0.9"))
+    assert "another Service has the name gateway-edge" in made.refusals["edge"]
+    assert by_type(made.patches["edge"]["status"])["Programmed"]["message"] == made.refusals["edge"]
+
+    own = service("gateway-edge", "10.96.0.9", provided("Service")["metadata"])
+    assert not of(gateway(listener()), own).refusals
 
 
 # --- status --------------------------------------------------------------------------------------
