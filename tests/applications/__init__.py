@@ -9,6 +9,7 @@ docs/reference/differences.md is generated from these declarations.
     model.py         paths, scenarios and differences
     servers.py       how each server is started; programs/ has the applications that they run
     deployment.py    the machines and resources of one path
+    gateway_api.py   the resources that a Gateway and its routes are translated to
     call.py          the client's side of one scenario
     scenarios/       the scenarios, by subject
     envoy_limits.py  Envoy's default limits and timeouts, each with its scenario or a reason

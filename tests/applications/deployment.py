@@ -13,8 +13,11 @@ from chaos.harness.machines import Machine
 from chaos.harness.mesh import MESH, STRICT_MTLS, MeshHarness, permission
 from chaos.harness.proxies import REDIRECTION, Proxy
 from chaos.trials import until
+from kube.gateway_api.attachment import LISTENER_TAG
+from kube.gateway_api.deployments import GATEWAY_NAME
 from mesh.resource import ALLOW_UNENFORCED
-from tests.applications.model import ROUTED, TO_SIDECAR, Path
+from tests.applications import gateway_api
+from tests.applications.model import GATEWAYS, ROUTED, TO_SIDECAR, Path
 from tests.applications.servers import NGINX, START_S, Server
 from tests.support.mesh.gateways import mesh_gateway
 from tests.support.policies.opa import OPA
@@ -23,7 +26,10 @@ Json = dict[str, Any]
 M = TypeVar("M", bound=Machine)
 
 SERVICE = "kuma.io/service"
-GATEWAY = "edge"
+# Both kinds of gateway have the names that the Gateway `edge` gets, so that the same policies select them.
+GATEWAY = f"gateway-edge.{gateway_api.NAMESPACE}"
+GATEWAY_SERVICE = f"gateway-edge_{gateway_api.NAMESPACE}_svc"
+_GATEWAY_TAGS = {SERVICE: GATEWAY_SERVICE, GATEWAY_NAME: "edge"}
 # Without transparent proxying, a sidecar cannot listen on the port of its application.
 _INBOUND_OFFSET = 10_000
 # Shows that the path works. It has a service of its own, so that an on-demand client has not yet loaded the others.
@@ -229,9 +235,7 @@ class Deployment:
             self.cluster = self.server_cluster = await harness.cluster(f"{self._prefix}-cp", 1)
         for cluster in {self.cluster, self.server_cluster, self.cluster.issuer}:
             self._machines += cluster.replicas
-        mesh = {"type": "Mesh", "name": MESH, "mtls": STRICT_MTLS, "meshServices": {"mode": "Exclusive"}}
-        mesh["routing"] = {"zoneEgress": self.path is Path.EGRESS}
-        await self.write(mesh, permission("allow-all", {"*": "Allow"}))
+        await self.write(self._mesh(), permission("allow-all", {"*": "Allow"}))
         if self.path is Path.ZONES:
             await self._start_zone_proxy(self.server_cluster, "ingress")
         if self.path is Path.EGRESS:
@@ -243,12 +247,12 @@ class Deployment:
         await proxy.start()
 
     async def _start_client(self) -> Machine:
-        if self.path is Path.GATEWAY:
-            self._gateway = gateway = await self.add_proxy(GATEWAY, self.cluster)
+        if self.path in GATEWAYS:
+            self._gateway = gateway = await self.add_proxy("edge", self.cluster)
             await self.start_proxy(
-                gateway, self.cluster, {"gateway": {"type": "BUILTIN", "tags": {SERVICE: GATEWAY}}}
+                gateway, self.cluster, {"gateway": {"type": "BUILTIN", "tags": _GATEWAY_TAGS}}
             )
-        if self.path in (Path.DIRECT, Path.GATEWAY):
+        if self.path in {Path.DIRECT, *GATEWAYS}:
             return await self.add_machine("client")
         proxy = await self.add_proxy("client", self.cluster)
         networking: Json = {"inbound": [{"port": 6000, "servicePort": 6001, "tags": {SERVICE: "client"}}]}
@@ -263,10 +267,17 @@ class Deployment:
 
     # --- resources --------------------------------------------------------------------------------
 
+    def _mesh(self) -> Json:
+        mesh = {"type": "Mesh", "name": MESH, "mtls": STRICT_MTLS, "meshServices": {"mode": "Exclusive"}}
+        return mesh | {"routing": {"zoneEgress": self.path is Path.EGRESS}}
+
     def _resources(self) -> list[Json]:
+        if self.path is Path.GATEWAY_API:
+            return gateway_api.resources(self._mesh(), self.servers)
         resources = []
         if self.path is Path.GATEWAY:
-            resources.append(mesh_gateway(MESH, GATEWAY, [_listener(server) for server in self.servers]))
+            gateway = mesh_gateway(MESH, GATEWAY, [_listener(server) for server in self.servers])
+            resources.append(gateway | {"selectors": [{"match": _GATEWAY_TAGS}]})
             resources += [self._gateway_route(server) for server in self.servers]
         elif self.path in (Path.EXTERNAL, Path.EGRESS):
             resources += [self._external_service(server) for server in self.servers]
@@ -283,7 +294,7 @@ class Deployment:
         rule: Json = {"default": {"backendRefs": [self._backend_ref(server)]}}
         if server.protocol != "tcp":
             rule["matches"] = [{"path": {"type": "PathPrefix", "value": "/"}}]
-        spec = {"targetRef": _listener_ref(server), "to": [{"targetRef": {"kind": "Mesh"}, "rules": [rule]}]}
+        spec = {"targetRef": listener_ref(server), "to": [{"targetRef": {"kind": "Mesh"}, "rules": [rule]}]}
         return resource("MeshTCPRoute" if server.protocol == "tcp" else "MeshHTTPRoute", server.name, spec)
 
     def _external_service(self, server: Server) -> Json:
@@ -308,7 +319,7 @@ class Deployment:
         service_kind = "MeshService" if self.path in TO_SIDECAR else "MeshExternalService"
         destination: Json = {"kind": service_kind, "labels": {"kuma.io/display-name": server.name}}
         if self.path is Path.GATEWAY:
-            callers = _listener_ref(server)
+            callers = listener_ref(server)
             destination = {"kind": "Mesh"}
         spec = {"targetRef": callers, "to": [{"targetRef": destination, "default": server.policies[kind]}]}
         return resource(kind, server.name, spec)
@@ -321,11 +332,11 @@ def resource(kind: str, name: str, spec: Json) -> Json:
     return {"type": kind, "mesh": MESH, "name": name, "spec": spec, **labels}
 
 
-def _listener_ref(server: Server) -> Json:
+def listener_ref(server: Server) -> Json:
     """Return the reference to the gateway listener that leads to a server."""
-    return {"kind": "MeshGateway", "name": GATEWAY, "tags": {"listener": server.name}}
+    return {"kind": "MeshGateway", "name": GATEWAY, "tags": {LISTENER_TAG: server.name}}
 
 
 def _listener(server: Server) -> Json:
     protocol = "TCP" if server.protocol == "tcp" else "HTTP"
-    return {"port": server.port, "protocol": protocol, "tags": {"listener": server.name}}
+    return {"port": server.port, "protocol": protocol, "tags": {LISTENER_TAG: server.name}}

@@ -25,6 +25,7 @@ class Path(StrEnum):
     ON_DEMAND = "on-demand"
     ZONES = "zones"
     GATEWAY = "gateway"
+    GATEWAY_API = "gateway-api"
     EXTERNAL = "external"
     EGRESS = "egress"
     PASSTHROUGH = "passthrough"
@@ -38,6 +39,7 @@ DESCRIPTIONS = {
     Path.ON_DEMAND: "the same, and the client loads its destinations on demand",
     Path.ZONES: "two sidecars in different zones, through a ZoneIngress",
     Path.GATEWAY: "a client outside the mesh, a builtin gateway, and the server's sidecar",
+    Path.GATEWAY_API: "the same, configured by a Gateway with HTTPRoutes, GRPCRoutes and TCPRoutes",
     Path.EXTERNAL: "a MeshExternalService to which the client's sidecar connects",
     Path.EGRESS: "a MeshExternalService behind a ZoneEgress",
     Path.PASSTHROUGH: "a server that the mesh does not know, through the client's sidecar",
@@ -46,7 +48,9 @@ DESCRIPTIONS = {
 MESHED = frozenset(Path) - {Path.DIRECT}
 SIDECARS = frozenset({Path.OUTBOUNDS, Path.TRANSPARENT, Path.ON_DEMAND, Path.ZONES})
 """The paths on which both ends have a sidecar."""
-TO_SIDECAR = SIDECARS | {Path.GATEWAY}
+GATEWAYS = frozenset({Path.GATEWAY, Path.GATEWAY_API})
+"""The paths on which the client is outside the mesh, and calls a gateway."""
+TO_SIDECAR = SIDECARS | GATEWAYS
 """The paths on which the server has a sidecar."""
 ROUTED = TO_SIDECAR | {Path.EXTERNAL, Path.EGRESS}
 """The paths to which timeout and retry policies apply."""

@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from chaos.harness.mesh import permission
-from tests.applications.deployment import GATEWAY, Deployment, Json
-from tests.applications.model import TO_SIDECAR, Path
+from tests.applications.deployment import GATEWAY, Deployment, Json, listener_ref
+from tests.applications.model import GATEWAYS, TO_SIDECAR, Path
 from tests.applications.open_connections import ALL, STREAMS
 from tests.applications.servers import GRPC, NODE, POSTGRES, Server
 from tests.support.policies.opa import modules
@@ -72,9 +72,8 @@ def _route(deployment: Deployment, server: Server, rule: Json, weight: int) -> l
     backend = destination | {"port": deployment.wire_port(server)}
     backends = [backend | {"weight": weight}, backend | {"weight": 5}]
     rules = [rule | {"default": {"backendRefs": backends}}]
-    if deployment.path is Path.GATEWAY:
-        listener = {"kind": "MeshGateway", "name": GATEWAY, "tags": {"listener": server.name}}
-        return [{"targetRef": listener, "to": [{"targetRef": _MESH, "rules": rules}]}]
+    if deployment.path in GATEWAYS:
+        return [{"targetRef": listener_ref(server), "to": [{"targetRef": _MESH, "rules": rules}]}]
     return [{"to": [{"targetRef": destination, "rules": rules}]}]
 
 

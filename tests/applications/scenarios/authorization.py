@@ -9,14 +9,14 @@ from chaos.harness.mesh import permission
 from chaos.trials import path_of, until
 from tests.applications.call import PATIENCE_S, Call, own_deployment
 from tests.applications.deployment import GATEWAY, Deployment, Json, resource
-from tests.applications.model import Observation, Path, scenario
+from tests.applications.model import GATEWAYS, Observation, Path, scenario
 from tests.applications.scenarios.http1 import statuses
 from tests.applications.scenarios.upgrades import HANDSHAKE
 from tests.applications.servers import GUNICORN, NODE
 from tests.support.policies.opa import OPA, modules
 from tests.support.policies.tokens import Issuer
 
-_PATHS = {Path.OUTBOUNDS, Path.GATEWAY}
+_PATHS = {Path.OUTBOUNDS, *GATEWAYS}
 _HTTP_1_1 = "$TARGET HTTP/1.1\r\nHost: app\r\n$CREDENTIAL"
 _FOR_NODE = {
     "WebSocket": f"GET {_HTTP_1_1}{HANDSHAKE}\r\n",
@@ -100,7 +100,7 @@ async def jwt(call: Call) -> str:
             "targetRef": {"kind": "Dataplane", "name": own.deployment.host.name},
             "rules": [{"default": config}],
         }
-        if own.deployment.path is Path.GATEWAY:
+        if own.deployment.path in GATEWAYS:
             spec = {
                 "targetRef": {"kind": "MeshGateway", "name": GATEWAY},
                 "to": [{"targetRef": {"kind": "Mesh"}, "default": config}],
@@ -115,7 +115,7 @@ async def opa(call: Call) -> str:
     config = modules(rego, authConfig={"timeout": "30s", "requestBody": {"maxSize": 1024}})
     async with own_deployment(call, "opa") as own:
         target = {"kind": "Dataplane", "name": own.deployment.host.name}
-        if own.deployment.path is Path.GATEWAY:
+        if own.deployment.path in GATEWAYS:
             target = {"kind": "MeshGateway", "name": GATEWAY}
         policy = resource("MeshOPA", "friends", {"targetRef": target, "default": config})
         return await _with_and_without(own, policy, "403", "friend")

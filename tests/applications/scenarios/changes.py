@@ -12,7 +12,7 @@ from chaos.harness.proxies import Proxy
 from chaos.trials import path_of, until
 from mesh.registry import policies_with
 from tests.applications.call import PATIENCE_S, Call
-from tests.applications.deployment import GATEWAY, Deployment, Json, resource
+from tests.applications.deployment import GATEWAY_SERVICE, Deployment, Json, resource
 from tests.applications.model import MESHED, TO_SIDECAR, Path, scenario
 from tests.applications.open_connections import ALL, SERVERS, OpenConnections
 from tests.applications.policy_changes import ISSUER, ROWS, STEPS
@@ -102,7 +102,7 @@ def _deployment(call: Call, name: str) -> Deployment:
 
 def _allowing(*others: str) -> Json:
     """Replaces the deployment's permission for everyone."""
-    return permission("allow-all", dict.fromkeys(("client", GATEWAY, *others), "Allow"))
+    return permission("allow-all", dict.fromkeys(("client", GATEWAY_SERVICE, *others), "Allow"))
 
 
 async def _change_every_kind(deployment: Deployment) -> str:
@@ -136,7 +136,7 @@ async def every_kind_with_kuma_dp(call: Call) -> str:
 
 def _denial(path: Path) -> Json:
     if path in TO_SIDECAR:
-        return permission("a-denial", {"client": "Deny", GATEWAY: "Deny"})
+        return permission("a-denial", {"client": "Deny", GATEWAY_SERVICE: "Deny"})
     return resource("MeshPassthrough", "a-denial", {"default": {"passthroughMode": "None"}})
 
 

@@ -6,7 +6,7 @@ import asyncio
 import sys
 
 from tests.applications.call import Call, until_printed
-from tests.applications.model import Difference, Observation, Path, scenario
+from tests.applications.model import GATEWAYS, Difference, Observation, scenario
 from tests.applications.scenarios.timeouts import LONG_S
 from tests.applications.servers import ETCD, GRPC, PROGRAMS
 
@@ -60,7 +60,7 @@ async def bidirectional_stream(call: Call) -> str:
     executed=1,
     differences=[
         Difference(
-            frozenset({Path.GATEWAY}),
+            GATEWAYS,
             Observation("UNAVAILABLE: upstream request timeout", 1),
             "At a gateway, and at a port that is declared as `http2`, the 60 seconds for response headers also apply "
             "to gRPC.",

@@ -11,11 +11,19 @@ import re
 from typing import Any
 
 from tests.applications.call import Call
-from tests.applications.model import HTTP_AWARE, ROUTED, SIDECARS, Difference, Observation, Path, scenario
+from tests.applications.model import (
+    GATEWAYS,
+    HTTP_AWARE,
+    ROUTED,
+    SIDECARS,
+    Difference,
+    Observation,
+    Path,
+    scenario,
+)
 from tests.applications.servers import GUNICORN, NGINX, NODE, NODE_HTTP2, UVICORN
 
 AS_TCP = "Declare the port as `tcp`. Permissions and mTLS still apply to it, but no HTTP policy does."
-GATEWAY = frozenset({Path.GATEWAY})
 EXTERNAL = frozenset({Path.EXTERNAL, Path.EGRESS})
 _AMBIGUOUS = "A gateway's routes decide what is public, so it must not read a request differently than the application."
 
@@ -198,7 +206,7 @@ async def dot_segments(call: Call) -> str:
     NODE,
     saw="/echo/a//b",
     differences=[
-        Difference(GATEWAY, Observation("/echo/a/b"), _AMBIGUOUS, _gateway_patch("mergeSlashes: false"))
+        Difference(GATEWAYS, Observation("/echo/a/b"), _AMBIGUOUS, _gateway_patch("mergeSlashes: false"))
     ],
 )
 async def double_slash(call: Call) -> str:
@@ -211,7 +219,7 @@ async def double_slash(call: Call) -> str:
     saw="200",
     differences=[
         Difference(
-            GATEWAY,
+            GATEWAYS,
             Observation("307"),
             _AMBIGUOUS,
             _gateway_patch("pathWithEscapedSlashesAction: KEEP_UNCHANGED"),
@@ -279,7 +287,7 @@ async def repeated_and_empty_headers(call: Call) -> str:
     saw="200",
     differences=[
         Difference(
-            GATEWAY,
+            GATEWAYS,
             Observation("400"),
             "Some servers read `_` as `-`, so a client could imitate a header that the gateway sets.",
             _gateway_patch("commonHttpProtocolOptions.headersWithUnderscoresAction: ALLOW"),
@@ -450,7 +458,7 @@ async def truncated_response(call: Call) -> str:
     saw="not compressed",
     differences=[
         Difference(
-            GATEWAY,
+            GATEWAYS,
             Observation("gzip"),
             "A builtin gateway compresses text for clients that accept it.",
             "Send `Cache-Control: no-transform` or an `ETag` with the response.",

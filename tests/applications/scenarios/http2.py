@@ -8,7 +8,7 @@ import json
 import re
 
 from tests.applications.call import Call
-from tests.applications.model import HTTP_AWARE, MESHED, Difference, Observation, Path, scenario
+from tests.applications.model import GATEWAYS, HTTP_AWARE, MESHED, Difference, Observation, scenario
 from tests.applications.servers import NODE, NODE_HTTP2, Server, nginx
 
 
@@ -17,13 +17,13 @@ async def _h2load(call: Call, url: str, requests: int, at_once: int, *options: s
     return re.findall(r"\d+ 2xx", report)[0]
 
 
-@scenario(NODE_HTTP2, saw="1000 2xx", executed=1000, paths={Path.GATEWAY})
+@scenario(NODE_HTTP2, saw="1000 2xx", executed=1000, paths=GATEWAYS)
 async def many_streams(call: Call) -> str:
     """1,000 requests are open on one connection to a gateway."""
     return await _h2load(call, call.url("/barrier", count=1000), 1000, 1000)
 
 
-@scenario(NODE_HTTP2, saw="1500 2xx", executed=1500, paths=MESHED - {Path.GATEWAY})
+@scenario(NODE_HTTP2, saw="1500 2xx", executed=1500, paths=MESHED - GATEWAYS)
 async def more_streams(call: Call) -> str:
     """1,500 requests are open on one connection of an application."""
     return await _h2load(call, call.url("/barrier", count=1500), 1500, 1500)

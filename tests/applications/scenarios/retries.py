@@ -8,7 +8,7 @@ from collections import Counter
 from chaos.trials import until
 from mesh.naming import RETRIABLE_HEADER
 from tests.applications.call import PATIENCE_S, Call
-from tests.applications.model import HTTP_AWARE, TO_SIDECAR, Difference, Observation, Path, scenario
+from tests.applications.model import GATEWAYS, HTTP_AWARE, TO_SIDECAR, Difference, Observation, Path, scenario
 from tests.applications.servers import GUNICORN, NGINX, NODE, NODE_HTTP2, UVICORN, Server, nginx
 
 _NO_RESPONSE = "000 (curl: 52)"
@@ -94,7 +94,7 @@ async def idle_close_always_collides(call: Call) -> str:
     return " ".join(statuses)
 
 
-@scenario(NGINX.dedicated("pair"), saw="200: 40", paths={Path.TRANSPARENT, Path.GATEWAY})
+@scenario(NGINX.dedicated("pair"), saw="200: 40", paths={Path.TRANSPARENT, *GATEWAYS})
 async def one_application_is_down(call: Call) -> str:
     """A second instance has a running sidecar, but its application does not listen."""
     deployment = call.deployment
