@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import signal
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -14,19 +16,23 @@ from chaos.commands import run
 from chaos.harness.clusters import PROXY_PORT
 from chaos.workloads.features import FEATURES, at_servers, policies
 from dp.options import POD_WORK_DIR
+from kube.gateway_api.deployments import SERVICE_TYPE
+from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import REPLICAS, SYSTEM_NAMESPACE
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.images import APP_PORT
 from tests.support.kubernetes.load import Load, until_reached, without_failures
 from tests.support.kubernetes.pods import Json, Pod
+from tests.support.kubernetes.routes import gateway, gateway_class, install_gateway_api, listener, route
 from tests.support.kubernetes.workloads import INJECTED, KUMA_API, application, mesh_without_retries
 from tests.support.policies.tokens import Issuer
 
-pytestmark = [pytest.mark.long, pytest.mark.last]
+pytestmark = pytest.mark.long
 
 MESH = "faults"
 URL = f"http://backend:{APP_PORT}/"
 SIDECAR = "kuma-sidecar"
+GATEWAY = "kuma-gateway"
 # The load sends at most 50 requests a second, so these take longer than a proxy needs to count as unreachable.
 LONG_ENOUGH = 2500
 
@@ -53,6 +59,18 @@ def permission(action: str) -> Json:
     return system_policy("MeshTrafficPermission", "access", at_servers({action: everybody}))
 
 
+def gateway_objects(namespace: str, outside: str) -> list[Json]:
+    """Return a Gateway that leads to the backend at port 80, and to a Service outside the mesh at port 81."""
+    to_all = {"namespaces": {"from": "All"}}
+    edge = gateway(listener("meshed", 80), listener("plain", 81, allowedRoutes=to_all), namespace=namespace)
+    objects = [gateway_class(annotations={SERVICE_TYPE: "ClusterIP"}), edge]
+    for section, service, its_namespace in (("meshed", "backend", namespace), ("plain", "client", outside)):
+        parent = {"name": "edge", "namespace": namespace, "sectionName": section}
+        rule = {"backendRefs": [{"name": service, "port": APP_PORT}]}
+        objects.append(route(section, rule, parents=[parent], namespace=its_namespace))
+    return objects
+
+
 async def replicas_die(zone: Kubernetes, load: Load) -> None:
     for replica in await zone.pods(SYSTEM_NAMESPACE, REPLICAS, 3):
         replica.kill()
@@ -60,12 +78,16 @@ async def replicas_die(zone: Kubernetes, load: Load) -> None:
     await zone.pods(SYSTEM_NAMESPACE, REPLICAS, 3)
 
 
-async def instance_is_cut_off(server: Pod, load: Load) -> None:
-    iptables = ("nsenter", f"--net={server.network}", "iptables", "-w")
+async def instances_are_cut_off(pods: Sequence[Pod], load: Load) -> None:
     rule = ("OUTPUT", "-p", "tcp", "--dport", str(PROXY_PORT), "-j", "DROP")
-    await run(*iptables, "-I", *rule)
+
+    async def iptables(operation: str) -> None:
+        for pod in pods:
+            await run("nsenter", f"--net={pod.network}", "iptables", "-w", operation, *rule)
+
+    await iptables("-I")
     await load.until_served("v1", LONG_ENOUGH)
-    await run(*iptables, "-D", *rule)
+    await iptables("-D")
 
 
 async def log_is_lost(zone: Kubernetes, load: Load) -> None:
@@ -77,34 +99,72 @@ async def log_is_lost(zone: Kubernetes, load: Load) -> None:
     await load.until_served("v1", LONG_ENOUGH // 2)
 
 
-async def disk_is_lost_and_runner_is_killed(server: Pod) -> None:
-    await run("find", f"{server.root(SIDECAR)}{POD_WORK_DIR}", "-mindepth", "1", "-delete")
-    os.kill(server.pids[SIDECAR], signal.SIGKILL)
+async def gateway_is_replaced(zone: Kubernetes, namespace: str, load: Load) -> None:
+    deployment = ("deployment/gateway-edge", f"--namespace={namespace}")
+    former = await zone.pod(namespace, "app=gateway-edge")
+    await zone.kubectl("rollout", "restart", *deployment)
+    await zone.kubectl(
+        "wait", "--for=delete", f"pod/{former.name}", f"--namespace={namespace}", "--timeout=3m"
+    )
+    await load.until_served("v1")
 
 
-async def test_pods_with_all_policies_survive_each_fault(zone: Kubernetes) -> None:
+async def disk_is_lost_and_runner_is_killed(pod: Pod, container: str) -> None:
+    await run("find", f"{pod.root(container)}{POD_WORK_DIR}", "-mindepth", "1", "-delete")
+    os.kill(pod.pids[container], signal.SIGKILL)
+
+
+async def test_pods_and_a_gateway_with_all_policies_survive_each_fault(cluster: Kubernetes) -> None:
+    await install_gateway_api(cluster)
+    await chart.install(cluster, {"gateways": True})
     issuer = Issuer()
-    namespace = await zone.namespace("shop", INJECTED | {"kuma.io/mesh": MESH})
+    namespace = await cluster.namespace("shop", INJECTED | {"kuma.io/mesh": MESH})
+    outside = await cluster.namespace("outside")
     # The image has no OPA.
     specs = in_namespace(policies(set(FEATURES) - {"MeshOPA"}, issuer.provider()), namespace)
     features = [system_policy(kind, "feature", spec) for kind, spec in specs.items()]
-    await zone.apply_when_ready(mesh_without_retries(MESH)[0], permission("allow"), *features)
-    await zone.apply_when_ready(*application("web", namespace), *application("backend", namespace))
-    anonymous, server = await asyncio.gather(
-        zone.pod(namespace, "app=web"), zone.pod(namespace, "app=backend")
+    await cluster.apply_when_ready(mesh_without_retries(MESH)[0], permission("allow"), *features)
+    await cluster.apply_when_ready(
+        *application("web", namespace),
+        *application("backend", namespace),
+        *application("client", outside),
+        *gateway_objects(namespace, outside),
     )
-    caller = replace(anonymous, headers={"Authorization": f"Bearer {issuer.token()}"})
-    await until_reached(anonymous, URL, 401)
+    web, server, edge, client = await asyncio.gather(
+        cluster.pod(namespace, "app=web"),
+        cluster.pod(namespace, "app=backend"),
+        cluster.pod(namespace, "app=gateway-edge"),
+        cluster.pod(outside, "app=client"),
+    )
+    # Each request would otherwise also depend on the cluster's DNS server.
+    address = (await cluster.get("service", "gateway-edge", namespace))["spec"]["clusterIP"]
+    plain_url = f"http://{address}:81/"
+    callers = []
+    for anonymous, url in ((web, URL), (client, f"http://{address}/")):
+        await until_reached(anonymous, url, 401)
+        callers.append((replace(anonymous, headers={"Authorization": f"Bearer {issuer.token()}"}), url))
 
     async def check_changes_apply() -> None:
         for action, status in (("deny", 403), ("allow", 200)):
-            await zone.apply_when_ready(permission(action))
-            await until_reached(caller, URL, status)
+            await cluster.apply_when_ready(permission(action))
+            for caller, url in callers:
+                await until_reached(caller, url, status)
+        # A permission only changes the server's proxy, whereas a route changes the gateway's.
+        plain_route = gateway_objects(namespace, outside)[-1]
+        await cluster.kubectl("delete", "httproute", "plain", f"--namespace={outside}")
+        await until_reached(client, plain_url, 404)
+        await cluster.apply(plain_route)
+        await until_reached(client, plain_url)
 
-    async with without_failures(caller, URL) as load:
-        await replicas_die(zone, load)
-        await instance_is_cut_off(server, load)
-        await log_is_lost(zone, load)
+    async with contextlib.AsyncExitStack() as stack:
+        for caller, url in (*callers, (client, plain_url)):
+            load = await stack.enter_async_context(without_failures(caller, url))
+        await replicas_die(cluster, load)
+        await instances_are_cut_off([server, edge], load)
+        await log_is_lost(cluster, load)
+        await gateway_is_replaced(cluster, namespace, load)
     await check_changes_apply()
-    await disk_is_lost_and_runner_is_killed(server)
+    await disk_is_lost_and_runner_is_killed(server, SIDECAR)
+    await disk_is_lost_and_runner_is_killed(await cluster.pod(namespace, "app=gateway-edge"), GATEWAY)
     await check_changes_apply()
+    await cluster.kubectl("delete", "gatewayclass", "raftmesh")
