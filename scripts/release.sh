@@ -51,6 +51,7 @@ tar -czf "dist/raftmesh-$version-site.tar.gz" -C build site
 (cd dist && sha256sum raftmesh-* >SHA256SUMS)
 
 WHEEL=$(realpath dist/*.whl) "$venv/bin/python" -m pytest tests/e2e/howto/test_journey.py -s -rs
+"$venv/bin/python" -m tests.support.kubernetes.guides --release dist
 
 git commit --quiet --all --message "Release $version"
 git tag --annotate "v$version" --message "raftmesh $version"

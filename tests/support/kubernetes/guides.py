@@ -1,6 +1,7 @@
 """Follows the guides for Kubernetes as they are written, on machines that have routes to a cluster.
 
 python -m tests.support.kubernetes.guides [--keep]      the demo: starts a cluster, and prints each step
+python -m tests.support.kubernetes.guides --release DIR the same and the node agent, from a release's image and chart
 
 A comment `<!-- on: MACHINE -->` in a page says where the blocks after it run. What precedes the first one, such as
 building the image, is left to the rig. All machines share one working directory, so no file has to be copied.
@@ -29,6 +30,8 @@ from tests.support.paths import ROOT
 from tests.support.process.hosts import PROXY_UID, run
 
 DEMO = ("kubernetes.md", "kubernetes-zones.md")
+# The node agent is the only part that runs the image's iptables on the node.
+RELEASE = (*DEMO, "pod-security.md")
 ADDRESSES = {
     name: f"198.51.100.{number}" for number, name in enumerate(("workstation", "vm", "global", "west"), 1)
 }
@@ -115,13 +118,27 @@ class Machines(contextlib.ExitStack):
         return made
 
 
-def _demo(cluster: Kubernetes, *, keep: bool) -> None:
-    print("starting a Kubernetes cluster, and building the image", flush=True)
+def _unpack(cluster: Kubernetes, release: Path) -> Path:
+    """Import the image of a release, and return a directory that has its chart where a clone has it."""
+    (image,) = release.glob("raftmesh-*-image.tar.gz")
+    (packaged_chart,) = release.glob("raftmesh-*.tgz")
+    asyncio.run(images.load(cluster, image))
+    clone = cluster.directory / "release"
+    shutil.unpack_archive(packaged_chart, clone / "deploy")
+    return clone
+
+
+def _demo(cluster: Kubernetes, release: Path | None, *, keep: bool) -> None:
+    print("starting a Kubernetes cluster, and importing the image", flush=True)
     asyncio.run(cluster.start())
-    asyncio.run(images.build(cluster))
+    if release:
+        clone = _unpack(cluster, release.resolve())
+    else:
+        clone = ROOT
+        asyncio.run(images.build(cluster))
     (cluster.directory / "work").mkdir()
-    with Machines(cluster, cluster.directory / "work") as machines:
-        for page in DEMO:
+    with Machines(cluster, cluster.directory / "work", CLONE=str(clone)) as machines:
+        for page in RELEASE if release else DEMO:
             print(f"\n=== docs/howto/{page} ===")
             machines.follow(page)
         print("\nEvery step did what the guides say.")
@@ -136,13 +153,14 @@ def _demo(cluster: Kubernetes, *, keep: bool) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser("make demo-kubernetes")
     parser.add_argument("--keep", action="store_true", help="keep everything running until Enter is pressed")
+    parser.add_argument("--release", type=Path, help="use the image and the chart in this directory")
     options = parser.parse_args()
     if reason := unavailable():
         print(f"the demo cannot run: {reason}", file=sys.stderr)
         return 2
     cluster = Kubernetes(Path(tempfile.mkdtemp(prefix="kubernetes-demo-")))
     try:
-        _demo(cluster, keep=options.keep)
+        _demo(cluster, options.release, keep=options.keep)
     except Exception as error:
         error.add_note(f"the logs are in {cluster.directory}")
         raise

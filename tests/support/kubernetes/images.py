@@ -66,6 +66,15 @@ async def build(cluster: Kubernetes) -> None:
     await cluster.image(APP, {}, service, RAFTMESH, "1000")
 
 
+async def load(cluster: Kubernetes, archive: Path) -> None:
+    """Import the gzipped output of `docker save` as RAFTMESH, into a new cluster. Raises CommandFailed."""
+    images = "ctr --namespace k8s.io images"
+    await cluster.run("sh", "-c", f'gunzip --stdout "$0" | {images} import -', str(archive))
+    names = await cluster.run(*images.split(), "list", "--quiet")
+    (name,) = (each for each in names.split() if "/raftmesh:" in each)
+    await cluster.run(*images.split(), "tag", name, RAFTMESH)
+
+
 async def _compile(files: dict[str, str]) -> None:
     """A container cannot keep what it compiles."""
     await run(sys.executable, "-m", "compileall", "-qq", *files.values(), timeout_s=START_S, check=False)
