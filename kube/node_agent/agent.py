@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -34,9 +35,17 @@ from mesh.tasks.backoff import Backoff
 log = logging.getLogger(__name__)
 
 INSTALLERS_MAX: Final = 4
+# The rest stays free for other tenants, however many pods of one namespace wait, and however long their rules take.
+INSTALLERS_PER_NAMESPACE_MAX: Final = 2
 # An init container listens a moment after the kubelet has reported it.
 SEARCH_PAUSE_S_MIN, SEARCH_PAUSE_S_MAX = 0.1, 2.0
+# About 13 s, so the warning precedes the pod's Event, which refers to this log.
+SEARCHES_BEFORE_WARNING: Final = 11
 SEND_TIMEOUT_S: Final = 10.0
+_NOT_FOUND: Final = (
+    "pod %s: its init container does not wait in any network namespace with the address %s; if all pods are "
+    "affected, set the chart's value nodeAgent.netnsDir to where the container runtime mounts network namespaces"
+)
 
 
 class Waiting(NamedTuple):
@@ -77,6 +86,8 @@ class Agent:
         self._directory, self._tasks = directory, tasks
         self._serving: dict[Ref, asyncio.Task[None]] = {}
         self._installers = asyncio.Semaphore(INSTALLERS_MAX)
+        # An entry lasts while a pod of its namespace holds or awaits it.
+        self._installers_by_namespace: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._problem = "the pods of the node have not been listed yet"
 
     def respond(self, asked: Request) -> ServerResponse:
@@ -101,15 +112,13 @@ class Agent:
 
     async def _serve(self, ref: Ref, pod: Waiting) -> None:
         """Redirect the pod's traffic once. If it fails, the kubelet restarts the init container, with back-off."""
-        backoff = Backoff(SEARCH_PAUSE_S_MIN, SEARCH_PAUSE_S_MAX)
-        while not (sandbox := find_sandbox(self._directory, pod.pod_uid, pod.pod_address, pod.node_address)):
-            await asyncio.sleep(backoff.failed())
+        sandbox = await self._await_sandbox(ref, pod)
         # The init container may end at any time.
         with contextlib.closing(sandbox), contextlib.suppress(ConnectionError, TimeoutError):
             loop = asyncio.get_running_loop()
             if await loop.sock_recv(sandbox.connection, len(READY)) != READY:
                 return
-            outcome = await self._install(sandbox, pod)
+            outcome = await self._install(ref, sandbox, pod)
             if outcome.installed:
                 log.info("pod %s: redirected", ref)
             else:
@@ -117,8 +126,22 @@ class Agent:
             async with asyncio.timeout(SEND_TIMEOUT_S):
                 await loop.sock_sendall(sandbox.connection, msgspec.json.encode(outcome))
 
-    async def _install(self, sandbox: Sandbox, pod: Waiting) -> Outcome:
-        async with self._installers:
+    async def _await_sandbox(self, ref: Ref, pod: Waiting) -> Sandbox:
+        """Search until the pod's init container listens, and warn once if that takes long."""
+        backoff = Backoff(SEARCH_PAUSE_S_MIN, SEARCH_PAUSE_S_MAX)
+        searches = 0
+        while not (sandbox := find_sandbox(self._directory, pod.pod_uid, pod.pod_address, pod.node_address)):
+            searches += 1
+            if searches == SEARCHES_BEFORE_WARNING:
+                log.warning(_NOT_FOUND, ref, pod.pod_address)
+            await asyncio.sleep(backoff.failed())
+        return sandbox
+
+    async def _install(self, ref: Ref, sandbox: Sandbox, pod: Waiting) -> Outcome:
+        share = self._installers_by_namespace.setdefault(
+            ref.namespace, asyncio.Semaphore(INSTALLERS_PER_NAMESPACE_MAX)
+        )
+        async with share, self._installers:
             try:
                 return await install_in(sandbox.namespace, pod.settings)
             except OSError as error:

@@ -43,9 +43,17 @@ async def install_in(namespace: int, settings: str) -> Outcome:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(child.pid, signal.SIGKILL)
             await child.wait()
+            await asyncio.to_thread(_reap_group, child.pid)
     if child.returncode:
         return Outcome(error=f"its installer exited with status {child.returncode}; read the agent's log")
     return msgspec.json.decode(output, type=Outcome)
+
+
+def _reap_group(group: int) -> None:
+    """Wait for the programs of a killed installer. As the first process of its container, the agent inherits them."""
+    with contextlib.suppress(ChildProcessError):
+        while True:
+            os.waitpid(-group, 0)
 
 
 def _install(namespace: int, text: str) -> Outcome:
@@ -53,7 +61,9 @@ def _install(namespace: int, text: str) -> Outcome:
     try:
         return Outcome(install_for_pod(read_pod_settings(text)))
     except RunnerError as error:
-        return Outcome(error=str(error)[:ERROR_CHARS_MAX])
+        # The pod's Event shows one line, and iptables does not give the reason in its last.
+        line = " ".join(str(error).split())
+        return Outcome(error=line[:ERROR_CHARS_MAX])
 
 
 if __name__ == "__main__":
