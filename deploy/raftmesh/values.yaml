@@ -119,7 +119,7 @@ nodeAgent:
   netnsDir: /var/run/netns
   resources:
     requests:
-      cpu: 20m
+      cpu: 100m
       memory: 96Mi
   nodeSelector: {}
   tolerations:

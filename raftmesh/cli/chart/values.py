@@ -321,7 +321,8 @@ class NodeAgent(Section, frozen=True):
     enabled: bool = False
     namespace: OptionalName = "kube-system"
     netns_dir: Annotated[str, Meta(pattern=r"^/.+")] = "/var/run/netns"
-    resources: Object = _requests("20m", "96Mi")
+    # On a busy node it gets no more CPU than this. Its four installers, of 0.4 s each, must end within their minute.
+    resources: Object = _requests("100m", "96Mi")
     node_selector: dict[str, str] = {}
     tolerations: tuple[Object, ...] = field(default_factory=lambda: ({"operator": "Exists"},))
     priority_class_name: str = "system-node-critical"
