@@ -11,12 +11,12 @@ import msgspec
 import yaml
 from msgspec import inspect as mi
 
+from cp.pki.encryption.envelope import is_sensitive_kind
 from kube.resources.crds import CUSTOM_KINDS, definitions
 from mesh.documents.json_schema import meanings
 from mesh.formats import yaml_loader
-from mesh.redaction import may_hold_keys
 from mesh.registry import POLICY_KINDS
-from raftmesh.cli.chart.values import SHARED_SECTIONS, Values, default_values
+from raftmesh.cli.chart.values import Values, default_values
 from scripts.reference.markdown import code, prose, struct_in, table, type_text
 
 FOLDER = Path(__file__).parents[2] / "deploy/raftmesh"
@@ -66,11 +66,11 @@ def files(command: str) -> dict[Path, str]:
 
 def _of_team_roles(namespaced: list[str]) -> dict[str, list[str]]:
     """The resources that viewers may read, and those that teams may write (ADR 229)."""
-    with_keys = {api.plural for kind, api in CUSTOM_KINDS.items() if may_hold_keys(kind)}
+    sensitive = {api.plural for kind, api in CUSTOM_KINDS.items() if is_sensitive_kind(kind)}
     # A MeshProxyPatch can rewrite all of a proxy's configuration.
     policies = [kind for kind in POLICY_KINDS if kind != "MeshProxyPatch"]
     return {
-        "withoutKeys": [plural for plural in namespaced if plural not in with_keys],
+        "ofViewers": [plural for plural in namespaced if plural not in sensitive],
         "ofTeams": sorted(CUSTOM_KINDS[kind].plural for kind in policies),
     }
 

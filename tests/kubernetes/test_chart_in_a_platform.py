@@ -129,6 +129,7 @@ async def check_roles(cluster: Kubernetes, parent: Parent, shop: str) -> None:
 
     assert await allowed("list", "meshtimeouts") == {"view", "edit", "admin"}
     assert await allowed("list", "meshexternalservices") == {"edit", "admin"}
+    assert await allowed("list", "meshhttproutes") == {"edit", "admin"}
     assert not await allowed("create", "meshtimeouts")
     await parent.upgrade("teamRoles.aggregateToEdit=true")
     await until("teams may write", lambda: allowed("create", "meshtimeouts"), START_S)

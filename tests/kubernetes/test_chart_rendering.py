@@ -310,6 +310,12 @@ def test_the_alerts_are_those_of_the_project() -> None:
     assert rule["metadata"]["labels"]["release"] == "prometheus"
 
 
+def test_viewers_read_no_kind_that_can_hold_credentials() -> None:
+    (rule,) = objects(helm().stdout)["ClusterRole", None, "raftmesh-view"]["rules"]
+    assert "meshtimeouts" in rule["resources"]
+    assert not {"meshexternalservices", "meshhttproutes", "meshhealthchecks"} & set(rule["resources"])
+
+
 # --- as a dependency ------------------------------------------------------------------------
 
 

@@ -42,7 +42,7 @@ def is_sensitive(key: Key, value: bytes) -> bool:
 
 @cache
 def is_sensitive_kind(kind: str) -> bool:
-    """Return whether records of a kind may be encrypted."""
+    """Return whether a kind can contain keys or credentials, so that its records may be encrypted."""
     return kind in KINDS and (KINDS[kind].holds_credentials or may_hold_keys(kind))
 
 

@@ -75,20 +75,16 @@ namespacedStatus:
 - meshtrusts/status
 - meshzoneaddresses/status
 - workloads/status
-withoutKeys:
+ofViewers:
 - containerpatches
-- meshaccesslogs
 - meshcircuitbreakers
 - meshfaultinjections
 - meshgatewayinstances
 - meshglobalratelimits
-- meshhealthchecks
-- meshhttproutes
 - meshjwts
 - meshloadbalancingstrategies
 - meshmetrics
 - meshmultizoneservices
-- meshopentelemetrybackends
 - meshpassthroughs
 - meshratelimits
 - meshretries
@@ -97,7 +93,6 @@ withoutKeys:
 - meshtcproutes
 - meshtimeouts
 - meshtlses
-- meshtraces
 - meshtrafficpermissions
 - meshzoneaddresses
 - workloads

@@ -13,9 +13,9 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     {{- end }}
 rules:
-  - {apiGroups: [kuma.io], resources: {{ toJson $kinds.withoutKeys }}, verbs: [get, list, watch]}
+  - {apiGroups: [kuma.io], resources: {{ toJson $kinds.ofViewers }}, verbs: [get, list, watch]}
 ---
-# Some kinds can contain private keys. Like Secrets, they are hidden from `view`, but not from `edit` and `admin`.
+# Some kinds can contain keys or credentials. Like Secrets, they are hidden from `view`, but not from `edit` and `admin`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
