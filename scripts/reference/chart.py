@@ -27,11 +27,6 @@ _KEPT = {
     "argocd.argoproj.io/sync-options": "Delete=false,Prune=false,ServerSideApply=true",
     "kustomize.toolkit.fluxcd.io/prune": "disabled",
 }
-_GIVEN = {"not": {"const": ""}}
-_COMPLETE_IMAGE = {
-    "properties": {"repository": _GIVEN},
-    "anyOf": [{"properties": {"tag": _GIVEN}}, {"properties": {"digest": _GIVEN}}],
-}
 _HEAD = """\
 # Values of the Helm chart
 
@@ -94,17 +89,15 @@ def _schema() -> dict[str, Any]:
                 value["type"] = [value["type"], "null"]
             elif name != "config":
                 section["required"].append(name)
-    for shared in SHARED_SECTIONS:
-        del sections[shared.__name__]["additionalProperties"]
+    # Helm copies the global values of a parent chart into ours.
+    del sections["Global"]["additionalProperties"]
     values = sections.pop(root["$ref"].rpartition("/")[2])
-    # `global.image` may be a parent chart's own image, in any form. It is checked only if our image comes from it.
+    # `global.image` may be a parent chart's own image, in any form. So the template `raftmesh.check` checks it.
     of_global = sections["Global"]["properties"]
-    usable = {"anyOf": [of_global["image"], {"type": "string"}]}
     of_global["image"] = {}
+    del sections["Image"]
     sections["Global"]["required"].remove("imageRegistry")  # other charts accept a null for it
     of_global["imageRegistry"]["type"] = ["string", "null"]
-    values["if"] = {"properties": {"image": _COMPLETE_IMAGE}}
-    values["else"] = {"properties": {"global": {"properties": {"image": usable}}}}
     return {"$schema": "http://json-schema.org/draft-07/schema#", **values, "definitions": sections}
 
 

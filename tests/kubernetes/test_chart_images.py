@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from chaos.commands import CommandFailed
-from tests.support.kubernetes.chart import write_parent
+from tests.support.kubernetes.chart import CHART, write_parent
 from tests.support.kubernetes.cluster import Kubernetes
 
 pytestmark = pytest.mark.long
@@ -44,9 +44,10 @@ async def test_a_parents_own_image_may_have_any_form(
     assert await images(api_server, tmp_path, {"image": image}, OWN) == {"raftmesh:7"}
 
 
-async def test_the_global_image_is_checked_if_it_is_used(api_server: Kubernetes, tmp_path: Path) -> None:
-    with pytest.raises(CommandFailed, match=r"global.image.tag"):
-        await images(api_server, tmp_path, {"image": {"tag": 1.5}}, {"repository": "raftmesh"})
+async def test_a_tag_that_is_a_fraction_is_refused(api_server: Kubernetes) -> None:
+    """YAML reads 1.10 as 1.1."""
+    with pytest.raises(CommandFailed, match=r"global.image.tag: must be a string"):
+        await api_server.helm("template", CHART, "--set-json=global.image.tag=1.10")
 
 
 @pytest.mark.parametrize(

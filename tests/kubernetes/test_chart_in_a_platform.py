@@ -72,8 +72,8 @@ class Parent:
         self._cluster = cluster
         self._directory = str(directory)
         own = {"namespaceOverride": SYSTEM_NAMESPACE, "controlPlane": {"replicas": 1, "hostNetwork": True}}
-        shared = {"domain": "example.com", "image": {"registry": chart.REGISTRY, "tag": chart.TAG}}
-        chart.write_parent(directory, {"global": shared, "mesh": own})
+        shared = {"domain": "example.com", "image": {"registry": chart.REGISTRY, "tag": "of-the-parent"}}
+        chart.write_parent(directory, {"global": shared, "mesh": own | {"image": {"tag": chart.TAG}}})
 
     @contextlib.asynccontextmanager
     async def installed(self) -> AsyncIterator[None]:

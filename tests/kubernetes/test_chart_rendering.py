@@ -351,13 +351,15 @@ def test_a_parent_chart_shares_its_global_values(tmp_path: Path) -> None:
     assert "runAsUser" not in pod["securityContext"]
 
 
-def test_a_parent_chart_can_have_a_global_image_of_its_own(tmp_path: Path) -> None:
-    own = {"installCrds": False, "image": {"repository": "mesh"}}
-    found = in_parent(tmp_path, {"global": {"image": "shop:7"}, "mesh": own})
-    (container,) = found["StatefulSet", "platform", "raftmesh-control-plane"]["spec"]["template"]["spec"][
-        "containers"
-    ]
-    assert (container["image"], container["imagePullPolicy"]) == (f"mesh:{RELEASE}", "IfNotPresent")
+@pytest.mark.parametrize(
+    "image",
+    ["shop:7", {"repository": "shop", "tag": "7", "digest": f"sha256:{'0' * 64}", "pullPolicy": "Never"}],
+)
+def test_the_global_image_of_a_parent_chart_is_not_ours(tmp_path: Path, image: object) -> None:
+    found = in_parent(tmp_path, {"global": {"image": image}, "mesh": {"installCrds": False}})
+    replicas = found["StatefulSet", "platform", "raftmesh-control-plane"]
+    (container,) = replicas["spec"]["template"]["spec"]["containers"]
+    assert (container["image"], container["imagePullPolicy"]) == (f"raftmesh:{RELEASE}", "IfNotPresent")
 
 
 def test_a_parent_chart_can_disable_it(tmp_path: Path) -> None:

@@ -18,9 +18,12 @@ A parent chart and all of its dependencies share the names of templates, so each
 {{/* "true" if it also injects and serves pods. */}}
 {{- define "raftmesh.servesPods" }}{{ if eq .Values.controlPlane.mode "zone" }}{{ include "raftmesh.usesApiServer" . }}{{ end }}{{ end }}
 
-{{/* `global.image` in JSON; an empty map if a parent chart has the name of its own image there. */}}
+{{/* What applies to us of `global.image`, in JSON. Under a parent chart, it describes the parent's own images. */}}
 {{- define "raftmesh.sharedImage" }}
-{{- if kindIs "map" .Values.global.image }}{{ toJson .Values.global.image }}{{ else }}{}{{ end }}
+{{- $image := .Values.global.image }}
+{{- if not (kindIs "map" $image) }}{}
+{{- else if .Chart.IsRoot }}{{ toJson $image }}
+{{- else }}{{ dict "registry" $image.registry | toJson }}{{ end }}
 {{- end }}
 
 {{- define "raftmesh.pullPolicy" }}
@@ -35,7 +38,7 @@ A parent chart and all of its dependencies share the names of templates, so each
 {{- $version := $shared }}
 {{- if or $own.tag $own.digest }}{{ $version = $own }}{{ end }}
 {{- with $own.registry | default $shared.registry | default .Values.global.imageRegistry }}{{ trimSuffix "/" . }}/{{ end }}
-{{- $own.repository | default $shared.repository }}:
+{{- $own.repository | default $shared.repository | default "raftmesh" }}:
 {{- $tag := $version.tag | default .Chart.AppVersion }}
 {{- if kindIs "string" $tag }}{{ $tag }}{{ else }}{{ int $tag }}{{ end }}
 {{- with $version.digest }}@{{ . }}{{ end }}
@@ -149,10 +152,15 @@ seccompProfile: {type: RuntimeDefault}
 {{- $issuer := $cp.tls.general.certManager }}
 {{- $policy := .Values.networkPolicy }}
 {{- $monitoring := .Values.monitoring }}
+{{- $image := include "raftmesh.sharedImage" . | fromYaml }}
 {{- if not .Values.enabled }}
 {{- fail "enabled: only a parent chart can disable this one; give its dependency the condition NAME.enabled" }}
-{{- else if not (or .Values.image.repository (kindIs "map" .Values.global.image)) }}
-{{- fail "image.repository: is required if global.image is not a map" }}
+{{- else if and .Chart.IsRoot (not (kindIs "map" .Values.global.image)) }}
+{{- fail "global.image: must be a map, with keys such as registry and tag" }}
+{{- else if not (regexMatch `^(".*"|[0-9]+)$` (toJson ($image.tag | default ""))) }}
+{{- fail "global.image.tag: must be a string or an integer; put it in quotes" }}
+{{- else if not (regexMatch "^(sha256:[0-9a-f]{64})?$" (toString ($image.digest | default ""))) }}
+{{- fail "global.image.digest: must be sha256: and 64 hexadecimal digits" }}
 {{- else if and (eq $cp.mode "global") (or $cp.zone $cp.kdsGlobalAddress) }}
 {{- fail "controlPlane.zone, controlPlane.kdsGlobalAddress: must be empty if controlPlane.mode is global" }}
 {{- else if and $cp.kdsGlobalAddress (not $cp.zone) }}

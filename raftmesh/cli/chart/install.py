@@ -99,7 +99,12 @@ def render(given: Iterable[dict[str, Any]], namespace: str) -> list[str]:
     dot = {
         "Values": msgspec.json.decode(msgspec.json.encode(checked)),
         "Release": {"Name": RELEASE, "Namespace": namespace, "Service": RELEASE},
-        "Chart": {"Name": chart["name"], "Version": chart["version"], "AppVersion": chart["appVersion"]},
+        "Chart": {
+            "Name": chart["name"],
+            "Version": chart["version"],
+            "AppVersion": chart["appVersion"],
+            "IsRoot": True,
+        },
         "Files": {"Get": lambda name: (folder / name).read_text()},
     }
     templates = Templates(texts)

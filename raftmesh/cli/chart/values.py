@@ -39,6 +39,8 @@ class Section(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields
 class Image(Section, frozen=True):
     """The one image of control plane, sidecar and init container: `REGISTRY/REPOSITORY:TAG`.
 
+    Under a parent chart, only `registry` applies, because the other values describe the parent's own images.
+
     registry: to which you pushed the image; "" for one that the nodes have. repository: its name. tag: "" for the
     chart's version. digest: `sha256:…`, which then decides instead of the tag. pull_policy: as in a container.
     """
@@ -51,7 +53,7 @@ class Image(Section, frozen=True):
 
 
 class OwnImage(Section, frozen=True):
-    """Takes precedence over `global.image`, which a parent chart may use for its own image.
+    """Takes precedence over `global.image`. Under a parent chart, set the image here.
 
     registry, repository, tag, digest, pull_policy: as in `global.image`; "" for the value there.
     """
@@ -432,10 +434,6 @@ class Values(Section, frozen=True):
     monitoring: Monitoring = field(default_factory=Monitoring)
     network_policy: NetworkPolicy = NetworkPolicy()
     team_roles: TeamRoles = TeamRoles()
-
-
-SHARED_SECTIONS = (Global, Image)
-"""Helm copies the global values of a parent chart into these, so its schema must allow values of other charts."""
 
 
 def _empty_value(declared: mi.Type) -> Object | list[Any] | None:
