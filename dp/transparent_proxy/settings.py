@@ -244,10 +244,22 @@ def exclusion(text: str) -> Exclusion:
             raise BadInput(
                 f"{where}: {uid!r} in {text!r} is not a user ID; specify one UID or a range like 1000-2000"
             )
+    _check_range(where, uids)
     protocols = ("tcp", "udp") if protocol in ("*", "") else (protocol,)
     if ports in ("*", ""):
         return Exclusion(protocols, f"1:{PORT_MAX}", uids)
     for port in re.split("[-,]", ports):
         if not port.isdecimal() or not 1 <= int(port) <= PORT_MAX:
             raise BadInput(f"{where}: {port!r} in {text!r} is not a port; use 1 to {PORT_MAX}")
+    for entry in ports.split(","):
+        _check_range(where, entry)
     return Exclusion(protocols, ports.replace("-", ":"), uids)
+
+
+def _check_range(where: str, text: str) -> None:
+    """Check a number or a range of numbers. iptables would refuse others only when the pod or the host starts."""
+    if not re.fullmatch(r"[0-9]+(-[0-9]+)?", text):
+        raise BadInput(f"{where}: {text!r} is not a range; write it as FIRST-LAST")
+    first, _, last = text.partition("-")
+    if last and int(first) > int(last):
+        raise BadInput(f"{where}: the range {text!r} is reversed; write {last}-{first}")
