@@ -21,8 +21,7 @@ from dp.transparent_proxy import pod_settings
 from dp.transparent_proxy.record import DIRECTORY as RECORD_DIR
 from kube.api.objects import Json
 from kube.injection import keys
-from kube.injection.selection import INIT
-from kube.pods.objects import SIDECAR
+from kube.pods.objects import INIT, SIDECAR
 from mesh.formats.durations import format_s
 from mesh.resource import PROXYLESS
 from raftmesh.version import version

@@ -22,9 +22,9 @@ from kube.injection.keys import Refused
 from kube.injection.patches import mistakes_of, patched
 from kube.injection.quotas import qos_warnings
 from kube.injection.redirection import pod_security_conflict
-from kube.injection.selection import INIT, Candidate, why_skipped
+from kube.injection.selection import Candidate, why_skipped
 from kube.pods.annotations import annotation_errors, mesh_of
-from kube.pods.objects import SIDECAR
+from kube.pods.objects import INIT, SIDECAR
 from mesh.formats.durations import parse_s
 from mesh.resource import PROXYLESS
 

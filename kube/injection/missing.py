@@ -6,7 +6,6 @@ That includes those whose sidecar cannot start, because their traffic is not red
 from __future__ import annotations
 
 import asyncio
-import math
 import time
 from collections.abc import Iterable
 from functools import partial
@@ -22,11 +21,12 @@ from cp.runtime.settings.schema import Config
 from kube.api.cache import Objects
 from kube.api.client import ApiFailure
 from kube.api.cluster import Cluster
-from kube.api.objects import NAMESPACE, NAMESPACES, POD, Event, Fields, Meta, Ref, Watch
+from kube.api.objects import NAMESPACE, NAMESPACES, POD, Event, Meta, Ref
 from kube.injection import quotas, redirection
 from kube.injection.selection import Candidate, Skipped, why_skipped
 from kube.pods.annotations import mesh_of
-from kube.pods.objects import SIDECAR
+from kube.pods.any_pod import AnyPod
+from kube.pods.unmeshed import UNMESHED_PODS
 from mesh.view import View
 from raftmesh.api.inspection import PodSidecar, PodSidecars, RefusingNamespace
 
@@ -40,54 +40,15 @@ _NOT_INJECTED: Final = Skipped(
 )
 
 
-class Named(Fields, frozen=True):
-    name: str = ""
-
-
-class PodSpec(redirection.Spec, frozen=True):
-    containers: tuple[Named, ...] = ()
-    os: Named = Named()
-
-
-class Pod(redirection.StartingPod, frozen=True):
-    spec: PodSpec = PodSpec()
-
-    @property
-    def has_sidecar(self) -> bool:
-        names = [each.name for each in self.spec.init_containers]
-        return SIDECAR in names or Named(SIDECAR) in self.spec.containers
-
-
-def _without_sidecar(pod: Pod) -> Pod | None:
-    meta = pod.metadata
-    if meta.deletion_timestamp:
-        return None
-    if pod.has_sidecar:
-        return pod if redirection.why_blocked(pod, now=math.inf) else None
-    annotations = {
-        name: text[:253] for name, text in meta.annotations.items() if "kuma.io/" in name or "mirror" in name
-    }
-    spec = msgspec.structs.replace(pod.spec, init_containers=())
-    return Pod(Meta(meta.name, meta.namespace, meta.uid, meta.labels, annotations), spec)
-
-
-BARE_PODS: Watch[Pod] = Watch(
-    POD, Pod, fields="status.phase!=Succeeded,status.phase!=Failed", keep=_without_sidecar
-)
-
-
-def explain(pod: Pod, namespace: Meta, config: Config, now: float) -> PodSidecar:
+def explain(pod: AnyPod, namespace: Meta, config: Config, now: float) -> PodSidecar:
     """Return whether a pod has a sidecar, and if not, why. Pure. now: Unix time."""
     meta = pod.metadata
-    candidate = Candidate(
-        meta.namespace, meta.labels, meta.annotations, pod.spec.host_network, pod.spec.os.name
-    )
     mesh = mesh_of(meta.labels, meta.annotations, namespace.labels, namespace.annotations)
     known = partial(PodSidecar, meta.namespace, meta.name, mesh)
     if pod.has_sidecar:
         blocked = redirection.why_blocked(pod, now)
         return known("blocked", blocked.reason, blocked.message) if blocked else known("injected")
-    skipped = why_skipped(candidate, namespace.labels, config) or _NOT_INJECTED
+    skipped = why_skipped(Candidate.of(pod), namespace.labels, config) or _NOT_INJECTED
     message = f"the pod has no sidecar: {skipped.message}"
     return known("missing" if skipped.is_surprising else "excluded", skipped.reason, message)
 
@@ -105,12 +66,12 @@ def explain_namespace(namespace: Meta, config: Config) -> RefusingNamespace | No
     return RefusingNamespace(namespace.name, mesh, message) if message else None
 
 
-class BarePods:
+class MissingSidecars:
     """The pods without a sidecar, until `close`."""
 
     def __init__(self, cluster: Cluster, config: Config) -> None:
         self._config = config
-        self.pods, self._release_pods = cluster.watch(BARE_PODS)
+        self.pods, self._release_pods = cluster.watch(UNMESHED_PODS)
         self.namespaces, self._release_namespaces = cluster.watch(NAMESPACES)
 
     def close(self) -> None:
@@ -120,8 +81,10 @@ class BarePods:
     def missing(self, ref: Ref) -> PodSidecar | None:
         """Return why a pod has no sidecar, if it expects one."""
         pod, namespace = self.pods.get(*ref), self.namespaces.get("", ref.namespace)
-        found = explain(pod, namespace.metadata, self._config, time.time()) if pod and namespace else None
-        return found if found and found.state in ("missing", "blocked") else None
+        if pod is None or namespace is None or pod.metadata.deletion_timestamp:
+            return None
+        found = explain(pod, namespace.metadata, self._config, time.time())
+        return found if found.state in ("missing", "blocked") else None
 
 
 class ClusterPods(Pods):
@@ -141,22 +104,22 @@ class ClusterPods(Pods):
         if pod is None or around is None:
             return None
         metadata = msgspec.convert(around["metadata"], Meta)
-        return explain(msgspec.convert(pod, Pod), metadata, self._config, time.time())
+        return explain(msgspec.convert(pod, AnyPod), metadata, self._config, time.time())
 
     async def missing_sidecars(self) -> PodSidecars:
-        bare = BarePods(self._cluster, self._config)
+        sidecars = MissingSidecars(self._cluster, self._config)
         try:
             async with asyncio.timeout(LIST_TIMEOUT_S):
-                await bare.pods.listed()
-                await bare.namespaces.listed()
+                await sidecars.pods.listed()
+                await sidecars.namespaces.listed()
         except TimeoutError:
-            problems = (*bare.pods.problems.values(), *bare.namespaces.problems.values())
+            problems = (*sidecars.pods.problems.values(), *sidecars.namespaces.problems.values())
             raise _unavailable(problems[0].message if problems else "the list is not complete yet") from None
         finally:
-            asyncio.get_running_loop().call_later(LINGER_S, bare.close)
-        pods = list(filter(None, map(bare.missing, sorted(bare.pods.refs()))))
-        refusing = (explain_namespace(each.metadata, self._config) for each in bare.namespaces.values())
-        by_quotas = await self._refusing_by_quotas(bare.namespaces)
+            asyncio.get_running_loop().call_later(LINGER_S, sidecars.close)
+        pods = list(filter(None, map(sidecars.missing, sorted(sidecars.pods.refs()))))
+        refusing = (explain_namespace(each.metadata, self._config) for each in sidecars.namespaces.values())
+        by_quotas = await self._refusing_by_quotas(sidecars.namespaces)
         return PodSidecars(len(pods), pods, [*filter(None, refusing), *by_quotas])
 
     async def _refusing_by_quotas(self, namespaces: Objects[Any]) -> list[RefusingNamespace]:
@@ -198,22 +161,22 @@ class Reporter:
 
     def __init__(self, context: Context) -> None:
         self._context, self._cluster = context, context.get(Cluster)
-        self._bare = BarePods(self._cluster, context.config)
-        context.on_stop(self._bare.close)
-        context.on_stop(self._bare.pods.subscribe(lambda ref, old, new: context.enqueue(ref)))
+        self._sidecars = MissingSidecars(self._cluster, context.config)
+        context.on_stop(self._sidecars.close)
+        context.on_stop(self._sidecars.pods.subscribe(lambda ref, old, new: context.enqueue(ref)))
         context.on_stop(
-            self._bare.namespaces.subscribe(lambda ref, old, new: self._enqueue_namespace(ref.name))
+            self._sidecars.namespaces.subscribe(lambda ref, old, new: self._enqueue_namespace(ref.name))
         )
 
     def _enqueue_namespace(self, name: str) -> None:
-        for pod in self._bare.pods.values(name):
+        for pod in self._sidecars.pods.values(name):
             self._context.enqueue(pod.metadata.ref)
 
     def keys(self, view: View) -> Iterable[Ref]:
-        return self._bare.pods.refs()
+        return self._sidecars.pods.refs()
 
     def reconcile(self, ref: Ref, view: View, now: float) -> float | None:
-        pod, found = self._bare.pods.get(*ref), self._bare.missing(ref)
+        pod, found = self._sidecars.pods.get(*ref), self._sidecars.missing(ref)
         if pod and found:
             self._cluster.events.emit(POD, pod.metadata, Event(found.reason, found.message))
         elif pod and redirection.waiting_since(pod) is not None:

@@ -19,11 +19,12 @@ from kube.injection.quotas import LIMIT_RANGES, QUOTAS, LimitRange, ResourceQuot
 from kube.injection.redirection import pod_security_conflict
 from kube.injection.selection import Candidate, why_skipped
 from kube.pods.annotations import INJECTION, mesh_of
+from kube.pods.any_pod import AnyPod
 from kube.pods.context import Context
 from kube.pods.differences import differences
 from kube.pods.objects import Service, service_of
 from kube.pods.services import is_ignored
-from kube.pods.unmeshed import RUNNING, UnmeshedPod, grouped, strict_ports
+from kube.pods.unmeshed import RUNNING, grouped, strict_ports
 from mesh.kinds.mesh import MESH, Mesh
 from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.targetref import match_proxy
@@ -38,7 +39,7 @@ _PERMISSIVE = (
 )
 
 
-def review(context: Context, services: Sequence[Service], pods: Sequence[UnmeshedPod]) -> NamespaceReview:
+def review(context: Context, services: Sequence[Service], pods: Sequence[AnyPod]) -> NamespaceReview:
     """Return what keeps a namespace from joining or leaving the mesh without failed requests. Pure.
 
     Args:
@@ -80,7 +81,7 @@ def _blocked_calls(mesh: Mesh) -> Iterator[str]:
         yield "pods with a sidecar only reach the MeshServices in their annotation kuma.io/reachable-backends; set it"
 
 
-def _of_service(context: Context, service: Service, pods: list[UnmeshedPod]) -> Iterator[NamespaceFinding]:
+def _of_service(context: Context, service: Service, pods: list[AnyPod]) -> Iterator[NamespaceFinding]:
     finding = partial(NamespaceFinding, f"service {service.name}.{service.namespace}")
     if any(pod.has_proxy and not pod.has_sidecar for pod in pods):
         return  # callers reach a gateway or a zone proxy outside the mesh
@@ -116,20 +117,18 @@ def _of_service(context: Context, service: Service, pods: list[UnmeshedPod]) -> 
         yield from (finding("fields", "warning", event.message) for event in differences(context, service))
 
 
-def _strict(context: Context, service: Service, pods: Sequence[UnmeshedPod]) -> str:
+def _strict(context: Context, service: Service, pods: Sequence[AnyPod]) -> str:
     """The ports at which mTLS is strict for one of these pods, with commas."""
     ports = set(strict_ports(context, service, grouped(context, service, pods)))
     return ", ".join(map(str, sorted(ports)))
 
 
-def _gets_no_sidecar(context: Context, pod: UnmeshedPod, namespace_labels: Mapping[str, str]) -> bool:
+def _gets_no_sidecar(context: Context, pod: AnyPod, namespace_labels: Mapping[str, str]) -> bool:
     """Whether a pod would have none if it were recreated in a namespace with these labels."""
-    meta, spec = pod.metadata, pod.spec
-    candidate = Candidate(meta.namespace, meta.labels, meta.annotations, spec.host_network, spec.os.name)
-    return why_skipped(candidate, namespace_labels, context.config) is not None
+    return why_skipped(Candidate.of(pod), namespace_labels, context.config) is not None
 
 
-def _lacks_permission(context: Context, service: Service, pods: Sequence[UnmeshedPod]) -> bool:
+def _lacks_permission(context: Context, service: Service, pods: Sequence[AnyPod]) -> bool:
     mesh, view = context.mesh_name(service), context.meshes
     groups = grouped(context, service, [pod for pod in pods if not _gets_no_sidecar(context, pod, _JOINED)])
     proxies = (proxy_for(mesh, group.labels, port) for group in groups for port in group.ports)
@@ -149,7 +148,7 @@ async def _review(api: Api, config: Config, view: Reader, name: str) -> Namespac
         raise Problem(503, "Kubernetes is unavailable", f"cannot read the namespace: {failure}") from None
     context = Context(config, view, msgspec.convert(namespace["metadata"], Meta), lambda: "")
     found = review(
-        context, list(filter(None, map(service_of, services))), msgspec.convert(pods, list[UnmeshedPod])
+        context, list(filter(None, map(service_of, services))), msgspec.convert(pods, list[AnyPod])
     )
     return msgspec.structs.replace(found, findings=[*of_quotas, *found.findings])
 

@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 
 from cp.runtime.settings.schema import Config
 from kube.pods.annotations import INJECTION, SWITCHES, is_on, role_of
+from kube.pods.any_pod import AnyPod
 
-INIT: Final = "kuma-init"
 _MIRROR: Final = "kubernetes.io/config.mirror"
 # The values for which the API server calls the webhook for all pods of a namespace.
 _FOR_ALL: Final = ("enabled", "true")
@@ -22,6 +22,12 @@ class Candidate(NamedTuple):
     annotations: Mapping[str, str]
     host_network: bool = False
     system: str = ""
+
+    @classmethod
+    def of(cls, pod: AnyPod) -> Candidate:
+        """Return the candidate that an existing pod would be if it were recreated."""
+        meta = pod.metadata
+        return cls(meta.namespace, meta.labels, meta.annotations, pod.spec.host_network, pod.spec.os.name)
 
 
 class Skipped(NamedTuple):

@@ -27,9 +27,9 @@ from kube.api.cache import ALL_NAMESPACES, Objects
 from kube.api.client import Api, ApiFailure
 from kube.api.objects import POD, Ref, Watch
 from kube.api.reflector import Reflector
-from kube.injection.redirection import StartingPod
 from kube.node_agent.installer import install_in
 from kube.node_agent.namespaces import Sandbox, check_access, find_sandbox
+from kube.pods.any_pod import AnyPod
 from mesh.tasks.backoff import Backoff
 
 log = logging.getLogger(__name__)
@@ -58,7 +58,7 @@ class Waiting(NamedTuple):
     settings: str
 
 
-def waiting_on(node: str, pod: StartingPod) -> Waiting | None:
+def waiting_on(node: str, pod: AnyPod) -> Waiting | None:
     """Return what the agent of this node is to do for a pod; None if it must leave the pod alone. Pure."""
     status, init, settings = pod.status, pod.init_status, pod.agent_settings
     if pod.spec.node_name != node or settings is None or init.state.running is None:
@@ -79,7 +79,7 @@ class Agent:
     """
 
     def __init__(self, node: str, namespaces: Sequence[str], directory: Path, tasks: BackgroundTasks) -> None:
-        watch = Watch(POD, StartingPod, fields=f"spec.nodeName={node}", keep=partial(waiting_on, node))
+        watch = Watch(POD, AnyPod, fields=f"spec.nodeName={node}", keep=partial(waiting_on, node))
         self.pods: Objects[Waiting] = Objects(watch, namespaces or (ALL_NAMESPACES,))
         self.pods.subscribe(self._changed)
         self.pods.subscribe_to_state(self._note_problem)

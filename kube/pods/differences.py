@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kube.api.objects import Event, Meta
+from kube.pods.any_pod import AnyPod, Container, PodSpec, Port
 from kube.pods.context import Context
 from kube.pods.objects import Service
-from kube.pods.unmeshed import Container, PodSpec, Port, UnmeshedPod, grouped, strict_ports
+from kube.pods.unmeshed import grouped, strict_ports
 
 
 def differences(context: Context, service: Service) -> Iterator[Event]:
@@ -35,5 +36,5 @@ def differences(context: Context, service: Service) -> Iterator[Event]:
 def is_strict(context: Context, service: Service) -> bool:
     """Return whether mTLS is strict for a pod that has no other labels than those by which a Service selects it."""
     named = tuple(Port(each.port, each.target) for each in service.ports if isinstance(each.target, str))
-    pod = UnmeshedPod(Meta(labels=service.selector), PodSpec((Container(ports=named),)))
+    pod = AnyPod(Meta(labels=service.selector), PodSpec((Container(ports=named),)))
     return any(strict_ports(context, service, grouped(context, service, [pod])))

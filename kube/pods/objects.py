@@ -17,6 +17,7 @@ from mesh.resource import PROXYLESS
 Json = Mapping[str, Any]
 
 SIDECAR = "kuma-sidecar"
+INIT = "kuma-init"
 # The controller of CronJobs names a Job after its scheduled time, in minutes since 1970.
 _SCHEDULED = re.compile(r"-[0-9]{8}$")
 _TOPOLOGY_ANNOTATIONS = ("service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints")

@@ -9,11 +9,12 @@ from msgspec.structs import replace
 
 from kube.api.objects import Event
 from kube.pods.annotations import GATEWAY, INJECTION, SWITCHES, is_on, role_of
+from kube.pods.any_pod import AnyPod
 from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.differences import differences
 from kube.pods.objects import Pod, Service
 from kube.pods.protocols import OF_KUBERNETES, protocol_of
-from kube.pods.unmeshed import PODS_MAX, UnmeshedPod, grouped, has_proxies, left_out
+from kube.pods.unmeshed import PODS_MAX, grouped, has_proxies, left_out
 from kube.resources.conversion import NO_ZONE_PROXIES, allows_zone_proxies
 from mesh.kinds import checks
 from mesh.kinds.common import LabelSelector, Vip
@@ -48,7 +49,7 @@ def is_ignored(service: Service) -> bool:
 
 
 def derive_service(
-    context: Context, service: Service, pods: Sequence[Pod], unmeshed: Callable[[], Sequence[UnmeshedPod]]
+    context: Context, service: Service, pods: Sequence[Pod], unmeshed: Callable[[], Sequence[AnyPod]]
 ) -> Derived:
     """Return what a Service stands for. The MeshServices of a headless one belong to its pods: see `services_of_pod`.
 
@@ -97,9 +98,7 @@ def _is_known_by_tags(context: Context, service: Service, pods: Sequence[Pod]) -
     return mesh is not None and mesh.mesh_services_mode != "Exclusive" and (context.injects or bool(pods))
 
 
-def _add_details(
-    context: Context, service: Service, unmeshed: Sequence[UnmeshedPod], derived: Derived
-) -> None:
+def _add_details(context: Context, service: Service, unmeshed: Sequence[AnyPod], derived: Derived) -> None:
     """Add what callers need to know of a Service beyond its addresses and proxies, and what they will not follow."""
     if len(unmeshed) > PODS_MAX:
         message = (

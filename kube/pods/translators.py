@@ -10,11 +10,12 @@ import msgspec
 
 from kube.api.objects import NAMESPACES, NODE, POD, SERVICE, ApiObject, Json, Watch
 from kube.pods.annotations import role_of
+from kube.pods.any_pod import AnyPod
 from kube.pods.context import Context, Derived
 from kube.pods.objects import Node, Pod, Service, node_of, pod_of, service_of
 from kube.pods.proxies import NO_PROXY, derive_pod
 from kube.pods.services import ZONE_PROXY_TYPE, derive_service, missing_annotations
-from kube.pods.unmeshed import UNMESHED_PODS, UnmeshedPod
+from kube.pods.unmeshed import UNMESHED_PODS
 from kube.source.copies import with_computed_fields
 from kube.source.translation import Inputs, Patch, Translation, Translator
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
@@ -75,7 +76,7 @@ def translate_service(service: Service, inputs: Inputs) -> Translation:
     return _translation(derive_service(context, service, selected, partial(_unmeshed_pods, service, inputs)))
 
 
-def _unmeshed_pods(service: Service, inputs: Inputs) -> list[UnmeshedPod]:
+def _unmeshed_pods(service: Service, inputs: Inputs) -> list[AnyPod]:
     (pair,) = _one_pair(service)
     pods = inputs.lookup(UNMESHED_PODS, service.namespace, "label", pair)
     return [pod for pod in pods if service.selects(pod.metadata)]

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from kube.api.objects import POD, ApiObject, Event, Fields, Meta, Watch
-from kube.pods.annotations import role_of
+from msgspec.structs import replace
+
+from kube.api.objects import POD, Event, Meta, Watch
+from kube.pods.any_pod import READY, AnyPod, PodStatus
 from kube.pods.context import Context, as_tags, chosen
-from kube.pods.objects import SIDECAR, Service
+from kube.pods.objects import Service
 from kube.pods.protocols import protocol_of
 from mesh.admission.labels import PROXY_TYPE
 from mesh.kinds.proxies.pods import SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT, service_tag
@@ -21,97 +23,45 @@ from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, PROTOCOL_TAG, SERVICE_TAG
 PODS_MAX: Final = 1_000
 
 
-class Named(Fields, frozen=True):
-    name: str = ""
-
-
-class Port(Fields, frozen=True):
-    container_port: int = 0
-    name: str = ""
-
-
-class Container(Fields, frozen=True):
-    name: str = ""
-    ports: tuple[Port, ...] = ()
-
-
-class PodSpec(Fields, frozen=True):
-    containers: tuple[Container, ...] = ()
-    init_containers: tuple[Container, ...] = ()
-    host_network: bool = False
-    os: Named = Named()
-    service_account_name: str = "default"
-
-
-class PodCondition(Fields, frozen=True):
-    type: str = ""
-    status: str = ""
-
-
-_READY: Final = PodCondition("Ready", "True")
-
-
-class PodStatus(Fields, frozen=True, rename={"pod_ip": "podIP"}):
-    pod_ip: str = ""
-    conditions: tuple[PodCondition, ...] = ()
-
-
-class UnmeshedPod(ApiObject, frozen=True):
-    """The few fields of any pod by which it gets a sidecar, or is called without one."""
-
-    spec: PodSpec = PodSpec()
-    status: PodStatus = PodStatus()
-
-    @property
-    def containers(self) -> tuple[Container, ...]:
-        return (*self.spec.containers, *self.spec.init_containers)
-
-    @property
-    def has_sidecar(self) -> bool:
-        return any(container.name == SIDECAR for container in self.containers)
-
-    @property
-    def has_proxy(self) -> bool:
-        """Gateways and zone proxies have one without a sidecar."""
-        return self.has_sidecar or bool(role_of(self.metadata.annotations))
-
-    @property
-    def is_ready(self) -> bool:
-        return _READY in self.status.conditions and not self.metadata.deletion_timestamp
-
-    def port(self, target: int | str) -> Port | None:
-        """Return the port that a Service targets. A number need not be declared; None for an unknown name."""
-        ports = (port for container in self.containers for port in container.ports)
-        declared = next((port for port in ports if target in (port.container_port, port.name)), None)
-        return declared or (Port(target) if isinstance(target, int) else None)
-
-
-def _without_proxy(pod: UnmeshedPod) -> UnmeshedPod | None:
-    if pod.has_proxy:
-        return None
+def _without_sidecar(pod: AnyPod) -> AnyPod | None:
+    if pod.has_sidecar:
+        init = pod.init_status
+        return pod if init.state.running or init.failure else None
+    # Most pods of a cluster may be of this kind, so only what is read stays in memory.
     meta = pod.metadata
+    annotations = {
+        name: text[:253] for name, text in meta.annotations.items() if "kuma.io/" in name or "mirror" in name
+    }
     kept = Meta(
         meta.name,
         meta.namespace,
         meta.uid,
         meta.labels,
+        annotations,
         deletion_timestamp=meta.deletion_timestamp,
     )
-    conditions = (_READY,) if _READY in pod.status.conditions else ()
-    return UnmeshedPod(kept, pod.spec, PodStatus(pod.status.pod_ip, conditions))
+    init_containers = tuple(replace(container, env=()) for container in pod.spec.init_containers)
+    conditions = (READY,) if READY in pod.status.conditions else ()
+    return AnyPod(
+        kept,
+        replace(pod.spec, init_containers=init_containers),
+        PodStatus(pod.status.pod_ip, conditions=conditions),
+    )
 
 
 RUNNING: Final = "status.phase!=Succeeded,status.phase!=Failed"
-UNMESHED_PODS: Watch[UnmeshedPod] = Watch(
+UNMESHED_PODS: Watch[AnyPod] = Watch(
     POD,
-    UnmeshedPod,
+    AnyPod,
     fields=RUNNING,
-    keep=_without_proxy,
-    indexes={"label": lambda pod: pod.metadata.labels.items()},
+    keep=_without_sidecar,
+    # Gateways and zone proxies have no sidecar either, but are never called in plain text.
+    indexes={"label": lambda pod: () if pod.has_proxy else pod.metadata.labels.items()},
 )
+"""The pods without a sidecar, and those whose sidecar waits for its redirection."""
 
 
-def grouped(context: Context, service: Service, pods: Iterable[UnmeshedPod]) -> tuple[UnmeshedGroup, ...]:
+def grouped(context: Context, service: Service, pods: Iterable[AnyPod]) -> tuple[UnmeshedGroup, ...]:
     """Return the pods of a Service, grouped by all that policies can tell of them.
 
     Pods that are not ready make a group, too: callers must be prepared for one before they get its address.
@@ -124,7 +74,7 @@ def grouped(context: Context, service: Service, pods: Iterable[UnmeshedPod]) -> 
     return tuple(UnmeshedGroup(group.labels, group.ports, tuple(ready)) for group, ready in groups.items())
 
 
-def _group_of(context: Context, service: Service, pod: UnmeshedPod) -> UnmeshedGroup:
+def _group_of(context: Context, service: Service, pod: AnyPod) -> UnmeshedGroup:
     """The labels and inbounds that the Dataplane of a pod would have, without those that differ between replicas."""
     labels = chosen(pod.metadata.labels) | context.labels(service, "")
     labels[SERVICE_ACCOUNT] = pod.spec.service_account_name

@@ -10,8 +10,9 @@ from dp.transparent_proxy.pod_settings import read_pod_settings
 from dp.transparent_proxy.settings import Settings
 from kube.api.objects import Meta
 from kube.injection.keys import Refused
-from kube.injection.missing import Pod, explain, explain_namespace
-from kube.injection.redirection import PATIENCE_S, StartingPod
+from kube.injection.missing import explain, explain_namespace
+from kube.injection.redirection import PATIENCE_S
+from kube.pods.any_pod import AnyPod
 from raftmesh.api.inspection import PodSidecar
 from raftmesh.cli.processes import transparent_proxy
 from tests.support.kube.injection import ENABLED, WITH_AGENT, Json, injected, pod, starting
@@ -42,7 +43,7 @@ def test_the_agent_installs_what_the_init_container_would(
     arguments = injected(pod(annotations=annotations)).container("kuma-init")["args"]
     transparent_proxy.install_redirection.main(arguments, standalone_mode=False)
     document = injected(pod(annotations=annotations), settings=WITH_AGENT).pod
-    of_agent = read_pod_settings(msgspec.convert(document, StartingPod).agent_settings or "")
+    of_agent = read_pod_settings(msgspec.convert(document, AnyPod).agent_settings or "")
     assert of_agent == msgspec.structs.replace(found[0], verbose=False, retry=of_agent.retry)
 
 
@@ -79,7 +80,7 @@ def test_what_the_agent_cannot_do_is_refused_at_admission(given: Json, named: st
 
 
 def explained(init_status: Json, now: float = 0.0) -> PodSidecar:
-    return explain(msgspec.convert(starting(init_status), Pod), Meta("shop"), load_tree({}), now)
+    return explain(msgspec.convert(starting(init_status), AnyPod), Meta("shop"), load_tree({}), now)
 
 
 def test_a_pod_that_has_waited_too_long_is_blocked() -> None:

@@ -5,15 +5,15 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from kube.injection.redirection import StartingPod
 from kube.node_agent.agent import Waiting, waiting_on
+from kube.pods.any_pod import AnyPod
 from tests.support.kube.injection import Json, pod, starting
 
 RUNNING: Json = {"state": {"running": {}}}
 
 
 def served(document: Json, node: str = "worker") -> Waiting | None:
-    return waiting_on(node, msgspec.convert(document, StartingPod))
+    return waiting_on(node, msgspec.convert(document, AnyPod))
 
 
 def test_each_run_of_the_init_container_is_served() -> None:

@@ -11,10 +11,10 @@ from chaos.builders import MTLS, mesh, policy
 from chaos.stored_resources import view_of
 from kube.api.objects import Meta
 from kube.injection.namespaces import review
+from kube.pods.any_pod import AnyPod
 from kube.pods.context import Context
 from kube.pods.objects import service_of
 from kube.pods.services import derive_service
-from kube.pods.unmeshed import UnmeshedPod
 from mesh.records import SERVICE_DETAILS
 from mesh.resource import BINDING
 from tests.support.kubernetes.derived import (
@@ -117,7 +117,7 @@ def test_callers_are_prepared_for_a_pod_before_it_is_ready_and_until_it_is_gone(
 def test_a_mesh_service_is_only_stored_while_callers_have_its_pods() -> None:
     def written(labels: dict[str, str], *stored: Any) -> list[str]:
         context = Context(settings(), view_of([exclusive(), *stored], ZONE), Meta("shop", labels=labels), str)
-        pods = [msgspec.convert(unmeshed_pod(), UnmeshedPod)]
+        pods = [msgspec.convert(unmeshed_pod(), AnyPod)]
         derived = derive_service(context, service_of(service()), [], lambda: pods)
         return [key.name for key in (*(each.key for each in derived.resources), *derived.kept)]
 
@@ -203,7 +203,7 @@ def test_a_field_that_works_differently_gets_an_event(spec: Json, with_mtls: Any
 def errors(pods: list[Json], *documents: Json, injection: str = "") -> list[tuple[str, str]]:
     labels = {"kuma.io/sidecar-injection": injection} if injection else {}
     context = Context(settings(), view_of(documents, ZONE), Meta("shop", labels=labels), str)
-    found = review(context, [service_of(service())], msgspec.convert(pods, list[UnmeshedPod]))
+    found = review(context, [service_of(service())], msgspec.convert(pods, list[AnyPod]))
     return [(each.check, each.message) for each in found.findings if each.severity == "error"]
 
 

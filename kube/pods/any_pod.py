@@ -1,0 +1,135 @@
+"""The few fields by which any pod gets a sidecar, is redirected, or is called without a sidecar.
+
+The `Pod` in objects.py is another value: it has all that the proxy of a pod is derived from.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Final
+
+from dp.transparent_proxy.pod_settings import VARIABLE
+from kube.api.objects import ApiObject, Fields
+from kube.pods.annotations import role_of
+from kube.pods.objects import INIT, SIDECAR
+
+
+class Port(Fields, frozen=True):
+    container_port: int = 0
+    name: str = ""
+
+
+class Container(Fields, frozen=True):
+    name: str = ""
+    ports: tuple[Port, ...] = ()
+
+
+class Variable(Fields, frozen=True):
+    name: str = ""
+    value: str = ""
+
+
+class InitContainer(Container, frozen=True):
+    env: tuple[Variable, ...] = ()
+
+
+class OperatingSystem(Fields, frozen=True):
+    name: str = ""
+
+
+class PodSpec(Fields, frozen=True):
+    containers: tuple[Container, ...] = ()
+    init_containers: tuple[InitContainer, ...] = ()
+    node_name: str = ""
+    host_network: bool = False
+    os: OperatingSystem = OperatingSystem()
+    service_account_name: str = "default"
+
+
+class Running(Fields, frozen=True):
+    started_at: datetime | None = None
+
+
+class Terminated(Fields, frozen=True):
+    exit_code: int = 0
+    message: str = ""
+
+
+class State(Fields, frozen=True):
+    running: Running | None = None
+    terminated: Terminated | None = None
+
+
+class ContainerStatus(Fields, frozen=True, rename={"container_id": "containerID", "last_state": "lastState"}):
+    name: str = ""
+    container_id: str = ""
+    state: State = State()
+    last_state: State = State()
+
+    @property
+    def failure(self) -> Terminated | None:
+        """How the container has failed, unless it runs again or has succeeded since."""
+        ended = self.state.terminated or self.last_state.terminated
+        return None if self.state.running or ended is None or ended.exit_code == 0 else ended
+
+
+class PodCondition(Fields, frozen=True):
+    type: str = ""
+    status: str = ""
+
+
+READY: Final = PodCondition("Ready", "True")
+
+
+class PodStatus(
+    Fields,
+    frozen=True,
+    rename={"pod_ip": "podIP", "host_ip": "hostIP", "init_containers": "initContainerStatuses"},
+):
+    pod_ip: str = ""
+    host_ip: str = ""
+    conditions: tuple[PodCondition, ...] = ()
+    init_containers: tuple[ContainerStatus, ...] = ()
+
+
+class AnyPod(ApiObject, frozen=True):
+    """A pod with or without a sidecar, which need not have started."""
+
+    spec: PodSpec = PodSpec()
+    status: PodStatus = PodStatus()
+
+    @property
+    def containers(self) -> tuple[Container, ...]:
+        return (*self.spec.containers, *self.spec.init_containers)
+
+    @property
+    def has_sidecar(self) -> bool:
+        return any(container.name == SIDECAR for container in self.containers)
+
+    @property
+    def has_proxy(self) -> bool:
+        """Gateways and zone proxies have one without a sidecar."""
+        return self.has_sidecar or bool(role_of(self.metadata.annotations))
+
+    @property
+    def is_ready(self) -> bool:
+        return READY in self.status.conditions and not self.metadata.deletion_timestamp
+
+    def port(self, target: int | str) -> Port | None:
+        """Return the port that a Service targets. A number need not be declared; None for an unknown name."""
+        ports = (port for container in self.containers for port in container.ports)
+        declared = next((port for port in ports if target in (port.container_port, port.name)), None)
+        return declared or (Port(target) if isinstance(target, int) else None)
+
+    @property
+    def agent_settings(self) -> str | None:
+        """The settings for the node agent, not yet validated; None unless it is injected, and relies on the agent."""
+        containers = {each.name: each for each in self.spec.init_containers}
+        if INIT not in containers or SIDECAR not in containers:
+            return None
+        return {each.name: each.value for each in containers[INIT].env}.get(VARIABLE)
+
+    @property
+    def init_status(self) -> ContainerStatus:
+        """The status of the injected init container; an empty one if there is none."""
+        return next((each for each in self.status.init_containers if each.name == INIT), ContainerStatus())
