@@ -53,8 +53,12 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     rf"{_FILTER}/(localReplyConfig|earlyHeaderMutationExtensions)(/.*)?": _ANY,
     r"/responseHeadersToRemove/\d+": (RETRIABLE_HEADER,),
     r"/route/retryPolicy": ({"retryOn": "refused-stream", "numRetries": 3},),
+    # A health check does not keep an instance that is no longer ready.
+    r"/ignoreHealthOnHostRemoval": (True,),
+    r"/commonLbConfig/updateMergeWindow": ("0s",),
     # What only holds such fields. HTTP/1.1 is Envoy's default for a cluster.
     r"/(commonHttpProtocolOptions|upstreamConnectionOptions|tlsParams|responseHeadersToRemove)": ({}, []),
+    r"/commonLbConfig": ({},),
     r"/transportSocketMatches/.*/commonTlsContext": ({},),
     r"/(explicitHttpConfig(/httpProtocolOptions)?|typedExtensionProtocolOptions)": ({},),
     _POOL: ({"@type": "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions"},),

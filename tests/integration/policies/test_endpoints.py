@@ -70,6 +70,33 @@ async def test_meshhealthcheck_takes_an_unhealthy_endpoint_out(mesh: Services) -
         await until_backends(mesh, "it comes back when it is well", lambda found: found == {"v1", "v2"})
 
 
+async def set_state(mesh: Services, name: str, state: str) -> None:
+    """Write the state of a Dataplane's inbounds, as the control plane does for a pod."""
+    document = to_document(mesh.worker.live.view.get("Dataplane", "default", name))
+    for inbound in document["networking"]["inbound"]:
+        inbound["state"] = state
+    outcome = await mesh.store.submit(transaction_of(document))
+    assert outcome.applied
+
+
+async def test_meshhealthcheck_does_not_keep_an_instance_that_is_not_ready(mesh: Services) -> None:
+    """By default, Envoy goes on calling a removed endpoint for as long as it passes its checks."""
+    mesh.apps["v1"].forget()
+    async with mesh.policy("MeshHealthCheck", {"to": [{**TO_BACKEND, "default": PROBED}]}):
+
+        async def is_checked() -> bool:
+            return "/health" in mesh.apps["v1"].paths()
+
+        await until("the checks have begun", is_checked, DEADLINE_S)
+        await until_backends(mesh, "both pass them", lambda found: found == {"v1", "v2"})
+        await set_state(mesh, "backend-v1", "NotReady")
+        try:
+            await until_backends(mesh, "only the ready backend is used", lambda found: found == {"v2"})
+        finally:
+            await set_state(mesh, "backend-v1", "Ready")
+    await until_backends(mesh, "both are ready", lambda found: found == {"v1", "v2"})
+
+
 async def move(mesh: Services, name: str, zone: str) -> None:
     """Put a Dataplane into another zone. The API writes its own zone into each, so the log is written to."""
     key = Key("Dataplane", "default", name)

@@ -42,9 +42,9 @@ def edit_backend(draft: Draft, backend: Backend | External) -> None:
     probe = _probe(config, backend.protocol, backend.client_tags)
     if probe is not None:
         draft["health_checks"] = [_common(config, backend.log_dirs) | probe]
-        if isinstance(backend, Backend) and (backend.remote or backend.has_unmeshed):
-            # Otherwise Envoy uses removed endpoints while they are healthy: a disabled zone keeps its traffic, and a
-            # pod without a sidecar gets plain text after mTLS has become strict for it.
+        if isinstance(backend, Backend):
+            # Otherwise Envoy uses removed endpoints while they are healthy: an instance that is not ready, a disabled
+            # zone, or a pod without a sidecar for which mTLS has become strict.
             draft["ignore_health_on_host_removal"] = True
             # Their replacements are then needed at once; by default, Envoy would use them a second after their check.
             draft.setdefault("common_lb_config", {})["update_merge_window"] = seconds(0)

@@ -92,6 +92,7 @@ def test_nothing_takes_the_place_of_a_missing_one() -> None:
 def test_panic() -> None:
     found = Sidecar(to("MeshHealthCheck", CONF)).cluster(HTTP_CLUSTER)["commonLbConfig"]
     assert found == {
+        "updateMergeWindow": "0s",
         "healthyPanicThreshold": {"value": 40.0},
         "zoneAwareLbConfig": {"failTrafficOnPanic": True},
     }
@@ -117,7 +118,6 @@ def test_endpoints_of_other_zones_are_dropped_at_once_when_they_are_removed() ->
     world = Sidecar(to("MeshHealthCheck", CONF), everywhere)
     assert world.cluster("default_api___mzsvc_80")["ignoreHealthOnHostRemoval"]
     assert world.cluster("default_api___mzsvc_80")["commonLbConfig"]["updateMergeWindow"] == "0s"
-    assert "ignoreHealthOnHostRemoval" not in world.cluster(HTTP_CLUSTER)
 
 
 def test_a_host_header_is_the_host_of_the_probe() -> None:
