@@ -53,13 +53,15 @@ class Context:
     """The surroundings of an object.
 
     meshes: a view of the stored resources. namespace: the metadata of the object's namespace. node_address: returns
-    the one at which node ports are published; "" if there is none.
+    the one at which node ports are published; "" if there is none. node_labels: returns those of a node by its
+    name; None if it is not known.
     """
 
     config: Config
     meshes: Reader
     namespace: Meta
     node_address: Callable[[], str]
+    node_labels: Callable[[str], Mapping[str, str] | None] = lambda name: None
 
     def mesh_name(self, of: Pod | Service) -> str:
         """Return the mesh of an object: its own, else that of its namespace."""

@@ -112,7 +112,18 @@ def _unless_connected(pod: Pod, inputs: Inputs) -> Pod:
 def context_of(inputs: Inputs, namespace: str) -> Context:
     """Return the surroundings of the objects in a namespace."""
     found = inputs.get(NAMESPACES, "", namespace) or ApiObject()
-    return Context(inputs.config, inputs.reader, found.metadata, partial(_node_address, inputs))
+    return Context(
+        inputs.config,
+        inputs.reader,
+        found.metadata,
+        partial(_node_address, inputs),
+        partial(_node_labels, inputs),
+    )
+
+
+def _node_labels(inputs: Inputs, name: str) -> Mapping[str, str] | None:
+    node = inputs.get(NODES, "", name)
+    return None if node is None else node.labels
 
 
 def _node_address(inputs: Inputs) -> str:

@@ -14,7 +14,7 @@ from kube.pods.objects import Service
 from kube.pods.protocols import protocol_of
 from mesh.admission.labels import PROXY_TYPE
 from mesh.kinds.proxies.pods import SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT, service_tag
-from mesh.proxies.coverage import accepts_plain_text
+from mesh.proxies.coverage import accepts_plain_text, plain_text_selectors
 from mesh.reader import Reader
 from mesh.records.kubernetes import UnmeshedGroup, UnmeshedPort
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG
@@ -66,22 +66,45 @@ def grouped(context: Context, service: Service, pods: Iterable[AnyPod]) -> tuple
 
     Pods that are not ready make a group, too: callers must be prepared for one before they get its address.
     """
+    selectors = plain_text_selectors(context.meshes, context.mesh_name(service))
+    copied = context.config.runtime.kubernetes.injector.node_labels_to_copy
+    node_keys = {key for key, _ in selectors}.intersection(copied)
     groups: dict[UnmeshedGroup, list[str]] = {}
     for pod in pods:
-        addresses = groups.setdefault(_group_of(context, service, pod), [])
+        # A name or a node splits a group, so it is only stored while a policy selects by it.
+        name = pod.metadata.name if (DISPLAY_NAME, pod.metadata.name) in selectors else ""
+        node_labels = context.node_labels(pod.spec.node_name) if node_keys else {}
+        of_node = {key: value for key, value in (node_labels or {}).items() if key in node_keys and value}
+        addresses = groups.setdefault(_group_of(context, service, pod, name, of_node), [])
+        if node_labels is None:
+            continue  # mTLS may be strict on this unknown node
         if pod.status.pod_ip and (pod.is_ready or service.publishes_unready):
             addresses.append(pod.status.pod_ip)
     return tuple(UnmeshedGroup(group.labels, group.ports, tuple(ready)) for group, ready in groups.items())
 
 
-def _group_of(context: Context, service: Service, pod: AnyPod) -> UnmeshedGroup:
-    """The labels and inbounds that the Dataplane of a pod would have, without those that differ between replicas."""
-    labels = chosen(pod.metadata.labels) | context.labels(service, "")
+def _group_of(
+    context: Context, service: Service, pod: AnyPod, name: str, of_node: dict[str, str]
+) -> UnmeshedGroup:
+    """Return the labels and inbounds that the Dataplane of a pod would have.
+
+    Args:
+        name: The pod's name, or "" to leave it out.
+        of_node: The labels to copy from its node.
+    """
+    labels = chosen(pod.metadata.labels) | context.labels(service, name)
     labels[SERVICE_ACCOUNT] = pod.spec.service_account_name
     labels[WORKLOAD] = context.workload(pod.metadata.labels, pod.spec.service_account_name)
     labels[PROXY_TYPE] = "sidecar"
-    del labels[DISPLAY_NAME]
-    tags = as_tags(pod.metadata.labels) | {
+    if not name:
+        del labels[DISPLAY_NAME]
+    tags = as_tags(pod.metadata.labels)
+    mesh = context.mesh(service)
+    if mesh is not None and context.has_tags(mesh):
+        tags |= of_node
+    else:
+        labels |= of_node
+    tags |= {
         SERVICE_NAME: service.name,
         K8S_NAMESPACE: service.namespace,
         ZONE_TAG: context.config.multizone.zone.name,

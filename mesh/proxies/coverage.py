@@ -5,7 +5,7 @@ Judged by the specs alone, without statuses, so that Global and a plan come to t
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from mesh.formats.go_templates import TemplateError
@@ -15,14 +15,16 @@ from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
 from mesh.policy.binding import TLS, binding_policies, in_force, requiring_mtls
 from mesh.policy.matching.proxy import Endpoint, Proxy, item_of
-from mesh.policy.matching.targetref import Bindings, match_proxy
+from mesh.policy.matching.targetref import Bindings, consider, match_proxy
 from mesh.policy.merging.inbound import inbound_rules
 from mesh.policy.metadata import Meta
 from mesh.policy.precedence import sort_policies
+from mesh.policy.values import Item, target_of
 from mesh.proxies.identity import identities_selecting, spiffe_id
 from mesh.reader import Reader
-from mesh.records.kubernetes import UnmeshedPort
-from mesh.resource import Resource
+from mesh.records import SERVICE_DETAILS
+from mesh.records.kubernetes import UnmeshedGroup, UnmeshedPort
+from mesh.resource import DISPLAY_NAME, Resource
 
 
 class Gap(NamedTuple):
@@ -103,6 +105,35 @@ def proxy_for(mesh: str, labels: Iterable[tuple[str, str]], port: UnmeshedPort) 
 def has_mtls(reader: Reader, mesh: str) -> bool:
     """Return whether proxies of a mesh get certificates."""
     return has_mesh_ca(reader, mesh) or has_issuing_identity(reader, mesh)
+
+
+def plain_text_selectors(reader: Reader, mesh: str) -> set[tuple[str, str]]:
+    """Return the labels and tags by which the policies that decide on plain text select proxies, names included."""
+    selectors: set[tuple[str, str]] = set()
+    for policy in (*map(item_of, MESH_TLS.list(reader, mesh)), *binding_policies(reader, mesh)):
+        ref = target_of(policy)
+        selectors.update((ref.get("labels") or {}).items(), (ref.get("tags") or {}).items())
+        if ref["kind"] == "Dataplane" and ref.get("name"):
+            selectors.add((DISPLAY_NAME, ref["name"]))
+    return selectors
+
+
+def count_unmeshed(reader: Reader, policy: Item) -> int:
+    """Return how many ready pods without a sidecar a policy would select if they had one."""
+    mesh = policy.meta.mesh
+    addresses: set[str] = set()
+    for group in unmeshed_groups(reader, mesh):
+        proxies = (proxy_for(mesh, group.labels, port) for port in group.ports)
+        if any(consider(reader, policy, proxy, shadow=True).selected for proxy in proxies):
+            addresses.update(group.addresses)
+    return len(addresses)
+
+
+def unmeshed_groups(reader: Reader, mesh: str) -> Iterator[UnmeshedGroup]:
+    """Yield the pods without a sidecar of all Services of a mesh."""
+    for details in SERVICE_DETAILS.values(reader):
+        if details.mesh == mesh:
+            yield from details.unmeshed
 
 
 def accepts_plain_text(

@@ -28,9 +28,10 @@ from mesh.analysis.status.population import Group, Population
 from mesh.analysis.status.references import Missing, References
 from mesh.kinds.base import required
 from mesh.limits import STATUS_FINDINGS_MAX
-from mesh.policy.binding import BINDABLE_KINDS, PERMISSION, binding_policies, describe
+from mesh.policy.binding import BINDABLE_KINDS, PERMISSION, TLS, binding_policies, describe
 from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
 from mesh.policy.precedence import policy_key, selection_rank
+from mesh.proxies.coverage import count_unmeshed
 from mesh.proxies.selection import builtin_gateways
 from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS, ROUTE_KINDS
@@ -237,6 +238,10 @@ def _policy_reach(context: AnalysisContext, key: ResourceKey) -> Reach:
             ]
             if not contests:
                 break
+    if not selected and policy.kind == TLS:
+        # It also decides whether callers reach the pods without a sidecar (ADR 218).
+        unmeshed = count_unmeshed(context.view, item)
+        return Reach(unmeshed, unmeshed, [])
     if contests and not effect.won and not effect.lost:
         # Nobody calls its destinations yet, so assume that the first selected proxy does.
         rivalry.add_effect(contests, selected[0], effect, as_caller=True)

@@ -7,13 +7,26 @@ from collections.abc import Iterable
 import pytest
 
 from chaos.builders import mesh, policy
+from cp.write.analysis import analysis_context
 from mesh.analysis.proxy_state import diagnose_topology
+from mesh.analysis.runner import ViewAnalysis
 from mesh.analysis.status.references import References
+from mesh.analysis.status.statuses import Statuses
 from mesh.analysis.topology import topology_of
 from mesh.proxies import mtls_rollout
 from mesh.records import MTLS_STEP, SERVICE_DETAILS
-from mesh.resource import Resource, ResourceKey
-from tests.support.kubernetes.derived import Json, Zone, namespace, pod, service, unmeshed_pod, zone_of
+from mesh.resource import BINDING, Resource, ResourceKey
+from tests.support.kubernetes.derived import (
+    Json,
+    Zone,
+    namespace,
+    pod,
+    service,
+    settings,
+    unmeshed_pod,
+    zone_of,
+)
+from tests.support.kubernetes.derived import node as kubernetes_node
 from tests.support.xds.envoy.worlds import node, rendered
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT
@@ -59,6 +72,56 @@ def test_a_strict_policy_holds_by_the_labels_that_the_control_plane_gives(
 ) -> None:
     strict = policy("MeshTLS", "strict", targetRef=target, rules=[{"default": {"mode": "Strict"}}])
     assert (UNMESHED_ADDRESS in endpoints(zone(*WEB, more=[PERMISSIVE, strict]))) == is_called
+
+
+ON_NODE = {"kind": "MeshSubset", "tags": {"kubernetes.io/hostname": "node"}}
+
+
+def strict_for(target: Json) -> Json:
+    return policy("MeshTLS", "strict", targetRef=target, rules=[{"default": {"mode": "Strict"}}])
+
+
+def pod_on_other_node() -> Json:
+    document = unmeshed_pod("web-3", "10.244.1.3", account="web")
+    document["spec"]["nodeName"] = "other"
+    return document
+
+
+@pytest.mark.parametrize("labels", [{}, {BINDING: "true"}])
+@pytest.mark.parametrize(
+    "target",
+    [
+        {"kind": "Dataplane", "name": "web-2", "namespace": "shop"},
+        {"kind": "Dataplane", "labels": {"app": "web", "kuma.io/display-name": "web-2"}},
+        ON_NODE,
+    ],
+)
+def test_a_strict_policy_holds_for_one_replica_by_its_name_or_node(target: Json, labels: Json) -> None:
+    objects = (*WEB, pod_on_other_node(), kubernetes_node(), kubernetes_node("other"))
+    found = zone(*objects, more=[PERMISSIVE, strict_for(target) | {"labels": labels}])
+    assert endpoints(found) == {"10.244.1.3"}
+    assert found.reasons("web") == ["PodsWithoutSidecar"]
+
+
+def test_a_pod_on_an_unknown_node_is_not_called_while_the_node_matters() -> None:
+    assert endpoints(zone(*WEB, more=[PERMISSIVE])) == {UNMESHED_ADDRESS}
+    assert endpoints(zone(*WEB, more=[PERMISSIVE, strict_for(ON_NODE)])) == set()
+
+
+def test_replicas_share_one_group_unless_a_policy_tells_them_apart() -> None:
+    found = zone(*WEB, pod_on_other_node(), kubernetes_node(), kubernetes_node("other"), more=[PERMISSIVE])
+    assert len(SERVICE_DETAILS.get(found.view, "web.shop").unmeshed) == 1
+
+
+def test_a_mesh_tls_that_governs_only_such_pods_has_an_effect() -> None:
+    strict = strict_for({"kind": "Dataplane", "labels": {"app": "web"}})
+    analysis = ViewAnalysis()  # it keeps its results between runs
+    for objects, state in ((WEB[:1], "NoProxies"), (WEB, "Active"), (WEB[:1], "NoProxies")):
+        view = zone(*objects, more=[strict]).view
+        context = analysis_context(settings(), view)
+        assert Statuses(context).status(view.get("MeshTLS", "default", "strict")).state == state
+        codes = {problem.code for problem in analysis.run(context)}
+        assert ("selects-no-proxy" in codes) == (state == "NoProxies")
 
 
 def test_a_health_check_does_not_keep_a_pod_that_is_no_endpoint_any_more() -> None:
