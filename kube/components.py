@@ -14,7 +14,7 @@ from kube.api.cluster import Cluster
 from kube.gateway_api import gateways, routes
 from kube.injection import namespaces
 from kube.injection.missing import offer_pods
-from kube.pods import tokens, translators
+from kube.pods import called_by_address, manual_endpoints, tokens, translators
 from kube.source import custom_resources
 from kube.source.controller import Translators
 from kube.source.health import WatchMetrics
@@ -34,6 +34,7 @@ TRANSLATORS: tuple[Translator[Any], ...] = (
     *custom_resources.TRANSLATORS,
     translators.OF_PODS,
     translators.OF_SERVICES,
+    manual_endpoints.OF_SLICES,
 )  # fmt: skip
 
 
@@ -58,5 +59,6 @@ COMPONENTS: tuple[Component, ...] = (
     Component(tokens.offer_reviews, "zone"),
     Component(offer_pods, "zone"),
     Component(namespaces.offer_reviews, "zone"),
+    Component(called_by_address.offer_diagnosis, "zone"),
     Component(serve_webhooks),
 )  # fmt: skip

@@ -33,7 +33,9 @@ class Events:
 
     def emit(self, kind: ApiKind, about: Meta, event: Event) -> None:
         """Write an Event soon, unless it was written within the last hour, or too many are waiting."""
-        digest = hashlib.sha256(repr((kind.kind, about.ref, about.uid, event)).encode()).hexdigest()[:16]
+        of_object = (kind.kind, about.ref, about.uid, event)
+        identity = (about.namespace, event.reason, event.topic) if event.topic else of_object
+        digest = hashlib.sha256(repr(identity).encode()).hexdigest()[:16]
         now, last = time.monotonic(), self._emitted.get(digest)
         if self._queue.full() or (last is not None and now - last < REPEAT_AFTER_S):
             return

@@ -124,8 +124,16 @@ NAMESPACES: Watch[ApiObject] = Watch(NAMESPACE, ApiObject)
 
 
 class Event(NamedTuple):
-    """What `kubectl describe` shows below an object. reason: one word in UpperCamelCase. message: a sentence."""
+    """What `kubectl describe` shows below an object.
+
+    Attributes:
+        reason: One word in UpperCamelCase.
+        message: A sentence.
+        topic: If set, only the first Event of a namespace with this reason and topic is written in each hour, whatever
+            its object and message. So the replicas of a workload can share one.
+    """
 
     reason: str
     message: str
     type: Literal["Warning", "Normal"] = "Warning"
+    topic: str = ""

@@ -6,7 +6,8 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from kube.api.objects import SERVICE, ApiKind, ApiObject, Fields, Json, Meta, Watch
+from kube.api.endpoint_slices import ENDPOINT_SLICE, SERVICE_NAME, EndpointSlice
+from kube.api.objects import SERVICE, Json, Meta, Watch
 from kube.pods.objects import Service, ServicePort, service_of
 from kube.pods.protocols import protocol_of
 from kube.source.translation import Inputs
@@ -15,33 +16,11 @@ from mesh.records import OUTSIDE_BACKEND
 from mesh.records.outside_backends import OutsideBackend
 from mesh.resource import Resource
 
-ENDPOINT_SLICE = ApiKind("discovery.k8s.io", "v1", "EndpointSlice", "endpointslices")
 ENDPOINTS_MAX = 1_000
-_SERVICE_NAME = "kubernetes.io/service-name"
-
-
-class EndpointConditions(Fields, frozen=True):
-    ready: bool | None = None
-
-
-class SliceEndpoint(Fields, frozen=True):
-    addresses: tuple[str, ...] = ()
-    conditions: EndpointConditions = EndpointConditions()
-
-
-class SlicePort(Fields, frozen=True):
-    name: str | None = None
-    port: int | None = None
-
-
-class EndpointSlice(ApiObject, frozen=True):
-    address_type: str = ""
-    endpoints: tuple[SliceEndpoint, ...] | None = None
-    ports: tuple[SlicePort, ...] | None = None
 
 
 def _trim_slice(found: EndpointSlice) -> EndpointSlice:
-    labels = {_SERVICE_NAME: found.metadata.labels.get(_SERVICE_NAME, "")}
+    labels = {SERVICE_NAME: found.metadata.labels.get(SERVICE_NAME, "")}
     return msgspec.structs.replace(found, metadata=Meta(labels=labels))
 
 
@@ -57,7 +36,7 @@ def _without_selector(document: Json) -> Service | None:
 SLICES: Watch[EndpointSlice] = Watch(
     ENDPOINT_SLICE,
     EndpointSlice,
-    labels=_SERVICE_NAME,
+    labels=SERVICE_NAME,
     keep=_trim_slice,
     indexes={"service": lambda found: found.metadata.labels.values()},
 )

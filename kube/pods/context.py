@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from cp.runtime.settings.schema import Config
 from kube.api.objects import Event, Meta
-from kube.pods.annotations import INJECTION, is_on, mesh_of
+from kube.pods.annotations import INJECTION, Annotations, is_on, mesh_of
 from kube.pods.objects import Pod, Service
 from mesh.admission.labels import PROXY_TYPE, ZONE_EGRESS_LISTENER, ZONE_INGRESS_LISTENER
 from mesh.kinds.mesh import MESH, Mesh
@@ -85,6 +85,13 @@ class Context:
     def injects(self) -> bool:
         """Whether all pods of the namespace get a sidecar."""
         return is_on(self.namespace.labels.get(INJECTION))
+
+    def excluded_inbound_ports(self, annotations: Annotations) -> tuple[int, ...]:
+        """Return the ports that bypass the sidecar of a pod with these annotations."""
+        excluded = annotations.excluded_inbound_ports()
+        if excluded is None:
+            return self.config.runtime.kubernetes.injector.sidecar_traffic.exclude_inbound_ports
+        return excluded
 
     def workload(self, labels: Mapping[str, str], service_account: str) -> str:
         """Return the name of the workload of a pod with these labels."""

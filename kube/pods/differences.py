@@ -1,14 +1,19 @@
-"""Warnings for the fields of a Service that callers in the mesh do not follow (docs/reference/differences.md). Pure."""
+"""Events for the Services and pods that work differently in the mesh (docs/reference/differences.md). Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from kube.api.objects import Event, Meta
+from kube.pods.annotations import Annotations
 from kube.pods.any_pod import AnyPod, Container, PodSpec, Port
 from kube.pods.context import Context
-from kube.pods.objects import Service
+from kube.pods.objects import SIDECAR, Pod, Service
 from kube.pods.unmeshed import grouped, strict_ports
+from mesh.policy.matching.proxy import proxy_in
+from mesh.proxies.coverage import is_open_to_plain_text
+from mesh.resource import PROXYLESS, Resource
 
 
 def differences(context: Context, service: Service) -> Iterator[Event]:
@@ -38,3 +43,39 @@ def is_strict(context: Context, service: Service) -> bool:
     named = tuple(Port(each.port, each.target) for each in service.ports if isinstance(each.target, str))
     pod = AnyPod(Meta(labels=service.selector), PodSpec((Container(ports=named),)))
     return any(strict_ports(context, service, grouped(context, service, [pod])))
+
+
+def unlisted_ports(context: Context, pod: Pod, dataplane: Resource) -> Iterator[Event]:
+    """Yield an Event if strict mTLS closes declared ports of a pod, because they have no inbound."""
+    networking = dataplane.spec.networking
+    served = {each.port for each in (*networking.inbound, *networking.listeners)}
+    # Probes pass the sidecar anyway, and their ports seldom have other callers.
+    unserved = {port.number for port in pod.ports if port.container != SIDECAR} - served - {*pod.probed_ports}
+    closed = [port for port in sorted(unserved) if refuses_plain_text(context, pod, dataplane, port)]
+    if not closed:
+        return
+    ports = ", ".join(map(str, closed))
+    message = (
+        f"the pods of {pod.owner} refuse calls to port {ports}, because mTLS is strict and no Service of the mesh "
+        "lists it; if it has callers, list it in a Service, or in the annotation traffic.kuma.io/exclude-inbound-ports"
+    )
+    # Many pods declare a port that nobody calls. So this is no warning, and all replicas share it.
+    yield Event("PortNotListed", message, "Normal", topic=f"{pod.owner} {ports}")
+
+
+def refuses_plain_text(context: Context, pod: Pod, dataplane: Resource, port: int) -> bool:
+    """Return whether the sidecar of a pod gets the calls to a port, and refuses those in plain text."""
+    networking = dataplane.spec.networking
+    proxying = networking.transparent_proxying
+    is_redirected = (
+        proxying is not None and proxying.redirect_port_inbound and PROXYLESS not in dataplane.labels
+    )
+    if not is_redirected or not networking.inbound:
+        return False
+    if port in context.excluded_inbound_ports(Annotations(pod.annotations)):
+        return False
+    proxy = proxy_in(context.meshes, dataplane)
+    # A port without an inbound is governed by the policies that name no section.
+    unlisted = replace(proxy.endpoints[0], port=port, name="")
+    inbound = next((each for each in proxy.endpoints if each.port == port), unlisted)
+    return not is_open_to_plain_text(context.meshes, replace(proxy, endpoints=(inbound,)))

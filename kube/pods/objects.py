@@ -20,6 +20,8 @@ SIDECAR = "kuma-sidecar"
 INIT = "kuma-init"
 # The controller of CronJobs names a Job after its scheduled time, in minutes since 1970.
 _SCHEDULED = re.compile(r"-[0-9]{8}$")
+# The injector puts the port of a probe into its path (kube/injection/probes.py).
+_PROXIED_PROBE = re.compile(r"/(?:tcp/|grpc/)?([0-9]{1,5})(?:/|$)")
 _TOPOLOGY_ANNOTATIONS = ("service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints")
 
 
@@ -37,7 +39,8 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     annotations: only those of the mesh. owner: the name of its Deployment or CronJob, else of its controller, else its
     own. unready: its containers that are not ready. is_gated: a readiness gate holds it back. is_lost: it is not ready
     for neither reason, because its node has stopped reporting. probes: (port, path) of its HTTP probes,
-    only if Envoy serves them. other_addresses: that of the second IP family, in a dual-stack cluster.
+    only if Envoy serves them. other_addresses: that of the second IP family, in a dual-stack cluster. probed_ports:
+    those that the kubelet probes through the sidecar.
     """
 
     namespace: str
@@ -56,6 +59,7 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     is_lost: bool = False
     is_terminating: bool = False
     probes: tuple[tuple[int, str], ...] = ()
+    probed_ports: tuple[int, ...] = ()
 
     @property
     def is_ready(self) -> bool:
@@ -159,6 +163,7 @@ def pod_of(document: Json) -> Pod | None:
         is_lost=not (is_ready or unready or is_gated),
         is_terminating=bool(metadata.get("deletionTimestamp")),
         probes=tuple(_probes(containers)) if annotations.get("kuma.io/virtual-probes") == "enabled" else (),
+        probed_ports=tuple(_probed_ports(containers)),
     )
 
 
@@ -241,3 +246,9 @@ def _probes(containers: list[Json]) -> Iterator[tuple[int, str]]:
             get = (container.get(probe) or {}).get("httpGet") or {}
             if container["name"] != SIDECAR and isinstance(get.get("port"), int):
                 yield get["port"], get.get("path", "/")
+
+
+def _probed_ports(containers: list[Json]) -> Iterator[int]:
+    for _, path in _probes(containers):
+        if match := _PROXIED_PROBE.match(path):
+            yield int(match[1])

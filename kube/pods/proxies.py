@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from kube.api.objects import Event
 from kube.pods.annotations import Annotations, is_on, role_of
 from kube.pods.context import Context, Derived, as_tags, chosen
+from kube.pods.differences import unlisted_ports
 from kube.pods.objects import SIDECAR, ContainerPort, Pod, Service, ServicePort
 from kube.pods.protocols import protocol_of
 from kube.pods.services import (
@@ -100,6 +101,7 @@ def derive_pod(
         derived.resources += services_of_pod(context, pod, services)
         derived.problems += of_other_meshes(context, pod, services)
         derived.problems += outside_the_mesh(context, pod, services)
+        derived.problems += unlisted_ports(context, pod, proxy)
     derived.problems += (Event("InvalidAnnotation", each) for each in derivation.annotations.errors)
     return derived
 
@@ -167,9 +169,7 @@ class _Derivation:
 
     def _excluded_ports(self, mesh: Mesh) -> list[int]:
         """The ports of its Services that bypass the sidecar. With mTLS, each gets an Event."""
-        excluded = self.annotations.excluded_inbound_ports()
-        if excluded is None:
-            excluded = self._context.config.runtime.kubernetes.injector.sidecar_traffic.exclude_inbound_ports
+        excluded = self._context.excluded_inbound_ports(self.annotations)
         served = [each for each in self._served if self.role == "sidecar" and each.target.number in excluded]
         for service, _, target, _ in served if mesh.enabled_ca is not None else ():
             message = (

@@ -36,7 +36,10 @@ def _one_pair(service: Service) -> tuple[tuple[str, str]]:
 
 
 PODS: Watch[Pod] = Watch(
-    POD, dict, keep=_with_proxy, indexes={"role": lambda pod: (role_of(pod.annotations),)}
+    POD,
+    dict,
+    keep=_with_proxy,
+    indexes={"role": lambda pod: (role_of(pod.annotations),), "address": lambda pod: (pod.address,)},
 )
 SERVICES: Watch[Service] = Watch(
     SERVICE,

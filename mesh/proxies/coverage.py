@@ -145,13 +145,18 @@ def accepts_plain_text(
     namespace joins or leaves the mesh, and strict mTLS never falls back to plain text. The steps in which mTLS is
     switched on do not count: they would only delay the end of these calls, and hide it from the plan of that change.
     """
+    return is_open_to_plain_text(reader, proxy_for(mesh, labels, port))
+
+
+def is_open_to_plain_text(reader: Reader, proxy: Proxy) -> bool:
+    """Return whether a proxy with one inbound accepts plain text there; false without its Mesh."""
+    mesh = proxy.meta.mesh
     resource = MESH.get(reader, "", mesh)
     if resource is None:
         return False
     if not has_mtls(reader, mesh):
         return True
 
-    proxy = proxy_for(mesh, labels, port)
     (inbound,) = proxy.endpoints
     if requiring_mtls(Bindings(reader, proxy, binding_policies(reader, mesh)).at(inbound)):
         return False

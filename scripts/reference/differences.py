@@ -50,7 +50,7 @@ def _of_kubernetes() -> Iterator[str]:
             case.title,
             case.reference,
             found.observation + (" (strict mTLS)" if found.needs_mtls else ""),
-            f"`{found.event[1]}`" if found.event else "none",
+            f"`{found.event[1]}`",
             f"{found.reason} {found.workaround}",
         )
         for case in CASES

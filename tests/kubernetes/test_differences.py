@@ -12,11 +12,11 @@ from tests.support.kubernetes import differences
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.differences import BALANCER_IP, CASES, World
 from tests.support.kubernetes.workloads import INJECTED, event_reasons, mesh_with_defaults
-from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.long
 
 SETTLED_WITHIN_S = 60
+REPORTED_WITHIN_S = 120
 MESHES = {
     "none": None,
     "plain": {"mtls": False},
@@ -63,10 +63,16 @@ async def test_calls_end_as_without_a_mesh_unless_a_difference_is_declared(
             await asyncio.sleep(1)
         assert seen == expected
 
-        events = {found.event for found in declared.values() if found and found.event}
-
-        async def has_events() -> bool:
-            return events <= await event_reasons(zone, world.namespace)
-
-        await eventually(has_events, f"the objects have the Events {events}")
+        events = {found.event for found in declared.values() if found}
+        possible = {case.difference.event for case in CASES if case.difference}
+        deadline = time.monotonic() + REPORTED_WITHIN_S
+        while (written := await event_reasons(zone, world.namespace) & possible) != events:
+            if time.monotonic() > deadline:
+                break
+            # Only the calls of the last seconds can cause an Event.
+            for case, found in declared.items():
+                if found and found.event not in written:
+                    await case.play(world)
+            await asyncio.sleep(1)
+        assert written == events
         await zone.delete_namespaces()

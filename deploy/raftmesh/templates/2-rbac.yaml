@@ -98,6 +98,7 @@ rules:
   {{- if include "raftmesh.servesPods" . }}
   - {apiGroups: [""], resources: [pods], verbs: [get, list, watch]}
   - {apiGroups: [""], resources: [services], verbs: [get, list, watch, patch]}
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   - {apiGroups: [""], resources: [resourcequotas, limitranges], verbs: [list, watch]}
   - {apiGroups: [""], resources: [configmaps], verbs: [create]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [raftmesh-ca], verbs: [get, list, watch, patch, update]}
@@ -108,7 +109,6 @@ rules:
   {{- if .Values.gateways }}
   - {apiGroups: [gateway.networking.k8s.io], resources: [gateways, tlsroutes, tcproutes], verbs: [get, list, watch]}
   - {apiGroups: [gateway.networking.k8s.io], resources: [gateways/status, tlsroutes/status, tcproutes/status], verbs: [patch]}
-  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   - {apiGroups: [""], resources: [serviceaccounts], verbs: [get, create, update]}
   {{- end }}
   {{- if .Values.gatewaySecrets }}

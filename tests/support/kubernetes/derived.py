@@ -13,6 +13,7 @@ from cp.runtime.settings.schema import Config
 from cp.services.core import Generators
 from kube.api.cache import Objects
 from kube.api.objects import NAMESPACES, Event, Ref, Watch
+from kube.pods.manual_endpoints import MANUAL_SLICES, OF_SLICES
 from kube.pods.translators import NODES, OF_PODS, OF_SERVICES, PODS, SERVICES
 from kube.pods.unmeshed import UNMESHED_PODS
 from kube.source.translation import Inputs
@@ -157,7 +158,7 @@ def zone_of(
     """
     config, documents = settings(**environ), list(documents)
     caches: dict[Any, Objects[Any]] = {
-        watch: Objects(watch) for watch in (PODS, UNMESHED_PODS, SERVICES, NODES, NAMESPACES)
+        watch: Objects(watch) for watch in (PODS, UNMESHED_PODS, SERVICES, NODES, NAMESPACES, MANUAL_SLICES)
     }
     for cache in caches.values():
         cache.replace("", {})
@@ -170,11 +171,12 @@ def zone_of(
     # Translations read what they have stored, so a MeshService can take two rounds to appear or to go.
     for _ in range(2):
         derived, events = [], dict[str, list[Event]]()
-        for translator in (OF_PODS, OF_SERVICES):
-            for kept in caches[translator.watch].values():
-                translation = translator.translate(kept, Inputs(config, view, caches))
+        for translator in (OF_PODS, OF_SERVICES, OF_SLICES):
+            cache = caches[translator.watch]
+            for ref in sorted(cache.refs()):
+                translation = translator.translate(cache.get(*ref), Inputs(config, view, caches))
                 derived += [*translation.resources, *(view.get(*key) for key in translation.kept)]
-                events.setdefault(kept.name, []).extend(translation.events)
+                events.setdefault(ref.name, []).extend(translation.events)
         view = view_of([*documents, *derived], ZONE)
     return Zone(generated(view, config), events)
 

@@ -18,12 +18,13 @@ from tests.support.kubernetes.cluster import BUSYBOX, SECOND_NODE
 from tests.support.kubernetes.images import APP, APP_PORT
 from tests.support.kubernetes.pods import NO_RESPONSE, Json, Pod
 
-EXCLUDED_PORT, UNLISTED_PORT, UDP_PORT = 9090, 9091, 9092
+EXCLUDED_PORT, UNLISTED_PORT, UDP_PORT, METRICS_PORT = 9090, 9091, 9092, 9093
 EXTERNAL_IP, BALANCER_IP = "203.0.113.7", "203.0.113.8"
 _CALLS = 24
 _OTHER_SERVERS = f"""
 echo '{{"version": "other"}}' > /tmp/index.html
-httpd -p {EXCLUDED_PORT} -h /tmp && httpd -p {UNLISTED_PORT} -h /tmp && exec python -c "
+for port in {EXCLUDED_PORT} {UNLISTED_PORT} {METRICS_PORT}; do httpd -p $port -h /tmp; done
+exec python -c "
 import socket
 udp = socket.socket(type=socket.SOCK_DGRAM)
 udp.bind(('', {UDP_PORT}))
@@ -65,6 +66,7 @@ def manifests(namespace: str) -> Iterator[Json]:
     """Yield the pods `near` (the client, too), `far` and `unready`, and a Service for each field."""
     both, far = {"app": "server"}, {"name": "far"}
     others = {"name": "others", "image": APP, "command": ["sh", "-c", _OTHER_SERVERS]}
+    others["ports"] = [{"containerPort": UNLISTED_PORT}]
     excluded = {"traffic.kuma.io/exclude-inbound-ports": str(EXCLUDED_PORT)}
     yield _pod("near", "server", "node", [_server("near")])
     yield _pod("far", "server", SECOND_NODE, [_server("far"), others], **excluded)
@@ -82,6 +84,8 @@ def manifests(namespace: str) -> Iterator[Json]:
     yield _service("balancer", far, type="LoadBalancer")
     yield _service("alias", None, type="ExternalName", externalName=f"far.{namespace}.svc.cluster.local")
     yield _service("by-hand", None)
+    # No other Service lists this port, so the Event about its callers has only one possible object.
+    yield _service("metrics", far, ports=[{"name": "http", "port": METRICS_PORT, "appProtocol": "http"}])
     ports = [
         {"name": "number", "port": 81, "targetPort": APP_PORT, "appProtocol": "http"},
         {"name": "tcp", "port": 82, "targetPort": APP_PORT},
@@ -142,14 +146,14 @@ class Difference(NamedTuple):
 
     Attributes:
         needs_mtls: Whether it only occurs with strict mTLS.
-        event: The name of the object that gets an Event for it, and the reason; None if it concerns no object.
+        event: The name of the object that gets an Event for it, and the reason.
     """
 
     observation: str
     reason: str
     workaround: str
+    event: tuple[str, str]
     needs_mtls: bool = False
-    event: tuple[str, str] | None = None
 
 
 class Case(NamedTuple):
@@ -257,14 +261,15 @@ CASES = (
     ),
     Case(
         "A pod calls the address of a pod in another namespace",
-        _who_responds(f"{{far}}:{APP_PORT}", "stranger"),
-        "far",
+        _who_responds(f"{{far}}:{METRICS_PORT}", "stranger"),
+        "other",
         Difference(
             "no response",
             "Each address costs a sidecar about 40 kB, so it only knows those of its own namespace and of headless "
             "Services. `raftmesh doctor` reports such calls as `called-by-address`.",
             'Annotate the caller, such as Prometheus, with `kuma.io/direct-access-services: "*"`.',
             needs_mtls=True,
+            event=("metrics", "CalledByAddress"),
         ),
     ),
     Case(
@@ -273,9 +278,11 @@ CASES = (
         "other",
         Difference(
             "no response",
-            "With strict mTLS, a sidecar closes all ports that have no inbound.",
+            "With strict mTLS, a sidecar closes all ports that have no inbound. One pod of the workload gets the "
+            "Event, if it declares the port and has no probe there.",
             "List the port in a Service, or in the annotation `traffic.kuma.io/exclude-inbound-ports`.",
             needs_mtls=True,
+            event=("far", "PortNotListed"),
         ),
     ),
     Case(
@@ -284,9 +291,11 @@ CASES = (
         "far",
         Difference(
             "no response",
-            "Such a Service usually leads out of the cluster, so it is not in the mesh, and is called in plain text.",
+            "Such a Service usually leads out of the cluster, so it is not in the mesh, and is called in plain text. "
+            "The EndpointSlice gets the Event.",
             "Give it a selector, or apply a MeshTLS with the mode `Permissive` to the pod.",
             needs_mtls=True,
+            event=("by-hand", "PlainTextRefused"),
         ),
     ),
     Case("A pod calls a node port", _who_responds("{node_port}"), "far", _exposed("node-port")),

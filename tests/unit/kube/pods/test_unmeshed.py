@@ -9,7 +9,8 @@ import pytest
 
 from chaos.builders import MTLS, mesh, policy
 from chaos.stored_resources import view_of
-from kube.api.objects import Meta
+from kube.api.events import Events
+from kube.api.objects import POD, Meta
 from kube.injection.namespaces import review
 from kube.pods.any_pod import AnyPod
 from kube.pods.context import Context
@@ -28,6 +29,7 @@ from tests.support.kubernetes.derived import (
     unmeshed_pod,
     zone_of,
 )
+from tests.support.kubernetes.differences import endpoints_by_hand
 from tests.support.xds.envoy.worlds import node, rendered
 from xds.encode import SOCKET_METADATA, UNMESHED
 from xds.envoy.messages.cluster import HTTP_OPTIONS
@@ -195,6 +197,70 @@ def test_a_field_that_works_differently_gets_an_event(spec: Json, with_mtls: Any
     objects = [namespace(), service(**spec), pod()]
     assert zone_of(objects, [exclusive(mtls=MTLS)]).reasons("web") == with_mtls
     assert zone_of(objects, [exclusive()]).reasons("web") == without
+
+
+def with_port(document: Json, **container: Any) -> Json:
+    """Add a container that declares the port 9090 to a pod."""
+    document["spec"]["containers"].append({"name": "more", "ports": [{"containerPort": 9090}], **container})
+    return document
+
+
+STRICT = [exclusive(mtls=MTLS)]
+PROBE = {"httpGet": {"path": "/9090/health", "port": 9001}}
+
+
+@pytest.mark.parametrize(
+    ("objects", "documents", "reasons"),
+    [
+        ([with_port(pod())], STRICT, ["PortNotListed"]),
+        ([with_port(pod())], [*STRICT, tls("Permissive", app="other")], ["PortNotListed"]),
+        ([with_port(pod())], [*STRICT, tls("Permissive", app="web")], []),
+        ([with_port(pod())], [exclusive()], []),
+        ([with_port(pod(), livenessProbe=PROBE)], STRICT, []),
+        ([with_port(pod(annotations={"traffic.kuma.io/exclude-inbound-ports": "9090"}))], STRICT, []),
+        (
+            [with_port(pod()), service("more", "10.96.0.3", selector={"app": "web"}, ports=[{"port": 9090}])],
+            STRICT,
+            [],
+        ),
+    ],
+)
+def test_a_declared_port_gets_an_event_if_strict_mtls_closes_it(
+    objects: list[Json], documents: list[Json], reasons: list[str]
+) -> None:
+    assert zone_of([namespace(), service(), *objects], documents).reasons("web-1") == reasons
+
+
+async def test_the_replicas_of_a_workload_share_that_event() -> None:
+    owners = {"web-1": "web", "web-2": "web", "web-3": "canary"}
+    pods = [
+        with_port(pod(name, f"10.244.0.{name[-1]}", ownerReferences=[{"kind": "StatefulSet", "name": owner}]))
+        for name, owner in owners.items()
+    ]
+    zone = zone_of([namespace(), service(), *pods], STRICT)
+    events = Events(api=None)  # it does not run, so the Events stay in its queue
+    for name in owners:
+        (event,) = zone.events[name]
+        events.emit(POD, Meta(name, "shop"), event)
+    assert events._queue.qsize() == 2
+
+
+@pytest.mark.parametrize(
+    ("address", "documents", "reasons"),
+    [
+        ("10.244.0.2", STRICT, ["PlainTextRefused"]),
+        ("10.244.0.2", [*STRICT, tls("Permissive", app="web")], []),
+        ("10.244.0.2", [exclusive()], []),
+        ("10.244.0.3", STRICT, []),
+    ],
+)
+@pytest.mark.parametrize("where", ["shop", "other"])
+def test_a_hand_written_slice_gets_an_event_if_its_pod_refuses_plain_text(
+    where: str, address: str, documents: list[Json], reasons: list[str]
+) -> None:
+    by_hand = endpoints_by_hand(address)
+    by_hand["metadata"]["namespace"] = where
+    assert zone_of([*MIXED, by_hand], documents).reasons("by-hand") == reasons
 
 
 # --- doctor namespace ----------------------------------------------------------------------------
