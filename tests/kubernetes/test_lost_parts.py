@@ -13,8 +13,8 @@ from tests.support.kubernetes.chart import CONTROL_PLANE, REPLICAS, SYSTEM_NAMES
 from tests.support.kubernetes.cluster import SECOND_NODE, Kubernetes
 from tests.support.kubernetes.images import APP_PORT
 from tests.support.kubernetes.load import until_reached, without_failures
-from tests.support.kubernetes.pods import get
-from tests.support.kubernetes.workloads import INJECTED, application, mesh_with_defaults
+from tests.support.kubernetes.pods import Json, get
+from tests.support.kubernetes.workloads import INJECTED, application, mesh_with_defaults, permissive
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.long
@@ -23,6 +23,24 @@ URL = f"http://backend:{APP_PORT}/"
 REQUESTS_PER_S = 5
 # The pings of a caller time out after at most 11 s. Kubernetes would need 40 s to remove the pod.
 LEFT_WITHIN_S, WATCHED_S = 14, 35
+_HTTP2_SERVER = f"""
+import json, socketserver, sys
+import h2.config, h2.connection, h2.events
+
+class Handler(socketserver.BaseRequestHandler):
+    def handle(self):
+        connection = h2.connection.H2Connection(h2.config.H2Configuration(client_side=False))
+        connection.initiate_connection()
+        while data := self.request.recv(65536):
+            for event in connection.receive_data(data):
+                if isinstance(event, h2.events.RequestReceived):
+                    connection.send_headers(event.stream_id, [(":status", "200")])
+                    body = json.dumps(dict(version=sys.argv[1])).encode()
+                    connection.send_data(event.stream_id, body, end_stream=True)
+            self.request.sendall(connection.data_to_send())
+
+socketserver.ThreadingTCPServer(("", {APP_PORT}), Handler).serve_forever()
+"""
 
 
 async def _namespace(zone: Kubernetes) -> str:
@@ -30,15 +48,40 @@ async def _namespace(zone: Kubernetes) -> str:
     return await zone.namespace("shop", INJECTED | {"kuma.io/mesh": "strict"})
 
 
-async def test_callers_leave_a_lost_node_by_themselves(zone: Kubernetes) -> None:
+def _backend(namespace: str, protocol: str, *, is_mixed: bool) -> list[Json]:
+    """A Service with one pod on each node. If it is mixed, the pod on the caller's node has no sidecar."""
+    account, service, near = application("backend", namespace, version="near")
+    _, _, far = application("backend", namespace, version="far", node=SECOND_NODE)
+    far["metadata"]["name"] = "far"
+    service["spec"]["ports"][0]["appProtocol"] = protocol
+    if is_mixed:
+        near["spec"]["template"]["metadata"]["labels"]["kuma.io/sidecar-injection"] = "disabled"
+    if protocol == "http2":
+        for version, deployment in (("near", near), ("far", far)):
+            pod = deployment["spec"]["template"]["spec"]
+            pod["containers"][0] |= {"command": ["python", "-c", _HTTP2_SERVER], "args": [version]}
+            pod["terminationGracePeriodSeconds"] = 1
+    return [account, service, near, far]
+
+
+@pytest.mark.parametrize(
+    ("protocol", "is_mixed"),
+    [("http", False), ("http", True), ("http2", True)],
+    ids=["sidecars", "mixed-http1", "mixed-http2"],
+)
+async def test_callers_leave_a_lost_node_by_themselves(
+    zone: Kubernetes, protocol: str, is_mixed: bool
+) -> None:
+    """A Service that has a pod without a sidecar gets no pings, so its callers rely on TCP."""
     namespace = await _namespace(zone)
+    if is_mixed:
+        await zone.apply(permissive(namespace, "strict"))
     async with zone.second_node():
-        _, _, far = application("backend", namespace, version="far", node=SECOND_NODE)
-        far["metadata"]["name"] = "far"
-        await zone.apply(*application("web", namespace), *application("backend", namespace), far)
+        await zone.apply(*application("web", namespace), *_backend(namespace, protocol, is_mixed=is_mixed))
         await zone.pods(namespace, "app=backend", 2)
         web = await zone.pod(namespace, "app=web")
         async with without_failures(web, URL) as load:
+            await load.until_served("near")
             await load.until_served("far")
 
         async with web.session() as session, zone.second_node_cut_off():

@@ -29,6 +29,10 @@ CALLER_KEEPALIVE = {"interval": seconds(4), "timeout": seconds(7)}
 # TCP keepalive pauses while data is unacknowledged. With TCP_RTO_MAX_MS at 2 s, Linux gives up retransmitting after
 # about 27 s instead of 15 minutes. TCP_USER_TIMEOUT would also close the connection of a peer that only stops reading.
 RTO_MAX = {"level": 6, "name": 44, "int_value": 2000}
+# TCP_USER_TIMEOUT stands in for pings: an HTTP/2 peer pauses streams by flow control, and never stops reading.
+USER_TIMEOUT = {"level": 6, "name": 18, "int_value": 10_000}
+# That timeout also replaces the number of probes, so several must fit into it.
+EARLY_TCP_KEEPALIVE = TCP_KEEPALIVE | {"keepalive_time": wrap_value(4), "keepalive_interval": wrap_value(2)}
 
 # HTTP/2 libraries close the whole connection for a larger header field, and other callers share that connection.
 HEADERS_KB_MAX = 64
@@ -254,6 +258,18 @@ def complete_server_pool(draft: Draft, flow_control: FlowControl) -> None:
     is_http2 = _http2_options(draft) is not None
     idle_timeout = seconds(POOL_IDLE_S) if is_http2 else duration_ns(APPLICATION_POOL_IDLE_NS)
     _complete_pool(draft, flow_control, idle_timeout)
+
+
+def detect_dead_servers(draft: Draft) -> None:
+    """Let a cluster in a pod give up HTTP/2 connections to a lost node as soon as it would with pings.
+
+    HTTP/1.1 needs nothing: a new request never shares a connection with one that waits.
+    """
+    if _http2_options(draft) is None:
+        return
+    draft["upstream_connection_options"] = {"tcp_keepalive": EARLY_TCP_KEEPALIVE}
+    binding = draft.setdefault("upstream_bind_config", {})
+    binding["socket_options"] = [*binding.get("socket_options", ()), USER_TIMEOUT]
 
 
 def complete_application_pool(draft: Draft) -> None:

@@ -38,6 +38,8 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     transparency.complete_cluster(draft, caps_rto=backend.caps_rto)
     if is_http(backend.protocol) and backend.has_unmeshed:
         transparency.complete_server_pool(draft, transparency.TO_APPLICATION)
+        # A gRPC server closes the connection of a client that pings it often.
+        transparency.detect_dead_servers(draft)
     elif is_http(backend.protocol):
         transparency.complete_proxy_pool(draft, _flow_control(backend), pings=not _may_be_proxyless(backend))
     elif backend.http2 is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from typing import Any
 
 import msgspec
@@ -114,6 +115,15 @@ def test_callers_are_prepared_for_a_pod_before_it_is_ready_and_until_it_is_gone(
         cluster, endpoints = of_web(zone_of([*MIXED[:-1], other], [exclusive()]))
         assert (list(endpoints), http_version(cluster)) == (["10.244.0.2"], "httpProtocolOptions")
     assert http_version(of_web(zone_of(MIXED[:-1], [exclusive()]))[0]) == "http2ProtocolOptions"
+
+
+@pytest.mark.parametrize(("protocol", "has_timeout"), [("grpc", True), ("http", False)])
+def test_tcp_stands_in_for_the_pings_that_an_application_may_refuse(protocol: str, has_timeout: bool) -> None:
+    web = service(ports=[{"port": 80, "targetPort": 8080, "appProtocol": protocol}])
+    cluster, _ = of_web(zone_of([namespace(), CALLER, web, pod(), unmeshed_pod()], [exclusive()]))
+    options = cluster.get("upstreamBindConfig", {}).get("socketOptions", ())
+    assert (socket.TCP_USER_TIMEOUT in [int(option["name"]) for option in options]) == has_timeout
+    assert "connectionKeepalive" not in str(cluster)
 
 
 def test_a_mesh_service_is_only_stored_while_callers_have_its_pods() -> None:
