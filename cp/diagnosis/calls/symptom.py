@@ -45,7 +45,11 @@ class Symptom:
 
     @cached_property
     def service(self) -> ServiceSummary | None:
-        return self.evidence.service(self.target)
+        targets = [self.target]
+        if self.target.kind == INBOUND:
+            # The inbound of a pod is named by its tag, which is no service in a mesh that has only MeshServices.
+            targets += self.values.serves
+        return next(filter(None, map(self.evidence.service, targets)), None)
 
     @cached_property
     def name(self) -> str:

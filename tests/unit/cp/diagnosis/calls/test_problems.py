@@ -738,6 +738,19 @@ def test_a_rejected_client_is_recognized_by_its_address(address: str, direct: li
     assert brief(problems({(source, target._replace(kind=INBOUND)): values}, caller)) == [f"error {code} b"]
 
 
+def test_so_is_the_client_of_a_pod_whose_tag_is_no_service() -> None:
+    tag = "web_shop_svc_80"
+    caller = proxy("a-1", a="Ready")
+    caller["networking"] |= {"address": "10.9.9.9", "transparentProxying": {}}
+    web = mesh_service("web", selector={"dataplaneTags": {"kuma.io/service": tag}})
+    documents = (MESH | {"meshServices": {"mode": "Exclusive"}}, web, proxy("web-1", **{tag: "Ready"}))
+    served = [Target("MeshService", "default", "web", port=80, zone="east")]
+    (values,) = call("bb", Failure(Reason.CALLER_WITHOUT_MTLS, peer="10.9.9.9"), serves=served).values()
+    edge = Source("default", tag), Target(INBOUND, "default", tag, port=80, zone="east")
+    found = problems({edge: values}, caller, *documents, insight("web-1"))
+    assert brief(found) == [f"error called-by-address {tag}"]
+
+
 def limit(kind: str, section: str, **config: Any) -> Json:
     entry = {"default": config} | ({"targetRef": {"kind": "Mesh"}} if section == "to" else {})
     return {"type": kind, "mesh": "default", "name": f"a-{section}", "spec": {section: [entry]}}
