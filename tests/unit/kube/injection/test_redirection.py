@@ -13,9 +13,11 @@ from kube.injection.keys import Refused
 from kube.injection.missing import explain, explain_namespace
 from kube.injection.redirection import PATIENCE_S
 from kube.pods.any_pod import AnyPod
+from kube.pods.unmeshed import UNMESHED_PODS
 from raftmesh.api.inspection import PodSidecar
 from raftmesh.cli.processes import transparent_proxy
 from tests.support.kube.injection import ENABLED, WITH_AGENT, Json, injected, pod, starting
+from tests.support.kubernetes.derived import kept_by
 
 RESTRICTED = {"pod-security.kubernetes.io/enforce": "restricted"}
 OWN_RULES = {"raftmesh.io/redirection": "InitContainer"}
@@ -88,6 +90,18 @@ def test_a_pod_that_has_waited_too_long_is_blocked() -> None:
     assert explained(running, 59 + PATIENCE_S).state == "injected"
     found = explained(running, 60 + PATIENCE_S)
     assert (found.state, found.reason) == ("blocked", "NodeAgentAbsent") and "node worker" in found.message
+
+
+@pytest.mark.parametrize(
+    ("state", "is_kept"),
+    [
+        ({"running": {"startedAt": "1970-01-01T00:01:00Z"}}, True),
+        ({"terminated": {"exitCode": 1}}, True),
+        ({"terminated": {"exitCode": 0}}, False),
+    ],
+)
+def test_the_watch_keeps_a_pod_with_a_sidecar_until_it_is_redirected(state: Json, is_kept: bool) -> None:
+    assert (kept_by(UNMESHED_PODS, starting({"state": state})) is not None) == is_kept
 
 
 def test_a_failure_of_the_init_container_is_reported_until_it_succeeds() -> None:
