@@ -33,6 +33,8 @@ from tests.support.waiting import eventually
 
 HERE = Path(__file__).parent
 PORT = 8080
+# Each call has a deadline, but a long series of calls that all miss it would take half an hour.
+SERIES_S = 180.0
 GET, PUT = "/test.Shop/Get", "/test.Shop/Put"
 MTLS = {"mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}}
 TOOLS = {"python": sys.executable, "go": "go", "node": "npm", "java": "mvn"}
@@ -82,7 +84,8 @@ class Application:
         assert self.process.stdin is not None and self.process.stdout is not None
         order = {"target": target, "method": method, "count": count, "parallel": parallel, "headers": headers}
         self.process.stdin.write(json.dumps(order).encode() + b"\n")
-        return Counter(json.loads(await self.process.stdout.readline()))
+        async with asyncio.timeout(SERIES_S):
+            return Counter(json.loads(await self.process.stdout.readline()))
 
     async def sees(
         self, target: str, *results: str, count: int = 12, method: str = GET, **headers: str
