@@ -10,7 +10,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from dp.proxyless.messages import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, DeltaRequest, Listener, Response
+from dp.proxyless.messages import (
+    CLUSTER,
+    ENDPOINT,
+    LISTENER,
+    ROUTE,
+    SECRET,
+    Cluster,
+    DeltaRequest,
+    Listener,
+    Response,
+)
 from mesh.proxies.types import EPOCH_CLUSTER, FOR_CORE, SERVER_LISTENER
 
 # In the order of sending. Secrets are not among them: applications get those as files.
@@ -119,6 +129,8 @@ class Cache:
             resources = [each.resource for each in present.values()]
             if client.is_node and type_url == LISTENER:
                 resources = [_marked(each, f"{client.id}-{watch.removals}") for each in resources]
+            if client.is_java and type_url == CLUSTER:
+                resources = list(map(_without_idle_detection, resources))
             nonce = str(watch.nonce)
             yield Response(
                 version_info=nonce, resources=resources, type_url=type_url, nonce=nonce
@@ -185,6 +197,18 @@ class Cache:
             if (watch := client.watches.get(response.type_url)) and watch.error and names & watch.names:
                 ack.error_detail.message = f"{client.agent}: {watch.error}"
         return ack
+
+
+def _without_idle_detection(resource: Any) -> Any:
+    """A cluster without its outlier detection, unless that can eject an endpoint.
+
+    The control plane always sends one, for Node. That of grpc-java 1.85 can make a call hang beyond its deadline.
+    """
+    cluster = Cluster.FromString(resource.value)
+    detection = cluster.outlier_detection
+    if not (detection.enforcing_success_rate.value or detection.enforcing_failure_percentage.value):
+        cluster.ClearField("outlier_detection")
+    return {"type_url": resource.type_url, "value": cluster.SerializeToString()}
 
 
 def _marked(listener: Any, mark: str) -> Any:

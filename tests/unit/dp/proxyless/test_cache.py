@@ -9,6 +9,7 @@ import pytest
 from dp.proxyless.cache import NAMES_MAX, Cache, Client
 from dp.proxyless.messages import CLUSTER, LISTENER, ROUTE, SECRET, DeltaResponse, Request, Response
 from mesh.proxies.types import EPOCH_CLUSTER, SERVER_LISTENER
+from xds import proto
 
 NODE = "gRPC Node Pure JS"
 
@@ -113,3 +114,26 @@ def test_applications_get_neither_secrets_nor_any_number_of_names() -> None:
         connected(Cache(), "a", type_url=SECRET)
     with pytest.raises(ValueError, match="at most"):
         connected(Cache(), *map(str, range(NAMES_MAX + 1)))
+
+
+@pytest.mark.parametrize(
+    ("agent", "enforcing", "is_kept"),
+    [
+        ("gRPC Java", {}, False),
+        ("gRPC Java", {"enforcing_success_rate": {"value": 100}}, True),
+        ("gRPC Java", {"enforcing_failure_percentage": {"value": 100}}, True),
+        (NODE, {}, True),
+    ],
+)
+def test_java_gets_outlier_detection_only_if_it_can_eject(
+    agent: str, enforcing: dict[str, Any], is_kept: bool
+) -> None:
+    message = proto.msg("envoy.config.cluster.v3.Cluster")
+    detection = {"enforcing_success_rate": {"value": 0}, "interval": {"seconds": 5}} | enforcing
+    cluster = message(name="backend", type="EDS", outlier_detection=detection)
+    client = connected(cache := Cache(), "backend", type_url=CLUSTER, agent=agent)
+    resource = {"name": "backend", "version": "1", "resource": {"value": cluster.SerializeToString()}}
+    cache.update(DeltaResponse(type_url=CLUSTER, resources=[resource]))
+    (response,) = map(Response.FromString, cache.responses(client))
+    expected = cluster if is_kept else message(name="backend", type="EDS")
+    assert [message.FromString(each.value) for each in response.resources] == [expected]
