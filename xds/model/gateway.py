@@ -47,6 +47,7 @@ class GatewayListener:
     counting: Counting = Counting.NONE
     hosts: tuple[GatewayHost, ...] = ()
     caps_rto: bool = False  # see Client
+    listener_keepalive: bool = False  # see Client
 
     @property
     def leads_somewhere(self) -> bool:

@@ -76,6 +76,7 @@ class Passthrough:
     counting: Counting = Counting.NONE
     holding: Holding | None = None
     caps_rto: bool = False  # see Client
+    listener_keepalive: bool = False  # see Client
     allows_all: bool = True
 
     @property

@@ -44,3 +44,4 @@ class ZoneListener:
     source: TelemetrySource | None = None
     counting: Counting = Counting.NONE
     caps_rto: bool = False  # see Client
+    listener_keepalive: bool = False  # see Client

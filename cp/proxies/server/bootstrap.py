@@ -53,7 +53,13 @@ from mesh.records.loading import DELTA_FEATURE, loading_of
 from mesh.resource import PROXYLESS, Resource, is_proxyless
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
-from xds.model.inputs.client import CLIENT_STATS_FEATURE, LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
+from xds.model.inputs.client import (
+    CLIENT_STATS_FEATURE,
+    KEEPALIVE_FEATURE,
+    LEAN_FEATURE,
+    SCOPED_STATS_FEATURE,
+    STATS_FEATURE,
+)
 from xds.server.addresses import plain_address
 
 PORT_MAX = 65535
@@ -171,7 +177,7 @@ class Bootstrap:
         counting = [name for name, since in _COUNTING_SINCE.items() if interval_s and request.envoy >= since]
         is_lean = proxy_type == SIDECAR and request.envoy >= _LEAN_SINCE and self._settings.lean_stats
         discovery = self._discovery_features(request, resource)
-        decided_here = (*_COUNTING_SINCE, *_DISCOVERY_SINCE, LEAN_FEATURE)
+        decided_here = (*_COUNTING_SINCE, *_DISCOVERY_SINCE, LEAN_FEATURE, KEEPALIVE_FEATURE)
         announced = [name for name in request.features or () if name not in decided_here]
         needs_delta = bool(discovery) or (proxy_type == SIDECAR and self._is_on_demand(resource))
         if needs_delta and DELTA_FEATURE not in announced:
@@ -189,6 +195,7 @@ class Bootstrap:
                 *counting,
                 *discovery,
                 *[LEAN_FEATURE] * is_lean,
+                KEEPALIVE_FEATURE,
             ),
             token="" if self._settings.reloadable_tokens else request.dataplane_token or "",
             token_path=(request.dataplane_token_path or "") if self._settings.reloadable_tokens else "",

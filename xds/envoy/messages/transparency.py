@@ -213,8 +213,6 @@ def detect_dead_clients(draft: Draft, *, caps_rto: bool) -> None:
     """Let a listener that accepts connections from other hosts close those of dead clients."""
     if draft.get("bind_to_port") == wrap_value(False):
         return  # the listener for redirected traffic owns the socket
-    if draft["enable_reuse_port"] == wrap_value(False):
-        return  # a running Envoy would reject the changed socket options, and with them every later update
     draft["tcp_keepalive"] = TCP_KEEPALIVE
     if caps_rto:
         draft["socket_options"] = [RTO_MAX]

@@ -195,6 +195,7 @@ def _inbounds(
             transparent=facts.transparent is not None,
             reuse_port=client.reuse_port,
             caps_rto=client.caps_rto,
+            listener_keepalive=client.listener_keepalive,
             security=security,
             proxy=proxy,
             source=source,
@@ -257,6 +258,7 @@ def _transparent(
                 client.reuse_port,
                 *plain,
                 caps_rto=client.caps_rto,
+                listener_keepalive=client.listener_keepalive,
             )
             yield from _passthrough(value)
     for name, http2 in allowed.clusters():

@@ -67,6 +67,7 @@ def own_items(
         zone=zone,
         reuse_port=client.reuse_port,
         caps_rto=client.caps_rto,
+        listener_keepalive=client.listener_keepalive,
         chains=tuple(sorted(chains, key=lambda chain: chain.sni)),
         counting=client.counting,
     )

@@ -106,7 +106,8 @@ def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
         draft.setdefault("listener_filters", []).insert(0, original_source)
     hooks.INBOUND_LISTENER.apply(draft, inbound)
     transparency.complete_last_hop(draft)
-    transparency.detect_dead_clients(draft, caps_rto=inbound.caps_rto)
+    if inbound.listener_keepalive:
+        transparency.detect_dead_clients(draft, caps_rto=inbound.caps_rto)
     callers.note_callers(hcm.managers(draft), inbound.rules)
     traffic_stats.count_traffic(draft, inbound.counting, traffic_stats.INBOUND, str(inbound.facts.port))
     if inbound.answers_checks and inbound.security is not None:

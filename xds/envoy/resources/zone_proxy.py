@@ -59,7 +59,8 @@ def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
     chains = (next(same) for _, same in groupby(value.chains, key=lambda chain: chain.sni))
     draft["filter_chains"] = [_chain(value, chain) for chain in chains] or [_nothing(value)]
     transparency.complete_last_hop(draft)
-    transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
+    if value.listener_keepalive:
+        transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.ZONE, str(value.port))
     body = serialized(hcm.LISTENER, draft)
     # A zone proxy for all meshes applies no policy to the connections that it only passes on.
@@ -145,6 +146,7 @@ def zone_proxy_items(
             zone=facts.zone or client.zone,
             reuse_port=client.reuse_port,
             caps_rto=client.caps_rto,
+            listener_keepalive=client.listener_keepalive,
             chains=tuple(sorted(chains, key=lambda chain: chain.sni)),
             proxy=proxy,
             source=source,

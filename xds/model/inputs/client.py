@@ -17,6 +17,7 @@ READINESS_SOCKET = "kuma-readiness-reporter.sock"
 STATS_FEATURE, SCOPED_STATS_FEATURE = "feature-traffic-stats", "feature-traffic-stats-scopes"
 CLIENT_STATS_FEATURE = "feature-traffic-stats-clients"
 LEAN_FEATURE = "feature-lean-stats"
+KEEPALIVE_FEATURE = "feature-listener-keepalive"
 
 
 class Counting(IntFlag):
@@ -202,6 +203,15 @@ class Client:
     @property
     def reuse_port(self) -> bool:
         return "feature-reuse-port" in self.features
+
+    @property
+    def listener_keepalive(self) -> bool:
+        """Whether its listeners have TCP keepalive: only if it was started with our bootstrap, and with SO_REUSEPORT.
+
+        Otherwise it may have listeners without keepalive, such as Kuma's. Envoy would replace their sockets, which
+        resets the connections that wait to be accepted. Without SO_REUSEPORT, it would reject all later updates.
+        """
+        return KEEPALIVE_FEATURE in self.features and self.reuse_port
 
     @property
     def caps_rto(self) -> bool:

@@ -27,7 +27,13 @@ from tests.support.cp.worker import Api, ApiFactory
 from tests.support.paths import FIXTURES
 from xds import proto
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
-from xds.model.inputs.client import CLIENT_STATS_FEATURE, LEAN_FEATURE, SCOPED_STATS_FEATURE, STATS_FEATURE
+from xds.model.inputs.client import (
+    CLIENT_STATS_FEATURE,
+    KEEPALIVE_FEATURE,
+    LEAN_FEATURE,
+    SCOPED_STATS_FEATURE,
+    STATS_FEATURE,
+)
 from xds.server.ads_server import DELTA_METHOD, HEALTH_METHOD, HEALTH_SERVICE, SERVICE
 from xds.types import LISTENER
 
@@ -40,6 +46,7 @@ ADDED = {
     STATS_FEATURE,
     SCOPED_STATS_FEATURE,
     LEAN_FEATURE,
+    KEEPALIVE_FEATURE,
     TCP_FEATURE,
     HTTP_FEATURE,
     "feature-delta-grpc",

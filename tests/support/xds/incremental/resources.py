@@ -359,7 +359,12 @@ def pool() -> list[Variants]:
 
 # --- proxies ---------------------------------------------------------------------------------------
 
-UNIFIED = ["feature-unified-resource-naming", "feature-strict-inbound-ports", "feature-reuse-port"]
+UNIFIED = [
+    "feature-unified-resource-naming",
+    "feature-strict-inbound-ports",
+    "feature-reuse-port",
+    "feature-listener-keepalive",
+]
 ADMIN = {
     "dataplane.admin.port": "9901",
     "dataplane.dns.port": "15053",

@@ -162,7 +162,8 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
     draft["filter_chains"] = list(_chains(value))
     hooks.GATEWAY_LISTENER.apply(draft, value)
     transparency.complete_gateway(draft)
-    transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
+    if value.listener_keepalive:
+        transparency.detect_dead_clients(draft, caps_rto=value.caps_rto)
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.OUTBOUND)
     traffic_stats.count_handshakes(draft, value.counting, value.port)
     # With HTTPS, each host name has a chain, and adding one must not drain the others.

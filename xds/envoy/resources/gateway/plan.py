@@ -138,6 +138,7 @@ class _Planner:
             protocol=entries[0].protocol,
             reuse_port=self.client.reuse_port,
             caps_rto=self.client.caps_rto,
+            listener_keepalive=self.client.listener_keepalive,
             counting=self.client.counting,
             configs=policy_config.inbound_configs(self.ctx, self.facts.mesh, names),
             to_configs=policy_config.only(

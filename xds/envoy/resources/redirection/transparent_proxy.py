@@ -30,7 +30,8 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
     draft["use_original_dst"] = wrap_value(True)
     if inbound:
         draft["enable_reuse_port"] = wrap_value(passthrough.reuse_port)
-        transparency.detect_dead_clients(draft, caps_rto=passthrough.caps_rto)
+        if passthrough.listener_keepalive:
+            transparency.detect_dead_clients(draft, caps_rto=passthrough.caps_rto)
     draft["filter_chains"] = _chains(passthrough)
     hooks.PASSTHROUGH.apply(draft, passthrough)
     transparency.complete_listener(draft, transparency.FROM_APPLICATION)

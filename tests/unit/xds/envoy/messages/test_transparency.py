@@ -81,8 +81,14 @@ def test_passthrough_has_no_idle_timeout() -> None:
     ("features", "expected"),
     [
         ([], set()),
-        (["feature-reuse-port"], {"tcpKeepalive"}),
-        (["feature-reuse-port", "feature-tcp-rto-max"], {"tcpKeepalive", "socketOptions"}),
+        (["feature-listener-keepalive"], set()),
+        # An Envoy that Kuma has started keeps its sockets.
+        (["feature-reuse-port"], set()),
+        (["feature-reuse-port", "feature-listener-keepalive"], {"tcpKeepalive"}),
+        (
+            ["feature-reuse-port", "feature-listener-keepalive", "feature-tcp-rto-max"],
+            {"tcpKeepalive", "socketOptions"},
+        ),
     ],
 )
 def test_a_proxy_gets_only_the_socket_options_that_it_can_set(
