@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-31T01:43:18Z"
+date: "2026-12-31T05:35:46Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.1
 implementation:
