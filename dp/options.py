@@ -72,6 +72,7 @@ class Options:
     readiness_port: None for the usual one, or a free one if that is taken; 0 for none.
     in_pod: whether this is a container of a Kubernetes pod (dp/pod.py). ca_file: there, a file that takes the place of
     `ca_cert` while it has certificates. probes: the only paths that the probe proxy serves; None for all.
+    pod_address: there, the address that the pod has now.
     proxyless_dir: for the files of a proxyless workload (dp/proxyless); None to run an Envoy.
     """
 
@@ -125,6 +126,7 @@ class Options:
     otel: Variables = field(default_factory=dict)
     dynamic_metadata: Mapping[str, str] = field(default_factory=dict)
     in_pod: bool = False
+    pod_address: str = ""
     ca_file: str = ""
     probes: Sequence[str] | None = None
     proxyless_dir: Path | None = None

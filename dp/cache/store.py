@@ -54,7 +54,9 @@ class Cache:
             chunks = encrypted_file.read(self._path, self.key)
             head = json.loads(next(chunks))
             if head["proxy"] != self._proxy:
-                raise ValueError("is for another Dataplane, control plane, redirection or --work-dir")
+                raise ValueError(
+                    "is for another Dataplane, address, control plane, redirection or --work-dir"
+                )
             for chunk in map(Response.FromString, chunks):
                 self.resources.setdefault(chunk.type_url, {}).update(
                     (name_of(each), each) for each in chunk.resources
@@ -165,6 +167,9 @@ async def open_cache(options: Options) -> AsyncIterator[Cache]:
 def _proxy(options: Options) -> str:
     """Neither the token nor the versions of runner and Envoy count: they may change during an outage."""
     who = [options.proxy_type, options.mesh, options.name, options.resource]
+    if options.pod_address:
+        # A reboot of the node keeps the pod's volume, but not the address at which it listens and is probed.
+        who.append(options.pod_address)
     # A pod follows its CA through rotations, and its cache ends with it.
     ca = b"" if options.ca_file else options.ca_cert or b""
     control_planes = [sorted(options.cp_addresses), ca.decode()]

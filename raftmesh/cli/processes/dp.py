@@ -245,7 +245,13 @@ def _pod_name(flags: RunFlags) -> str:
 def _for_pod(options: Options, flags: RunFlags) -> Options:
     if not flags.pod:
         return options
-    return replace(options, in_pod=True, ca_file=flags.ca_cert_file, backoff_max_s=POD_BACKOFF_MAX_S)
+    return replace(
+        options,
+        in_pod=True,
+        pod_address=os.environ.get("INSTANCE_IP", ""),
+        ca_file=flags.ca_cert_file,
+        backoff_max_s=POD_BACKOFF_MAX_S,
+    )
 
 
 def _token(flags: RunFlags) -> str:

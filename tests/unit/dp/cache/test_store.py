@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,8 +11,9 @@ from cryptography import x509
 
 from chaos.virtual_time import run
 from cp.pki.certificates.x509 import new_ca
-from dp.cache.store import Cache
+from dp.cache.store import Cache, open_cache
 from dp.control_plane import Bootstrap
+from dp.options import Options
 from tests.support.cp.pki.certificates.issuer import Opened, World, in_virtual_time
 from tests.support.dp.cache.messages import Resource, accept, versions_in
 from xds.proto import msg_of_url
@@ -120,3 +122,14 @@ def test_a_failed_write_is_reported_once_and_repeated(
     assert caplog.text.count("is outdated") == 1
     assert on_disk(directory, "another proxy").bootstrap is None
     assert "is for another Dataplane" in caplog.text
+
+
+async def test_a_pod_with_a_new_address_does_not_use_its_cache(tmp_path: Path) -> None:
+    before = Options(("",), "web.shop", "default", cache_dir=tmp_path, pod_address="10.244.0.3")
+    async with open_cache(before) as cache:
+        cache.bootstrap = BOOTSTRAP
+        cache.initialized(is_new=True)
+    async with open_cache(before) as cache:
+        assert cache.bootstrap == BOOTSTRAP
+    async with open_cache(replace(before, pod_address="10.244.0.4")) as cache:
+        assert cache.bootstrap is None
