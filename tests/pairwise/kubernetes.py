@@ -42,6 +42,8 @@ class PodHost:
         made.setblocking(False)
         return made
 
+    connect = Machine.connect  # it only needs `new_socket`
+
 
 @dataclass(eq=False)
 class PodParty(Party):
