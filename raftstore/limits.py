@@ -81,6 +81,10 @@ REDIAL_SOON_S = 0.05
 REDIAL_S = 0.3
 # A connection that ends sooner was refused by the other side, or breaks repeatedly.
 REDIAL_LASTED_S = 1.0
+# A start is delayed by this long if the replica's own address drops packets, as a pod's former address does.
+DUPLICATE_PROBE_S = 2.0
+# A refused duplicate exits, so it is reported for long enough that an operator can see it.
+DUPLICATE_REPORTED_S = 3600.0
 
 # --- writes in progress -----------------------------------------------------------------
 # Per replica, without an outcome. This is a second of full load; a longer queue would only increase latency.

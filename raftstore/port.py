@@ -20,6 +20,7 @@ class Member:
 
     wanted: the role of a pending membership change (voter or removed), or "".
     release, version: of its build, and the newest cluster version that this supports; "" and 0 if it is not connected.
+    duplicate: the hosts of a second process with its ID that was refused within the last hour, and of the first one.
     """
 
     id: str
@@ -30,6 +31,7 @@ class Member:
     wanted: str = ""
     release: str = ""
     version: int = 0
+    duplicate: tuple[str, str] | None = None
 
 
 @dataclass(frozen=True, slots=True)

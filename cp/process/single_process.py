@@ -30,7 +30,7 @@ async def run_embedded(config: Config, stop: asyncio.Event) -> None:
         store = await EmbeddedStore.open(store_config(config))
     try:
         watchdog = Watchdog(Path(config.raft.data_dir) / "worker.activity", restart=start_again)
-        with watchdog.watching():
+        with watchdog.watching(), unusable_store():
             await serve(stop, store, config, watchdog)
     finally:
         await store.close()

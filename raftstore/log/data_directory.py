@@ -5,6 +5,7 @@
     <data>/wal/         the log's segments
     <data>/snapshots/   complete snapshots, and chunks of one that is being received
     <data>/addresses.json   addresses of the replicas, a cache (raftstore/membership/addresses.py)
+    <data>/DUPLICATE        exists if the replica was found running elsewhere (raftstore/net/duplicates.py)
     <data>/admin.token      not of the store: the local token of the control plane (ADR 60)
     <data>/set-aside-N/     the content before a rebuild or a recovery (raftstore/replica/offline_recovery.py)
 
@@ -30,6 +31,7 @@ from raftstore.log.inspect import verify
 from raftstore.private_files import sync_dir
 
 _LOCK, _META, _WAL, _SNAPSHOTS, _ADDRESSES = "LOCK", "meta.json", "wal", "snapshots", "addresses.json"
+_DUPLICATE = "DUPLICATE"
 
 log = logging.getLogger(__name__)
 
@@ -96,6 +98,7 @@ class DataDir:
         """
         self.meta = replace(self.meta, recovering=True)
         _write_meta(self.path, self.meta)  # first: an interrupted rebuild must not vote either
+        (self.path / _DUPLICATE).unlink(missing_ok=True)
         if not any(self.wal_path.iterdir()) and not any(self.snapshot_path.iterdir()):
             return None
         aside = next(p for p in _numbered(self.path / "set-aside") if not p.exists())
@@ -111,6 +114,20 @@ class DataDir:
         """Record that the replica has caught up with its peers and may vote again."""
         self.meta = replace(self.meta, recovering=False)
         _write_meta(self.path, self.meta)
+
+    def mark_as_duplicate(self, reason: str) -> None:
+        """Refuse this log from now on, until it is set aside. Raises OSError."""
+        (self.path / _DUPLICATE).write_text(reason)
+        sync_dir(self.path)
+
+    def check_not_duplicate(self) -> None:
+        """Raise WrongDataDir if the directory is marked as a duplicate."""
+        mark = self.path / _DUPLICATE
+        if mark.exists():
+            raise WrongDataDir(
+                f"an earlier start with {self.path} was refused: {mark.read_text(errors='replace')}. "
+                "If the other machine is gone for good, see `raftmesh docs operations/recovery`"
+            )
 
     def require(self, version: int) -> None:
         """Refuse, from now on, builds that do not support a cluster version. Raises TooOld, OSError."""

@@ -4,7 +4,8 @@ Of two replicas, the one with the greater id connects, so there is only one conn
 connects again, with back-off and jitter. Both sides begin with one hello frame:
 
     {"protocol": the cluster version, "cluster": id, "node": id of the sender, "to": id of the expected peer (client
-     side only), "release": of the sender's build, "version": the newest cluster version that it supports}
+     side only), "release": of the sender's build, "version": the newest cluster version that it supports,
+     "process": a random ID of the sender's process, which 0.3.0 omits}
 
 It also has "queries": true, without which a build of cluster version 2 sends no worker queries to the sender.
 
@@ -12,6 +13,9 @@ The certificate identifies a replica (raftstore/net/certificates.py), and the he
 refused, with one log line that names the reason, if the certificate is not issued by the cluster's CA, if the
 node or cluster is not the expected one, if either side does not support the cluster version that the other knows, or if
 the bytes are not valid frames. A replica that learns in this way that it is too old ends.
+
+A connection only replaces that of the same process. Another process is refused while the older connection lasts. If
+that proves to be alive, the refused process gets ("duplicate", the other's host, its link's age in ms), and ends.
 
 After the hello, each frame is one value for the owner (Owner.frame). An idle side sends an empty frame (None), so
 that a peer behind a network partition is detected: TCP alone would need minutes for that, and as long again to
@@ -27,15 +31,17 @@ import asyncio
 import contextlib
 import logging
 import random
+import secrets
 import socket
 import ssl
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Protocol, cast
 
 from raftstore import build, limits
 from raftstore.driver.interface import Address as Address
 from raftstore.errors import StoreError, WrongDataDir
 from raftstore.net.certificates import BadCertificate, peer_identity
+from raftstore.net.duplicates import Duplicate, DuplicateReplica, is_running_at
 from raftstore.net.frames import FrameDecoder, FrameError, Value, encode
 from raftstore.net.slots import Slots
 from raftstore.net.throttled_log import ThrottledLog
@@ -82,9 +88,14 @@ class Link(asyncio.Protocol):
         self.peer: str | None = None  # set after a valid hello
         self.claimed: str | None = None  # the node id of the certificate
         self.build = ("", 0)  # the release of the peer, and the newest cluster version that it supports
-        self.received_at = self.sent_at = 0.0
+        self.process = ""  # the random ID in the peer's hello
+        self.opened_at = self.received_at = self.sent_at = 0.0
+        self.contested_at: dict[
+            tuple[str, str], float
+        ] = {}  # first claims of the peer's ID, by host and process
         self.closed = asyncio.Event()
         self.where = "?"
+        self.local_host = "?"
         self._wire: asyncio.Transport | None = None
         self.socket: socket.socket | None = None  # of an accepted connection
 
@@ -93,7 +104,8 @@ class Link(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._wire = cast(asyncio.Transport, transport)
         self.where = _printable(transport.get_extra_info("peername"))
-        self.received_at = self.sent_at = self._owner.now()
+        self.local_host = _host(_printable(transport.get_extra_info("sockname")))
+        self.opened_at = self.received_at = self.sent_at = self._owner.now()
         self._owner.opened(self)
         try:
             self._identify(transport.get_extra_info("ssl_object"))
@@ -167,6 +179,8 @@ class Link(asyncio.Protocol):
             self._owner.up(self)
         elif not self._owner.is_live(self):
             return False
+        elif isinstance(value, tuple) and value[:1] == ("duplicate",):
+            self._owner.refused_as_duplicate(value)
         elif value is not None:
             self._owner.owner.frame(self.peer, value)
         return self._wire is not None
@@ -193,12 +207,17 @@ class Transport:
         self._version = build.OLDEST_VERSION
         self.is_version_logged = False  # whether this replica has applied the record of the cluster version
         self._seen_at: dict[str, str] = {}  # peer to the host of its last connection
+        self._process = secrets.token_hex(8)
+        self._duplicates: dict[str, Duplicate] = {}  # the latest of each member, including this replica
         self._throttled = ThrottledLog(log, self._loop.time)
 
     # --- start and stop -------------------------------------------------------------------
 
-    async def start(self) -> None:
-        """Listen for peers. Raises AddressInUse."""
+    async def start(self, own_addresses: Iterable[Address] = ()) -> None:
+        """Listen for peers. Raises AddressInUse, or DuplicateReplica if this replica runs at one of its addresses."""
+        for host, port in own_addresses:
+            if await is_running_at((host, port), self._tls, self.hello(self._me.node_id)):
+                raise DuplicateReplica(self._me.node_id, host)
         self._socket = _listening_socket(self._listen)
         self._spawn(self._accept(self._socket))
         self._spawn(self._watch())
@@ -246,6 +265,13 @@ class Transport:
         """The release of a peer, and the newest cluster version that it supports; ("", 0) if it is not connected."""
         return self._links[peer].build if peer in self._links else ("", 0)
 
+    def duplicate_of(self, node_id: str) -> tuple[str, str] | None:
+        """Return the hosts of a recently refused process with this ID, and of the one that was kept."""
+        duplicate = self._duplicates.get(node_id)
+        if duplicate is None or self.now() - duplicate.refused_at > limits.DUPLICATE_REPORTED_S:
+            return None
+        return duplicate.host, duplicate.kept_host
+
     # --- sending --------------------------------------------------------------------------
 
     def connected(self, peer: str) -> bool:
@@ -290,6 +316,7 @@ class Transport:
             "queries": True,
             "release": build.RELEASE,
             "version": build.VERSION,
+            "process": self._process,
         }
 
     def check_identity(self, cluster_id: str, node_id: str, expected: str | None) -> None:
@@ -302,8 +329,6 @@ class Transport:
             raise BadCertificate(
                 f"its certificate names {node_id}, but {expected} is configured at this address"
             )
-        if node_id == self._me.node_id:
-            raise BadCertificate(f"its certificate names {node_id}, which is this replica")
 
     def hello_error(self, value: Value, link: Link) -> str | None:
         """Returns why the hello is refused, or None."""
@@ -317,9 +342,45 @@ class Transport:
             return f"it claims to be {value.get('node')!r}, but its certificate names {link.claimed!r}"
         if value.get("to") not in (None, self._me.node_id):
             return f"it expects {value['to']!r}, and this is {self._me.node_id!r}"
+        if link.claimed == self._me.node_id:
+            self._duplicates[self._me.node_id] = Duplicate(_host(link.where), link.local_host, self.now())
+            return f"its certificate names {link.claimed}, which is this replica"
         if link.claimed not in self._addresses:
             return f"{link.claimed} is not a peer of this replica"
-        return self._versions_error(value, link)
+        link.process = f"{value.get('process', '')!s:.64}"
+        return self._versions_error(value, link) or self._duplicate_error(link.claimed, link)
+
+    def _duplicate_error(self, peer: str, link: Link) -> str | None:
+        """Return why a link must not replace the peer's current one, or None."""
+        current = self._links.get(peer)
+        if current is None:
+            return None
+        host = _host(current.where)
+        # The host counts too, because a clone of a running machine has the same process.
+        claimant = (_host(link.where), link.process)
+        if claimant == (host, current.process):
+            return None
+        if len(current.contested_at) >= limits.HANDSHAKES_MAX:
+            current.contested_at.clear()
+        contested_at = current.contested_at.setdefault(claimant, self.now())
+        # A peer that has restarted or moved just retries: its former link is closed before this time has passed.
+        if current.received_at - contested_at > limits.SILENCE_S:
+            self._duplicates[peer] = Duplicate(_host(link.where), host, self.now())
+            age_ms = int(1000 * (self.now() - current.opened_at))
+            link.append(encode(("duplicate", host, age_ms), limits.HELLO_BYTES_MAX))
+            link.flush()
+        return f"{peer} is still connected from {host}"
+
+    def refused_as_duplicate(self, frame: tuple[Value, ...]) -> None:
+        """End this replica, because a peer is connected to another process with its ID. Raises FrameError."""
+        match frame:
+            case (_, str(host), int(age_ms)):
+                # If each of the two has some of the peers, the one with the oldest link stays.
+                other_opened_at = self.now() - age_ms / 1000
+                if all(link.opened_at > other_opened_at for link in self._links.values()):
+                    self.owner.fail(DuplicateReplica(self._me.node_id, host[:64]))
+            case _:
+                raise FrameError("duplicate: malformed frame")
 
     def _versions_error(self, hello: Mapping[str, object], link: Link) -> str | None:
         current, newest = hello["protocol"], hello.get("version")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from typing import Any, TypeVar
 
 from raftstore.codec import check_txn
@@ -49,9 +50,10 @@ class Replica:
         try:
             replica = cls(config, opened)
             if replica.transport is not None:
-                await replica.transport.start()
+                await replica.transport.start(opened.own_addresses)
             replica.core.start()
-        except BaseException:
+        except BaseException as error:
+            opened.record_failure(error)
             await opened.close()
             raise
         return replica
@@ -107,7 +109,12 @@ class Replica:
 
     async def status(self) -> Status:
         """See raftstore.port.Store."""
-        return self._versions.completed(self.core.status_reporter.status(self._driver.clock()))
+        status = self._versions.completed(self.core.status_reporter.status(self._driver.clock()))
+        if self.transport is None:
+            return status
+        duplicate_of = self.transport.duplicate_of
+        members = (replace(member, duplicate=duplicate_of(member.id)) for member in status.members)
+        return replace(status, members=tuple(members))
 
     async def run(self, steps: Steps[T]) -> T:
         """The result of a procedure of the core. The procedure continues if the caller is cancelled. Raises Unavailable
@@ -143,6 +150,7 @@ class Replica:
     # --- private ---------------------------------------------------------------------------
 
     def _ended(self, error: BaseException) -> None:
+        self._opened.record_failure(error)
         self._refuse_all()
         if not self.failed.done():
             self.failed.set_exception(error)

@@ -16,6 +16,8 @@ from raftstore.errors import DiskFailed
 from raftstore.log import RealDisk
 from raftstore.log.data_directory import DataDir
 from raftstore.log.group_commit import ReplicaWal
+from raftstore.membership.addresses import is_anywhere
+from raftstore.net.duplicates import DuplicateReplica
 from raftstore.net.tls import Tls, load_tls
 from raftstore.replica import garbage_collection
 from raftstore.settings import StoreConfig, parse_address
@@ -30,12 +32,26 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Opened:
-    """Everything that a replica needs to start. Closing the log also closes its disk."""
+    """Everything that a replica needs to start. Closing the log also closes its disk.
+
+    Attributes:
+        own_addresses: The addresses at which peers look for this replica: the stored one, and the configured one.
+    """
 
     tls: Tls | None
     listen: Address
     directory: DataDir
     storage: Storage
+    own_addresses: list[Address]
+
+    def record_failure(self, error: BaseException) -> None:
+        """Mark the directory of a duplicate, which a supervisor would otherwise start while the original restarts."""
+        # A replica that waits for its readmission has made no promises.
+        if isinstance(error, DuplicateReplica) and not self.directory.recovering:
+            try:
+                self.directory.mark_as_duplicate(str(error))
+            except OSError as reason:
+                log.error("cannot mark %s as a duplicate: %s", self.directory.path, reason)
 
     async def close(self) -> None:
         """Release the directory; the log must be closed already, or not be in use."""
@@ -66,6 +82,7 @@ def _open_disk(config: StoreConfig, cluster_id: str, tls: Tls | None, listen: Ad
                     "rebuilding the data from the peers; the old data is in %s",
                     aside or "no directory: there was none",
                 )
+            directory.check_not_duplicate()
             snapshots, logs = (
                 undo.enter_context(closing(RealDisk(path)))
                 for path in (directory.snapshot_path, directory.wal_path)
@@ -91,4 +108,11 @@ def _open_disk(config: StoreConfig, cluster_id: str, tls: Tls | None, listen: Ad
         meta.index if meta else 0,
         wal.last_index,
     )
-    return Opened(tls, listen, directory, Storage(cluster_id, directory, snapshots, wal, machine, meta))
+    storage = Storage(cluster_id, directory, snapshots, wal, machine, meta)
+    return Opened(tls, listen, directory, storage, _own_addresses(config, directory))
+
+
+def _own_addresses(config: StoreConfig, directory: DataDir) -> list[Address]:
+    node_id = config.node_id
+    addresses = {known[node_id] for known in (directory.addresses(), config.peers) if node_id in known}
+    return [parse_address(node_id, address) for address in sorted(addresses) if not is_anywhere(address)]

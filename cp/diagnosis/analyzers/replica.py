@@ -28,13 +28,21 @@ COPIED_TOKENS_MAX = 20
 
 @analyzer("replicas", "disk", needs=Needs.REPLICA)
 def check_quorum(replica: Replica) -> Iterator[Diagnostic]:
-    """Report unreachable replicas, a lost quorum, and a replica that rejects writes or new proxies."""
+    """Report unreachable and duplicated replicas, a lost quorum, and a replica that rejects writes or new proxies."""
     status = replica.status
     lost = [member for member in status.members if not member.connected and member.role != "removed"]
     for member in lost:
         text = f"{status.id} cannot reach {member.id} at {member.address or 'an unknown address'}"
         remedy = "check its process and the network, or replace it: `raftmesh docs howto/replace-a-replica`"
         yield replica_check("replicas", "error", f"{text}; {remedy}")
+    for member in status.members:
+        if member.duplicate is not None:
+            refused, kept = member.duplicate
+            text = (
+                f"{member.id} runs at {kept}, and a copy of it at {refused} was refused within the last hour"
+            )
+            remedy = f"erase the data directory at {refused}, which also has the cluster's keys"
+            yield replica_check("replicas", "warning", f"{text}; {remedy}")
     if not status.has_quorum:
         remedy = "writes are unavailable; start more voters, see `raftmesh docs operations/recovery`"
         yield replica_check("replicas", "error", f"there is no quorum: {remedy}")

@@ -115,6 +115,42 @@ def test_the_page_works_and_clients_of_the_first_replica_trust_all(shell: Termin
         verify_servers(shell, host, "data-1/tls/server.pem")
 
 
+def clone(shell: Terminal, original: int) -> None:
+    """Give host 4 a snapshot of a running replica's disk."""
+    pids = f"$(ip netns pids host-{original})"
+    copy = f"rm -rf data-4; kill -STOP {pids}; cp -a data-{original} data-4; kill -CONT {pids}"
+    shell.follow(Step(copy, None))
+
+
+@pytest.mark.long
+def test_a_cloned_replica_exits_and_no_write_is_lost(shell: Terminal) -> None:
+    token = follow_page(shell)
+    commands = {
+        1: "raftmesh cp run",
+        2: f"raftmesh cp run --join {token}",
+        3: f"raftmesh cp run --join {token}",
+    }
+    for original, command in commands.items():
+        clone(shell, original)
+        if original == 3:
+            # This clone can only learn of its original from the other replicas.
+            run(shell, 4, "ip rule add to 10.0.0.3 prohibit")
+        assert f"is already running at 10.0.0.{original}" in refusal(shell, 4, command)
+        report = "raftmesh doctor | tr -s ' \\n' ' '"
+        run(shell, 2, report, f"…runs at 10.0.0.{original}, and a copy of it at 10.0.0.4 was refused…\n")
+    assert not shell.run("grep 'connected to .* at 10.0.0.4' host-?.log").stdout
+
+    # Only hosts 1 and 3 have this write, so host 2 and the clone must not become a majority.
+    power_off(shell, 2)
+    run(shell, 1, "echo '{type: Mesh, name: kept}' | raftmesh apply -f - && echo written", "…\nwritten\n")
+    power_off(shell, 1)
+    power_off(shell, 3)
+    run(shell, 2, f"{commands[2]} >> host-2.log 2>&1 &")
+    assert "an earlier start" in refusal(shell, 4, commands[3])
+    start(shell, 3, commands[3])
+    run(shell, 2, "raftmesh get meshes", "…\nkept …\n…\n")
+
+
 @pytest.mark.long
 @pytest.mark.envoy
 def test_hosts_are_restarted_replaced_and_restored(shell: Terminal) -> None:

@@ -17,6 +17,7 @@ import pytest
 
 from raftstore import limits
 from raftstore.net.certificates import create_ca, issue
+from raftstore.net.duplicates import DuplicateReplica
 from raftstore.net.frames import FrameError, Value, encode
 from raftstore.net.tls import load_tls
 from raftstore.net.transport import AddressInUse, Transport
@@ -199,14 +200,69 @@ async def test_a_restarted_peer_is_found_again(net: Net) -> None:
     await eventually(lambda: net.owners["a"].up == ["b", "b"], "a sees b again")
 
 
-async def test_a_newer_connection_of_the_same_peer_takes_the_place_of_the_old(net: Net) -> None:
-    await pair(net)
+async def test_a_newer_connection_of_the_same_process_takes_the_place_of_the_old(net: Net) -> None:
+    _, b = await pair(net)
     context = load_tls(net.root, "b").client
     _, writer = await asyncio.open_connection("127.0.0.1", net.transports["a"].port, ssl=context)
-    writer.write(hello(net, "b") + encode("from the new one", 100))
+    writer.write(hello(net, "b", process=b.hello("a")["process"]) + encode("from the new one", 100))
     await eventually(lambda: ("b", "from the new one") in net.owners["a"].got, "the new link is heard")
     assert net.owners["a"].up[:2] == ["b", "b"] and net.owners["a"].down[:1] == ["b"]
     writer.close()
+
+
+def copy_of(net: Net, node_id: str) -> tuple[Transport, Recorder]:
+    owner = Recorder()
+    copy = Transport(load_tls(net.root, node_id), ("127.0.0.1", 0), owner)
+    net.transports[f"copy of {node_id}"] = copy
+    return copy, owner
+
+
+async def test_a_copy_finds_the_original_at_its_own_address(net: Net) -> None:
+    a, b = await pair(net)
+    copy, _ = copy_of(net, "a")
+    with pytest.raises(DuplicateReplica, match=r"a is already running at 127\.0\.0\.1"):
+        await copy.start([("127.0.0.1", a.port)])
+    assert a.duplicate_of("a") == ("127.0.0.1", "127.0.0.1")
+
+    # Another replica may have taken over the address of one that has moved.
+    await copy.start([("127.0.0.1", b.port)])
+
+
+@pytest.mark.slow
+async def test_of_two_processes_that_each_have_a_peer_the_newer_one_ends(net: Net) -> None:
+    a, b, original = [await net.add(node_id) for node_id in "abc"]
+    addresses = {node_id: ("127.0.0.1", made.port) for node_id, made in net.transports.items()}
+    a.set_peers(addresses)
+    b.set_peers(addresses)
+    original.set_peers({"a": addresses["a"]})
+    await eventually(lambda: a.connected("c"))
+    copy, copy_owner = copy_of(net, "c")
+    await copy.start()
+    copy.set_peers(addresses)
+    await eventually(lambda: a.duplicate_of("c") and b.connected("c") and copy_owner.failures)
+    assert isinstance(copy_owner.failures[0], DuplicateReplica)
+
+    original.set_peers(addresses)
+    await eventually(lambda: b.duplicate_of("c"))
+    await copy.close()
+    await eventually(lambda: net.owners["b"].up.count("c") == 2, "the original has both peers")
+    assert not net.owners["c"].failures
+    assert "c" not in net.owners["a"].down
+
+
+@pytest.mark.slow
+async def test_a_process_replaces_one_that_no_longer_answers(net: Net) -> None:
+    a = await net.add("a")
+    await net.add("b")
+    a.set_peers({"b": ("127.0.0.1", 1)})
+    _, lost = await asyncio.open_connection("127.0.0.1", a.port, ssl=load_tls(net.root, "b").client)
+    with contextlib.closing(lost):
+        lost.write(hello(net, "b"))
+        await eventually(lambda: a.connected("b"))
+        net.connect()
+        await eventually(lambda: net.owners["a"].up == ["b", "b"])
+    assert a.duplicate_of("b") is None
+    assert not net.owners["b"].failures
 
 
 async def test_without_certificate(net: Net, caplog: pytest.LogCaptureFixture) -> None:

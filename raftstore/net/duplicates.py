@@ -1,0 +1,61 @@
+"""Detection of a second process with a replica's ID, such as one on a cloned machine (ADR 238).
+
+Raft counts each ID as one disk. If two disks vote and acknowledge under one ID, committed writes can be lost. So a
+starting replica first looks for itself at its own address, and peers keep a link that is alive instead of a newer one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from raftstore import limits
+from raftstore.driver.interface import Address
+from raftstore.errors import WrongDataDir
+from raftstore.net.certificates import BadCertificate, peer_identity
+from raftstore.net.frames import encode
+from raftstore.net.tls import Tls
+
+
+class DuplicateReplica(WrongDataDir):
+    """Another process is running with this replica's ID."""
+
+    def __init__(self, node_id: str, address: str) -> None:
+        super().__init__(
+            f"the replica {node_id} is already running at {address}, and a copy of it could lose acknowledged "
+            "writes. To add this host, erase its data directory and join with a token of `raftmesh cluster token`"
+        )
+
+
+async def is_running_at(address: Address, tls: Tls, hello: Mapping[str, object]) -> bool:
+    """Return whether a process with this replica's identity answers at an address. Call it before listening."""
+    is_running = False
+    # ValueError is raised for an invalid host name.
+    with contextlib.suppress(OSError, ValueError, BadCertificate):
+        async with asyncio.timeout(limits.DUPLICATE_PROBE_S):
+            reader, writer = await asyncio.open_connection(*address, ssl=tls.client)
+            try:
+                is_running = peer_identity(writer.get_extra_info("peercert") or {}) == tls.identity
+                if is_running:
+                    # The other process records this hello for `doctor`, and then closes the connection.
+                    writer.write(encode(hello, limits.HELLO_BYTES_MAX))
+                    while await reader.read(limits.HELLO_BYTES_MAX):
+                        pass
+            finally:
+                writer.transport.abort()
+    return is_running
+
+
+class Duplicate(NamedTuple):
+    """A refused process.
+
+    Attributes:
+        kept_host: The host of the process that was there first.
+        refused_at: In seconds of the event loop's clock.
+    """
+
+    host: str
+    kept_host: str
+    refused_at: float
