@@ -52,21 +52,17 @@ async def replace(zone: Kubernetes, namespace: str, old: Pod, new: list[Json]) -
 
 
 async def leave_behind(zone: Kubernetes, pod: Json) -> None:
-    """Create a pod again that has an address but does not run, and is not ready."""
+    """Create a pod again that has a status but does not run, like one on a node that has failed."""
     metadata = {part: pod["metadata"][part] for part in ("name", "namespace", "labels", "annotations")}
     spec = {name: value for name, value in pod["spec"].items() if name != "nodeName"} | {
         "schedulerName": "none"
     }
     await zone.apply({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
-    kept = {name: each for name, each in pod["status"].items() if name != "qosClass"}
-    status = json.dumps({"status": kept | {"conditions": [{"type": "Ready", "status": "False"}]}})
+    status = json.dumps(
+        {"status": {name: each for name, each in pod["status"].items() if name != "qosClass"}}
+    )
     options = ("-n", metadata["namespace"], "--subresource=status", "--type=merge")
     await zone.kubectl("patch", "pod", metadata["name"], *options, "-p", status)
-
-
-async def set_ready(zone: Kubernetes, namespace: str, pod: str, status: str) -> None:
-    patch = json.dumps({"status": {"conditions": [{"type": "Ready", "status": status}]}})
-    await zone.kubectl("patch", "pod", pod, "-n", namespace, "--subresource=status", "-p", patch)
 
 
 @pytest.mark.parametrize("mode", ["Exclusive", "Disabled"])
@@ -95,13 +91,6 @@ async def test_the_new_pod_gets_its_own_requests_and_no_others(zone: Kubernetes,
 
     await leave_behind(zone, stale)
 
-    async def is_known() -> bool:
-        return f"cart.{shop}" in await chart.raftmesh(zone, "inspect", "dataplanes", "-m", mesh)
-
-    # As with a pod on a failed node, callers know the identity of the service before its endpoint is stale.
-    await until("the pod has a Dataplane", is_known, START_S / 2, POLL_S)
-    await set_ready(zone, shop, "cart", "True")
-
     async def is_tried() -> bool:
         status, body = await web.request(urls("cart")[0])
         assert status != 200
@@ -110,6 +99,7 @@ async def test_the_new_pod_gets_its_own_requests_and_no_others(zone: Kubernetes,
     await until("callers have the stale endpoint", is_tried, START_S / 2, POLL_S)
     for _ in range(20):
         assert (await web.request(urls("cart")[0]))[0] == 503, "the certificate is that of another service"
-    await set_ready(zone, shop, "cart", "False")
+    lost = json.dumps({"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
+    await zone.kubectl("patch", "pod", "cart", "-n", shop, "--subresource=status", "-p", lost)
     await serves_only_its_own()
     assert "rejecting" not in await chart.raftmesh(zone, "inspect", "dataplanes", "-m", mesh)

@@ -16,9 +16,7 @@ def client_socket(tls: UpstreamTls) -> Draft:
     """Return the transport socket of a cluster."""
     context = _common(tls.identity_secret, tls.ca_secret)
     # The newer field, `match_typed_subject_alt_names`, must not be used: not every implementation enforces it.
-    context["validation_context"]["match_subject_alt_names"] = [
-        {"prefix" if san.endswith("/") else "exact": san} for san in tls.sans
-    ]
+    context["validation_context"]["match_subject_alt_names"] = [{"exact": san} for san in tls.sans]
     return named_extension(
         SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context, "sni": tls.sni}
     )

@@ -45,7 +45,7 @@ def offer_tls_1_3(socket: Draft) -> None:
 
 def upstream_socket(tls: UpstreamTls) -> Draft:
     """Return the transport socket of a cluster."""
-    context = _common(tls.identity_secret, tls.ca_secret, [_matcher(san) for san in tls.sans])
+    context = _common(tls.identity_secret, tls.ca_secret, [{"exact": san} for san in tls.sans])
     context["alpn_protocols"] = [ALPN_MESH]
     return named_extension(
         SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context, "sni": tls.sni}
@@ -62,11 +62,6 @@ def plain_socket() -> Draft:
 def offer_h2(socket: Draft) -> None:
     """Add the protocol without which gRPC ends a handshake, as a client and as a server (ADR 131)."""
     common_context(socket).setdefault("alpn_protocols", []).append(ALPN_H2)
-
-
-def _matcher(san: str) -> Draft:
-    """Matches an identity, or all that begin with a prefix, which ends in a slash."""
-    return {"prefix" if san.endswith("/") else "exact": san}
 
 
 def member_socket(security: Security) -> Draft:

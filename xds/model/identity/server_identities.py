@@ -115,3 +115,8 @@ def _identities_at(ctx: Context, mesh: str, name: str, selector: Selector, zone:
         for service in ([inbound.service] if inbound.service else facts.services)
     }
     return tuple(sorted(services | {("SpiffeID", each) for each in spiffe_ids_of(ctx, mesh, name, zone)}))
+
+
+def instance_identities(ctx: Context, mesh: str, name: str, zone: str) -> Pairs:
+    """Return the type and value of each identity that one Dataplane may present as a server."""
+    return _identities_at(ctx, mesh, name, Selector(), zone)

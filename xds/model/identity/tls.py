@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from mesh import naming
@@ -11,6 +10,8 @@ from xds.model.inputs.facts import Destination, DestinationPort, MeshFacts, Pair
 
 # A SPIRE agent serves certificates under their SPIFFE IDs, and under this name the CAs of all its trust domains.
 SPIRE_BUNDLE = "ALL"
+NO_SERVER = "urn:raftmesh:no-server"
+"""The expected identity of a destination without proxies. No certificate has it, whereas an empty list accepts all."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,19 +89,31 @@ def upstream_tls(
     """
     if security.permissive and not destination.tls_ready:
         return None
-    external = destination.kind == "MeshExternalService"
-    sans = egress_ids if external else tuple(_sans(security, destination)) or security.trust_prefixes
+    if destination.kind == "MeshExternalService":
+        sans = egress_ids or (NO_SERVER,)
+    else:
+        sans = server_ids(security, destination.mesh, destination.identities)
     return UpstreamTls(
         security.identity_secret, security.ca_secret, sans, sni, sni_by_zone, security.offers_h2
     )
 
 
-def _sans(security: Security, destination: Destination) -> Iterable[str]:
+def server_ids(security: Security, mesh: str, identities: Pairs) -> tuple[str, ...]:
+    """Return the URIs of which a server must have one; none while servers may change their IDs unannounced (ADR 38).
+
+    Args:
+        identities: The type and value of each identity of the destination, as a MeshService lists them.
+    """
+    if not security.names_servers:
+        return ()
     kinds = ("SpiffeID", "ServiceTag") if security.trusts_spiffe_ids else ("ServiceTag",)
-    for wanted in kinds if security.names_servers else ():
-        for kind, value in destination.identities:
+    ids = []
+    for wanted in kinds:
+        for kind, value in identities:
             if kind == wanted:
-                yield value if kind == "SpiffeID" else naming.service_id(destination.mesh, value)
+                ids.append(value if kind == "SpiffeID" else naming.service_id(mesh, value))
+    # Envoy can get the first endpoint of a service before the cluster that has its identity.
+    return tuple(ids) or (NO_SERVER,)
 
 
 def readable_sni(destination: Destination, port: DestinationPort) -> str:
