@@ -221,6 +221,30 @@ def add_filter_discovery(files: dict[str, FileDescriptorProto]) -> None:
     files[file.name] = file
 
 
+def add_handshake_fields(files: dict[str, FileDescriptorProto]) -> None:
+    """Filter state that is set at the TLS handshake, and the options of the CEL formatter, as in Envoy 1.39."""
+    field = FieldDescriptorProto
+    state = files["envoy/extensions/filters/network/set_filter_state/v3/set_filter_state.proto"]
+    state.message_type[0].field.add(
+        name="on_downstream_tls_handshake",
+        number=2,
+        label=field.LABEL_REPEATED,
+        type=field.TYPE_MESSAGE,
+        type_name=".envoy.extensions.filters.common.set_filter_state.v3.FilterStateValue",
+    )
+    # The file moves to the end, behind its new dependency.
+    formatter = files.pop("envoy/extensions/formatter/cel/v3/cel.proto")
+    formatter.dependency.append("envoy/config/core/v3/cel.proto")
+    formatter.message_type[0].field.add(
+        name="cel_config",
+        number=1,
+        label=field.LABEL_OPTIONAL,
+        type=field.TYPE_MESSAGE,
+        type_name=".envoy.config.core.v3.CelExpressionConfig",
+    )
+    files[formatter.name] = formatter
+
+
 def main() -> None:
     target = Path(sys.argv[1]) / "xds" / "descriptors.bin"
     files = closure(v3_modules(Path(sysconfig.get_paths()["purelib"])))
@@ -230,6 +254,7 @@ def main() -> None:
     add_stats_scope(files)
     add_connection_fields(files)
     add_filter_discovery(files)
+    add_handshake_fields(files)
     broker = kafka_broker()
     files[broker.name] = broker
     pool = descriptor_pool.DescriptorPool()

@@ -70,6 +70,7 @@ class SplitOptions(NamedTuple):
         restricts_destinations: Removing a virtual host or closing a cluster takes access away.
         closed_clusters: The clusters that the listener names, and that the proxy must not reach.
         bundle_prefixes: The ID prefixes of the trust domains in an inbound's trust bundle, which enforces them itself.
+        denies_early: TCP connections are authorized at the end of the TLS handshake (xds/ecds/early_denial.py).
     """
 
     http: HttpDiscovery = HttpDiscovery.MANAGER
@@ -77,6 +78,7 @@ class SplitOptions(NamedTuple):
     restricts_destinations: bool = False
     closed_clusters: tuple[str, ...] = ()
     bundle_prefixes: tuple[str, ...] = ()
+    denies_early: bool = False
 
 
 class Access(NamedTuple):

@@ -301,6 +301,9 @@ CODES: dict[str, Code] = {
     ),
     "weakens-binding": Code("warning", "remove that setting, or ask an administrator for an exception"),
     "limited-by-binding": Code("warning", "narrow this policy, or ask an administrator for an exception"),
+    "late-authorization": Code(
+        "warning", "restart these proxies with Envoy 1.39 or newer, and leave filter discovery on"
+    ),
     "opa-without-http": Code(
         "warning",
         "declare the protocol if it is HTTP or gRPC, or restrict the port with a MeshTrafficPermission",

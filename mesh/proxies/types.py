@@ -39,6 +39,9 @@ SERVER_LISTENER = "grpc/server?xds.resource.listening_address=%s"
 # The restore epoch travels in the version of a cluster. Such a runner always asks for this one, also if nobody dials.
 EPOCH_CLUSTER = "raftmesh:epoch"
 
+# The feature of a proxy that authorizes TCP connections at the end of the TLS handshake (ADR 237).
+EARLY_DENIAL_FEATURE = "feature-early-denial"
+
 # By these values, a host's redirection rules recognize Envoy's connections to the application (ADR 140). The rules
 # may be of another release than the control plane, so the values never change.
 

@@ -33,10 +33,10 @@ _EXT_AUTHZ = _FILTERS + "http.ext_authz.v3.ExtAuthz"
 _RULES = "envoy.config.rbac.v3.RBAC"
 _MATCHER = "xds.type.matcher.v3.Matcher"
 _ACTION = TYPE_PREFIX + "envoy.config.rbac.v3.Action"
-_ALLOW = 0
-_DENY = 1
+ALLOW = 0
+DENY = 1
 # How xds/envoy/policies/permission.py matches one of a certificate's URIs, or the prefix of one.
-_LIST_ELEMENT = re.compile(r"\(\.\*,\)\?((?:[\w:/]|\\\W)*+)(\.\*|\(,\.\*\)\?)")
+LIST_ELEMENT = re.compile(r"\(\.\*,\)\?((?:[\w:/]|\\\W)*+)(\.\*|\(,\.\*\)\?)")
 _DIGEST_MARK = "#"
 
 
@@ -133,7 +133,7 @@ def _by_tokens(authentication: Any) -> Condition:
 def _by_rules(encoded: bytes) -> Condition:
     rules = msg(_RULES).FromString(encoded)
     matches = any_of(_policy(policy) for _, policy in sorted(rules.policies.items()))
-    return {_ALLOW: matches, _DENY: negation(matches)}.get(rules.action, ALWAYS)
+    return {ALLOW: matches, DENY: negation(matches)}.get(rules.action, ALWAYS)
 
 
 def _policy(policy: Any) -> Condition:
@@ -180,26 +180,27 @@ def _claim_values(sourced: Any) -> Condition:
 def _by_matcher(encoded: bytes) -> Condition:
     """The first entry that matches decides, so the condition is built from the last one backwards."""
     matcher = msg(_MATCHER).FromString(encoded)
-    entries = [(_action(entry.on_match), entry.predicate) for entry in matcher.matcher_list.matchers]
+    entries = [(action_of(entry.on_match), entry.predicate) for entry in matcher.matcher_list.matchers]
     runs = [
         (action, [predicate for _, predicate in run])
         for action, run in groupby(entries, lambda entry: entry[0])
     ]
-    by_default = _action(matcher.on_no_match)
+    by_default = action_of(matcher.on_no_match)
     actions = {by_default, *(action for action, _ in runs)}
     # A MeshTrafficPermission has one run of denials, and one of permissions.
-    if matcher.HasField("matcher_tree") or len(runs) > 2 or not actions <= {_ALLOW, _DENY}:
+    if matcher.HasField("matcher_tree") or len(runs) > 2 or not actions <= {ALLOW, DENY}:
         return _opaque(matcher)
-    condition = ALWAYS if by_default == _ALLOW else NEVER
+    condition = ALWAYS if by_default == ALLOW else NEVER
     for action, predicates in reversed(runs):
         matches = any_of(map(_predicate, predicates))
         condition = (
-            any_of([matches, condition]) if action == _ALLOW else all_of([negation(matches), condition])
+            any_of([matches, condition]) if action == ALLOW else all_of([negation(matches), condition])
         )
     return condition
 
 
-def _action(on_match: Any) -> int | None:
+def action_of(on_match: Any) -> int | None:
+    """Return the RBAC action of a matcher's OnMatch; None if it has another action, or a nested matcher."""
     config = on_match.action.typed_config
     is_plain = config.type_url == _ACTION and len(on_match.ListFields()) == 1
     return int(unpack_any(config).action) if is_plain else None
@@ -230,7 +231,7 @@ def _string(source: str, matcher: Any) -> Condition | None:
     kind = matcher.WhichOneof("match_pattern")
     if kind in ("exact", "prefix"):
         return [kind, source, getattr(matcher, kind)]
-    if element := _LIST_ELEMENT.fullmatch(matcher.safe_regex.regex):
+    if element := LIST_ELEMENT.fullmatch(matcher.safe_regex.regex):
         # Escaping preserves prefixes, so the value can stay escaped.
         return ["prefix" if element[2] == ".*" else "exact", f"{source}[]", element[1]]
     return None

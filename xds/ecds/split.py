@@ -1,6 +1,6 @@
 """Splits a finished listener into a constant part, its filters (ECDS) and its routes (RDS).
 
-    TCP       [connection limit] [RBAC]... [tcp_proxy]
+    TCP       [connection limit] [RBAC]... [early denial]... [tcp_proxy]
     MANAGER   [connection limit] [HTTP connection manager, with a closer] --> [routes, with the HTTP filters]
     FILTERS   [connection limit] HTTP connection manager --> [HTTP filters] [routes]
 
@@ -26,12 +26,16 @@ from xds.ecds.access import (
     admitted_by_http_filters,
 )
 from xds.ecds.conditions import ALWAYS, NEVER, Condition, all_of, any_of
+from xds.ecds.early_denial import connect_after_handshake, denial_filter
 from xds.encode import encode, version_of
 from xds.proto import TYPE_PREFIX, msg, msg_of_url, pack_any, serialize, unpack_any
 from xds.types import FILTER, LISTENER, ROUTE, Access, Encoded, HttpDiscovery, SplitListener, SplitOptions
 
 METADATA = "io.raftmesh.drain"
 """The filter chain's metadata. Nothing reads it: it changes in order to make Envoy replace the chain."""
+
+SERVER_IDS_FILTER = "raftmesh.server_ids"
+"""The network filter of a direct-access listener that names the identities of its server."""
 
 _NETWORK = TYPE_PREFIX + "envoy.extensions.filters.network."
 _HTTP = TYPE_PREFIX + "envoy.extensions.filters.http."
@@ -128,6 +132,9 @@ class _Splitter:
         self._authorizers = []
         if self._is_inbound:
             self._move_connection_limit(chain)
+        for network_filter in chain.filters:
+            if network_filter.name == SERVER_IDS_FILTER:
+                self._move(network_filter, "server-ids")
         self._move_rbac(chain)
         terminal = chain.filters[-1]
         if terminal.typed_config.type_url == TCP_PROXY:
@@ -189,9 +196,21 @@ class _Splitter:
         filters = [
             candidate for candidate in chain.filters if candidate.typed_config.type_url == NETWORK_RBAC
         ]
+        terminal_at = len(chain.filters) - 1
+        terminal = chain.filters[terminal_at].typed_config
+        denies_early = self._options.denies_early and terminal.type_url == TCP_PROXY
+        if filters and denies_early:
+            connect_after_handshake(terminal, filters[0].typed_config)
         for number, rbac in enumerate(filters, 1):
             # The count is in the name, so that a former chain never runs with only a part of the new rules.
-            self._move(rbac, f"rbac-{number}-of-{len(filters)}", admitted_by(rbac.typed_config))
+            suffix = f"{number}-of-{len(filters)}"
+            admitted = admitted_by(rbac.typed_config)
+            if denies_early:
+                denial = type(rbac)(typed_config=denial_filter(rbac.typed_config))
+                self._move(denial, f"deny-{suffix}", admitted)
+                # These filters are in reverse order, because the last one that denies names the policy.
+                chain.filters.insert(terminal_at, denial)
+            self._move(rbac, f"rbac-{suffix}", admitted)
 
     def _move_tcp_proxy(self, terminal: Any) -> None:
         admitted = None

@@ -41,6 +41,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     share: Share | None = None
     caps_rto: bool = False  # see Client
     listener_keepalive: bool = False  # see Client
+    denies_early: bool = False  # see Client
     original_source: bool = False
     answers_checks: bool = False
     requires_mtls: bool = False

@@ -45,3 +45,4 @@ class ZoneListener:
     counting: Counting = Counting.NONE
     caps_rto: bool = False  # see Client
     listener_keepalive: bool = False  # see Client
+    denies_early: bool = False  # see Client

@@ -48,13 +48,14 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies.scraping import prometheus_of
-from mesh.proxies.types import KIND_OF_TYPE, PROXYLESS_FEATURE, SIDECAR
+from mesh.proxies.types import EARLY_DENIAL_FEATURE, KIND_OF_TYPE, PROXYLESS_FEATURE, SIDECAR
 from mesh.records.loading import DELTA_FEATURE, loading_of
 from mesh.resource import PROXYLESS, Resource, is_proxyless
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.model.inputs.client import (
     CLIENT_STATS_FEATURE,
+    DIRECT_IDENTITY_FEATURE,
     KEEPALIVE_FEATURE,
     LEAN_FEATURE,
     SCOPED_STATS_FEATURE,
@@ -73,7 +74,12 @@ _COUNTING_SINCE = {STATS_FEATURE: (1, 38), CLIENT_STATS_FEATURE: (1, 38), SCOPED
 # Before, the loggers that count traffic have no scope of their own, and the matcher of a listener would apply to them.
 _LEAN_SINCE = _COUNTING_SINCE[SCOPED_STATS_FEATURE]
 # HTTP needs the filter that runs a list of other filters, and Lua VMs that listeners share.
-_DISCOVERY_SINCE = {TCP_FEATURE: (1, 38), HTTP_FEATURE: (1, 40)}
+_DISCOVERY_SINCE = {
+    TCP_FEATURE: (1, 38),
+    DIRECT_IDENTITY_FEATURE: (1, 38),
+    EARLY_DENIAL_FEATURE: (1, 39),
+    HTTP_FEATURE: (1, 40),
+}
 _PENDING_REQUESTS_SINCE = (1, 39)
 
 TOKEN_REQUIRED = (

@@ -23,7 +23,9 @@ from dp.control_plane import BALANCED_FEATURE, DISCOVERY_FEATURE
 from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
 from dp.envoy.token_file import TAP, token_filters
+from mesh.proxies.types import EARLY_DENIAL_FEATURE
 from mesh.records.loading import DELTA_FEATURE
+from xds.ecds.early_denial import DELAYED_ROUTE_SELECTION
 from xds.envoy.messages.lean_stats import EXCLUDED
 from xds.model.inputs.client import LEAN_FEATURE
 from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER
@@ -280,6 +282,8 @@ def _runtime(p: Parameters) -> list[dict[str, Any]]:
     if p.counts_pending_requests:
         # Otherwise an instance that answers no packet has no active request, and least-request balancing prefers it.
         limits[COUNT_PENDING_REQUESTS] = True
+    if EARLY_DENIAL_FEATURE in p.features:
+        limits[DELAYED_ROUTE_SELECTION] = True
     layers: list[dict[str, Any]] = [{"name": "kuma", "staticLayer": limits}]
     if p.builtin_gateway:
         name = "gateway.listeners"

@@ -8,8 +8,9 @@ from typing import NamedTuple
 from mesh.admission.labels import PROXY_TYPE
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, about
-from mesh.analysis.registry import Needs, analyzer
+from mesh.analysis.registry import Category, Needs, analyzer
 from mesh.kinds.mesh import MESH
+from mesh.kinds.policy_structs import REQUESTS
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
@@ -20,8 +21,10 @@ from mesh.policy.matching.targetref import consider
 from mesh.policy.metadata import Meta
 from mesh.policy.values import target_of
 from mesh.proxies.coverage import allows_plain_text, has_issuing_identity, has_mesh_ca
+from mesh.proxies.types import EARLY_DENIAL_FEATURE
 from mesh.reader import Reader
-from mesh.resource import SERVICE_TAG, Resource, is_binding
+from mesh.resource import SERVICE_TAG, Resource, is_binding, is_proxyless
+from mesh.wording import some_of
 
 PERMISSION = "MeshTrafficPermission"
 
@@ -210,3 +213,38 @@ def _first_untagged(context: AnalysisContext, mesh: str, key: str, value: str) -
         return ""
     untagged = labelled.difference(context.view.lookup("dataplane_by_tag", mesh, key, value))
     return min(untagged).name if untagged else ""
+
+
+@analyzer("late-authorization", inputs=[PERMISSION], needs=Needs.PROXIES, category=Category.NOTICE)
+def check_tcp_authorization(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Name the selected proxies that connect to a TCP application before they decide on a permission (ADR 237)."""
+    if not any(context.shared(_issuers, policy.mesh)):
+        return
+    view = context.view
+    item = item_of(policy)
+    names = [
+        dataplane.name
+        for dataplane in context.shared(_authorizing_late, policy.mesh)
+        if consider(view, item, proxy_in(view, dataplane)).selected
+    ]
+    if names:
+        message = (
+            f"does not keep denied callers from opening connections to the TCP ports of {some_of(names)}"
+        )
+        yield about(policy, "late-authorization", message)
+
+
+def _authorizing_late(context: AnalysisContext, mesh: str) -> list[Resource]:
+    """Return the Dataplanes with a TCP port whose connected Envoy lacks early denial."""
+    dataplanes = []
+    for insight in context.view.list("DataplaneInsight", mesh):
+        features = (insight.spec.metadata or {}).get("features")
+        if not isinstance(features, list | tuple) or EARLY_DENIAL_FEATURE in features:
+            continue
+        dataplane = context.view.get("Dataplane", mesh, insight.name)
+        if dataplane is None or not insight.spec.is_online or is_proxyless(dataplane.labels):
+            continue
+        inbounds = dataplane.spec.networking.inbound if dataplane.spec.networking else ()
+        if any(inbound.app_protocol not in REQUESTS for inbound in inbounds):
+            dataplanes.append(dataplane)
+    return dataplanes

@@ -11,6 +11,7 @@ from __future__ import annotations
 from functools import cache, lru_cache
 from typing import Any
 
+from xds.ecds.early_denial import CLUSTER_STATE
 from xds.encode import LABELS_METADATA, LB_METADATA
 from xds.envoy.draft import Draft, Typed, message, named_extension, wrap_value
 from xds.envoy.messages import hcm, tap
@@ -138,6 +139,8 @@ def _of_attempts(counting: Counting, side: str) -> tuple[Any, ...]:
 def _of_connections(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
     """`cx`: connections, when they close. `dial`: those that failed, with their addresses."""
     why = f"%CONNECTION_TERMINATION_DETAILS% %DOWNSTREAM_LOCAL_CLOSE_REASON% {_UPSTREAM_FAILURE}"
+    if side in (INBOUND, ZONE) and Counting.EARLY_DENIALS in counting:
+        why = f"%FILTER_STATE({CLUSTER_STATE}:PLAIN)% {why}"
     why += f" downstream:{_DOWNSTREAM_FAILURE}" if side in (INBOUND, ZONE) else ""
     why += f" unanswered:{_UNANSWERED}" if side == OUTBOUND else ""
     closed = _logger(counting, {"counters": [_counter("cx", f"{_head(side, name)};{_OF_CONNECTION};{why}")]})

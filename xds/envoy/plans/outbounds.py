@@ -77,6 +77,7 @@ def profile_of(
         counting=client.counting,
         caps_rto=client.caps_rto,
         lean_stats=client.lean_stats,
+        verifies_instances=client.verifies_instances,
         direct=services_open_to(ctx, facts.mesh, facts.services),
         tls_config=policies.tls[0] if facts.inbounds else (),
         client_tags=facts.tags if faults_exist(ctx, facts.mesh, zone) else (),

@@ -196,6 +196,7 @@ def _inbounds(
             reuse_port=client.reuse_port,
             caps_rto=client.caps_rto,
             listener_keepalive=client.listener_keepalive,
+            denies_early=client.denies_early,
             security=security,
             proxy=proxy,
             source=source,

@@ -68,6 +68,7 @@ def own_items(
         reuse_port=client.reuse_port,
         caps_rto=client.caps_rto,
         listener_keepalive=client.listener_keepalive,
+        denies_early=client.denies_early,
         chains=tuple(sorted(chains, key=lambda chain: chain.sni)),
         counting=client.counting,
     )

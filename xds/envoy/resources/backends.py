@@ -121,6 +121,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     is_3_0: bool = False
     counting: Counting = Counting.NONE
     lean_stats: bool = False
+    verifies_instances: bool = False  # see Client
     log_dirs: tuple[str, ...] = ()
     direct: tuple[str, ...] = ()
     caps_rto: bool = False  # see Client

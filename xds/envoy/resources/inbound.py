@@ -76,7 +76,8 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     http = HttpDiscovery.MANAGER if is_http(facts.protocol) else HttpDiscovery.NONE
     security = inbound.security
     prefixes = security.trust_prefixes if security and security.ca_secret == TRUST_BUNDLE_SECRET else ()
-    return encode_listener(name, listener, SplitOptions(http, bundle_prefixes=prefixes))
+    options = SplitOptions(http, bundle_prefixes=prefixes, denies_early=inbound.denies_early)
+    return encode_listener(name, listener, options)
 
 
 @derivation

@@ -64,7 +64,9 @@ def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
     traffic_stats.count_traffic(draft, value.counting, traffic_stats.ZONE, str(value.port))
     body = serialized(hcm.LISTENER, draft)
     # A zone proxy for all meshes applies no policy to the connections that it only passes on.
-    options = SplitOptions(HttpDiscovery.FILTERS, only_tls_chains=not value.mesh)
+    options = SplitOptions(
+        HttpDiscovery.FILTERS, only_tls_chains=not value.mesh, denies_early=value.denies_early
+    )
     return encode_listener(value.name, body, options)
 
 
@@ -147,6 +149,7 @@ def zone_proxy_items(
             reuse_port=client.reuse_port,
             caps_rto=client.caps_rto,
             listener_keepalive=client.listener_keepalive,
+            denies_early=client.denies_early,
             chains=tuple(sorted(chains, key=lambda chain: chain.sni)),
             proxy=proxy,
             source=source,

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum, IntFlag
 from typing import NamedTuple
 
-from mesh.proxies.types import PROBE_FEATURE
+from mesh.proxies.types import EARLY_DENIAL_FEATURE, PROBE_FEATURE
 from mesh.records.loading import DELTA_FEATURE
 from xds.demand_requests import OnDemandRequest
 
@@ -18,6 +18,7 @@ STATS_FEATURE, SCOPED_STATS_FEATURE = "feature-traffic-stats", "feature-traffic-
 CLIENT_STATS_FEATURE = "feature-traffic-stats-clients"
 LEAN_FEATURE = "feature-lean-stats"
 KEEPALIVE_FEATURE = "feature-listener-keepalive"
+DIRECT_IDENTITY_FEATURE = "feature-direct-access-identities"
 
 
 class Counting(IntFlag):
@@ -27,12 +28,14 @@ class Counting(IntFlag):
         PLAIN: As Envoy 1.38 can.
         SCOPED: With limits, since Envoy 1.39.
         CLIENTS: In addition to either, TLS handshakes at gateways and connections without a request (ADR 211).
+        EARLY_DENIALS: In addition, the policy that has denied a connection at its handshake (ADR 237).
     """
 
     NONE = 0
     PLAIN = 1
     SCOPED = 2
     CLIENTS = 4
+    EARLY_DENIALS = 8
 
 
 class Stage(IntEnum):
@@ -188,7 +191,19 @@ class Client:
         if STATS_FEATURE not in self.features:
             return Counting.NONE
         counting = Counting.SCOPED if SCOPED_STATS_FEATURE in self.features else Counting.PLAIN
+        if self.denies_early:
+            counting |= Counting.EARLY_DENIALS
         return counting | Counting.CLIENTS if CLIENT_STATS_FEATURE in self.features else counting
+
+    @property
+    def denies_early(self) -> bool:
+        """Whether its bootstrap lets it authorize TCP connections at the end of the TLS handshake (ADR 237)."""
+        return EARLY_DENIAL_FEATURE in self.features
+
+    @property
+    def verifies_instances(self) -> bool:
+        """Whether its direct-access listeners name the server's identity. Adding that later would drain them."""
+        return DIRECT_IDENTITY_FEATURE in self.features
 
     @property
     def lean_stats(self) -> bool:

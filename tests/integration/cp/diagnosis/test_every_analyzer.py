@@ -146,6 +146,7 @@ SECURE = mesh(mtls=MTLS)
 EXCLUSIVE = mesh(meshServices={"mode": "Exclusive"})
 WEB = caller(tags={"kuma.io/service": "web"})
 DATABASE = dataplane("db")
+WEB_ID = {"type": "Exact", "value": "spiffe://default/web"}
 CONNECTED_WEB = [WEB, insight("web") | {"metadata": {"features": []}}]
 UNREACHABLE_WEB = [WEB, insight("web", disconnectTime=NOON, silent=True)]
 WEST = {"kuma.io/origin": "zone", "kuma.io/zone": "west"}
@@ -241,6 +242,12 @@ EXAMPLES = {
     # Related resources.
     "check_label_selectors": Example("selects-by-tag", "not a label", selecting({"kuma.io/service": "web"})),
     "check_enforcement": Example("policy-without-mtls", "its mesh has no mTLS", tls("Strict")),
+    "check_tcp_authorization": Example(
+        "late-authorization",
+        "the TCP ports of db",
+        policy("MeshTrafficPermission", "p", rules=[{"default": {"deny": [{"spiffeID": WEB_ID}]}}]),
+        [mesh(mtls=MTLS), DATABASE, insight("db") | {"metadata": {"features": []}}],
+    ),
     "check_protocols": Example(
         "other-protocol",
         "has the protocol tcp",

@@ -23,12 +23,14 @@ import yaml
 
 from chaos.stored_resources import transaction_of
 from cp.auth import tokens
+from mesh.proxies.types import EARLY_DENIAL_FEATURE
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.paths import FIXTURES
 from xds import proto
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.model.inputs.client import (
     CLIENT_STATS_FEATURE,
+    DIRECT_IDENTITY_FEATURE,
     KEEPALIVE_FEATURE,
     LEAN_FEATURE,
     SCOPED_STATS_FEATURE,
@@ -48,6 +50,8 @@ ADDED = {
     LEAN_FEATURE,
     KEEPALIVE_FEATURE,
     TCP_FEATURE,
+    DIRECT_IDENTITY_FEATURE,
+    EARLY_DENIAL_FEATURE,
     HTTP_FEATURE,
     "feature-delta-grpc",
 }

@@ -364,6 +364,8 @@ UNIFIED = [
     "feature-strict-inbound-ports",
     "feature-reuse-port",
     "feature-listener-keepalive",
+    "feature-early-denial",
+    "feature-direct-access-identities",
 ]
 ADMIN = {
     "dataplane.admin.port": "9901",

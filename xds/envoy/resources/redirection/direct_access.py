@@ -3,6 +3,8 @@
 With transparent proxying, a client may connect to one instance by its IP address. The passthrough listener would
 forward that without encryption; a listener on the address uses the mesh's mTLS instead. Each takes about 40 kB, so a
 pod only gets those of its own namespace unasked (ADR 219).
+
+All listeners share one cluster, so each of them names the identities that its server must have.
 """
 
 from __future__ import annotations
@@ -14,16 +16,17 @@ from typing import NamedTuple
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import EXCLUDED_PORT, RESERVED_PORT
 from mesh.resource import K8S_NAMESPACE, is_proxyless
-from xds.ecds.split import encode_listener
+from xds.ecds.split import SERVER_IDS_FILTER, encode_listener
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
-from xds.envoy.draft import Draft, serialized, wrap_value
+from xds.envoy.draft import Draft, named_extension, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import member_socket
 from xds.envoy.policies import accesslog
 from xds.envoy.resources.backends import Item, Profile
+from xds.model.identity.server_identities import instance_identities
 from xds.model.identity.spiffe import spiffe_of
-from xds.model.identity.tls import Security
+from xds.model.identity.tls import Security, server_ids
 from xds.model.inputs.addresses.kubernetes import Reach, headless_ports
 from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import DataplaneFacts, dataplane_facts
@@ -34,9 +37,12 @@ from xds.types import CLUSTER, LISTENER, Encoded, SplitOptions
 
 CLUSTER_NAME = "direct_access"
 ANY_SERVICE = "*"
+_SET_FILTER_STATE = "envoy.extensions.filters.network.set_filter_state.v3.Config"
 
 
 Address = tuple[str, int]
+Shard = tuple[tuple[Address, tuple[str, ...]], ...]
+"""Addresses, each with the names of its Dataplanes. It has several while that of its former owner still exists."""
 
 # A proxy has no listener on its own addresses, so it cannot share the group that contains them. A large service is
 # split into shards, of which each of its instances shares all but one.
@@ -59,6 +65,14 @@ class Instances(NamedTuple):
     reach: Reach
 
 
+class Verifier(NamedTuple):
+    """The settings of a client that decide which identities it accepts from a server."""
+
+    mesh: str
+    zone: str
+    security: Security | None
+
+
 def direct_groups(
     ctx: Context, facts: DataplaneFacts, instances: Instances, profile: Profile, logged: KindConfigs
 ) -> Iterator[Query]:
@@ -74,12 +88,15 @@ def direct_groups(
         for inbound in facts.inbounds
         for address in (inbound.address, inbound.advertised)
     }
-    cluster_query = direct_cluster.query(profile.security, profile.caps_rto)
+    verifier = Verifier(profile.mesh, profile.zone, profile.security) if profile.verifies_instances else None
+    cluster_query = direct_cluster.query(profile.security, profile.caps_rto, profile.verifies_instances)
     count = _shard_count(ctx, instances)
     for shard in range(count):
         excluded = tuple(sorted(address for address in own if _shard_of(address, count) == shard))
         addresses = _shard_addresses.query(instances, shard)
-        yield direct_items.query(addresses, excluded, cluster_query, logged, source, profile.counting)
+        yield direct_items.query(
+            addresses, excluded, cluster_query, logged, source, profile.counting, verifier
+        )
 
 
 @derivation
@@ -91,20 +108,34 @@ def direct_items(
     logged: KindConfigs,
     source: TelemetrySource | None,
     counting: Counting,
+    verifier: Verifier | None,
 ) -> tuple[Item, ...]:
     """Return the listeners on the addresses of one shard, and their cluster."""
     items = [
         Item(
             LISTENER,
             listener_name(address, port),
-            direct_listener.query(address, port, logged, source, counting),
+            direct_listener.query(
+                address, port, logged, source, counting, _expected_ids(ctx, verifier, names)
+            ),
         )
-        for address, port in ctx.derive(addresses)
+        for (address, port), names in ctx.derive(addresses)
         if (address, port) not in excluded
     ]
     if not items:
         return ()
     return (*items, Item(CLUSTER, CLUSTER_NAME, cluster_query))
+
+
+def _expected_ids(ctx: Context, verifier: Verifier | None, names: tuple[str, ...]) -> tuple[str, ...] | None:
+    """Return the SPIFFE IDs of the Dataplanes at an address; None for a client that cannot verify them."""
+    if verifier is None:
+        return None
+    mesh, zone, security = verifier
+    if security is None:
+        return ()
+    identities = {identity for name in names for identity in instance_identities(ctx, mesh, name, zone)}
+    return server_ids(security, mesh, tuple(sorted(identities)))
 
 
 def _shard_of(address: Address, count: int) -> int:
@@ -117,33 +148,35 @@ def _shard_count(ctx: Context, instances: Instances) -> int:
 
 
 @derivation
-def _shard_addresses(ctx: Context, instances: Instances, shard: int) -> tuple[Address, ...]:
+def _shard_addresses(ctx: Context, instances: Instances, shard: int) -> Shard:
     shards = _shards(ctx, instances)
     # When a service shrinks, this may run before the plans have dropped the shard.
     return shards[shard] if shard < len(shards) else ()
 
 
 @derivation
-def _shards(ctx: Context, instances: Instances) -> tuple[tuple[Address, ...], ...]:
+def _shards(ctx: Context, instances: Instances) -> tuple[Shard, ...]:
     """Return the inbound addresses of the instances, by shard."""
     mesh, reach = instances.mesh, instances.reach
-    addresses: set[Address] = set()
+    addresses: dict[Address, set[str]] = {}
     if instances.namespace:
         for key in ctx.lookup("by_label", "Dataplane", mesh, K8S_NAMESPACE, instances.namespace):
             if _accepts_mtls(ctx, mesh, key.name):
-                addresses.update(_instance_addresses(ctx, mesh, key.name, ANY_SERVICE, reach))
+                for address in _instance_addresses(ctx, mesh, key.name, ANY_SERVICE, reach):
+                    addresses.setdefault(address, set()).add(key.name)
     for service in instances.services:
         if service == ANY_SERVICE:
             names = [resource.name for resource in DATAPLANE.list(ctx, mesh)]
         else:
             names = [key.name for key in ctx.lookup("dataplane_by_service", mesh, service)]
         for name in names:
-            addresses.update(_instance_addresses(ctx, mesh, name, service, reach))
+            for address in _instance_addresses(ctx, mesh, name, service, reach):
+                addresses.setdefault(address, set()).add(name)
 
     count = 1 if len(addresses) <= _UNSHARDED_ADDRESSES_MAX else _SHARDS
-    shards: list[list[Address]] = [[] for _ in range(count)]
+    shards: list[list[tuple[Address, tuple[str, ...]]]] = [[] for _ in range(count)]
     for address in sorted(addresses):
-        shards[_shard_of(address, count)].append(address)
+        shards[_shard_of(address, count)].append((address, tuple(sorted(addresses[address]))))
     return tuple(map(tuple, shards))
 
 
@@ -191,22 +224,40 @@ def direct_listener(
     logged: KindConfigs,
     source: TelemetrySource | None,
     counting: Counting,
+    ids: tuple[str, ...] | None,
 ) -> Encoded:
-    """Return the listener that forwards connections to one proxy."""
+    """Return the listener that forwards connections to one proxy, which must have one of the IDs if there are any."""
     name = listener_name(address, port)
     draft = hcm.listener(name, address, port, "OUTBOUND") | {"bind_to_port": wrap_value(False)}
-    draft["filter_chains"] = [{"filters": [hcm.tcp_proxy(name, CLUSTER_NAME)]}]
+    filters = [] if ids is None else [_server_ids_filter(ids)]
+    draft["filter_chains"] = [{"filters": [*filters, hcm.tcp_proxy(name, CLUSTER_NAME)]}]
     accesslog.edit_direct(draft, name, logged, source)
     transparency.complete_listener(draft, transparency.FROM_APPLICATION)
     traffic_stats.count_traffic(draft, counting, traffic_stats.PASSTHROUGH)
     return encode_listener(name, serialized(hcm.LISTENER, draft), SplitOptions())
 
 
+def _server_ids_filter(ids: tuple[str, ...]) -> Draft:
+    """Return the filter that overrides the cluster's SANs. It also exists without IDs, so that its chain stays."""
+    state = {
+        "object_key": "envoy.network.upstream_subject_alt_names",
+        "format_string": {"text_format_source": {"inline_string": ",".join(ids).replace("%", "%%")}},
+    }
+    return named_extension(
+        SERVER_IDS_FILTER, _SET_FILTER_STATE, {"on_new_connection": [state] if ids else []}
+    )
+
+
 @derivation
-def direct_cluster(ctx: Context, security: Security | None, caps_rto: bool) -> Encoded:
+def direct_cluster(
+    ctx: Context, security: Security | None, caps_rto: bool, verifies_instances: bool
+) -> Encoded:
     """Return the cluster that forwards connections to their original address, with mTLS."""
     draft: Draft = cluster.passthrough(CLUSTER_NAME)
     if security is not None:
         draft["transport_socket"] = member_socket(security)
+        if verifies_instances:
+            # The listeners expect different servers, so each connection has a full handshake of its own.
+            draft["transport_socket"]["typed_config"]["max_session_keys"] = wrap_value(0)
     transparency.complete_cluster(draft, caps_rto=caps_rto)
     return encode(CLUSTER, CLUSTER_NAME, serialized(cluster.CLUSTER, draft))
