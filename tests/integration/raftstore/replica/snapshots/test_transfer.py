@@ -38,6 +38,9 @@ async def behind(three: Replicas) -> tuple[Replica, str, int]:
     for start in range(0, 80, 10):
         several = (leader.submit(put(f"w{start + n}", block)) for n in range(10))
         outcomes = await asyncio.gather(*several)
+    # All replicas share this event loop, so on a busy machine these writes can cause an election.
+    leader = await three.leader()
+    await read(leader, outcomes[-1].index)
     await leader.admin.snapshot()
     assert leader.core.wal.first_index > 5
     return leader, away.id, outcomes[-1].index
@@ -173,8 +176,8 @@ async def test_the_next_leader_sends_a_snapshot_of_its_own(three: Replicas) -> N
     stall(leader, away)
     await three.stop(leader.id)
     assert (await three.leader()) is other, "who lacks all of the log is not elected"
-    await other.submit(put("meanwhile"), timeout_s=30.0)
-    records, _ = await read(replica, outcome.index + 1)
+    last = await other.submit(put("meanwhile"), timeout_s=30.0)
+    records, _ = await read(replica, last.index)
     assert {"later", "meanwhile"} <= records.keys()
     assert replica.core.compactor.index >= outcome.index and len(replica.core.machine.state.records) == 83
     assert not list((three.root / away / "snapshots").glob("*.part"))
