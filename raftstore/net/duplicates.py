@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping
 from typing import NamedTuple
 
 from raftstore import limits
 from raftstore.driver.interface import Address
 from raftstore.errors import WrongDataDir
 from raftstore.net.certificates import BadCertificate, peer_identity
-from raftstore.net.frames import encode
 from raftstore.net.tls import Tls
 
 
@@ -29,7 +27,7 @@ class DuplicateReplica(WrongDataDir):
         )
 
 
-async def is_running_at(address: Address, tls: Tls, hello: Mapping[str, object]) -> bool:
+async def is_running_at(address: Address, tls: Tls) -> bool:
     """Return whether a process with this replica's identity answers at an address. Call it before listening."""
     is_running = False
     # ValueError is raised for an invalid host name.
@@ -38,11 +36,8 @@ async def is_running_at(address: Address, tls: Tls, hello: Mapping[str, object])
             reader, writer = await asyncio.open_connection(*address, ssl=tls.client)
             try:
                 is_running = peer_identity(writer.get_extra_info("peercert") or {}) == tls.identity
-                if is_running:
-                    # The other process records this hello for `doctor`, and then closes the connection.
-                    writer.write(encode(hello, limits.HELLO_BYTES_MAX))
-                    while await reader.read(limits.HELLO_BYTES_MAX):
-                        pass
+                # The other process records the attempt for `doctor`, and then closes the connection.
+                await reader.read(1)
             finally:
                 writer.transport.abort()
     return is_running

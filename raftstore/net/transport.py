@@ -95,7 +95,7 @@ class Link(asyncio.Protocol):
         ] = {}  # first claims of the peer's ID, by host and process
         self.closed = asyncio.Event()
         self.where = "?"
-        self.local_host = "?"
+        self.local = "?"
         self._wire: asyncio.Transport | None = None
         self.socket: socket.socket | None = None  # of an accepted connection
 
@@ -104,7 +104,7 @@ class Link(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._wire = cast(asyncio.Transport, transport)
         self.where = _printable(transport.get_extra_info("peername"))
-        self.local_host = _host(_printable(transport.get_extra_info("sockname")))
+        self.local = _printable(transport.get_extra_info("sockname"))
         self.opened_at = self.received_at = self.sent_at = self._owner.now()
         self._owner.opened(self)
         try:
@@ -165,7 +165,7 @@ class Link(asyncio.Protocol):
             raise BadCertificate("it has no certificate")
         identity = peer_identity(cast(Mapping[str, Any], certificate))
         self.claimed = identity.node_id
-        self._owner.check_identity(identity.cluster_id, identity.node_id, self.expected)
+        self._owner.check_identity(identity.cluster_id, identity.node_id, self)
 
     def _take(self, value: Value) -> bool:
         """Deliver one value. Returns False if the link was closed because of it."""
@@ -209,6 +209,7 @@ class Transport:
         self._seen_at: dict[str, str] = {}  # peer to the host of its last connection
         self._process = secrets.token_hex(8)
         self._duplicates: dict[str, Duplicate] = {}  # the latest of each member, including this replica
+        self._dialled_itself_from = ""  # the local end of the last connection that it made to itself
         self._throttled = ThrottledLog(log, self._loop.time)
 
     # --- start and stop -------------------------------------------------------------------
@@ -216,7 +217,7 @@ class Transport:
     async def start(self, own_addresses: Iterable[Address] = ()) -> None:
         """Listen for peers. Raises AddressInUse, or DuplicateReplica if this replica runs at one of its addresses."""
         for host, port in own_addresses:
-            if await is_running_at((host, port), self._tls, self.hello(self._me.node_id)):
+            if await is_running_at((host, port), self._tls):
                 raise DuplicateReplica(self._me.node_id, host)
         self._socket = _listening_socket(self._listen)
         self._spawn(self._accept(self._socket))
@@ -319,16 +320,23 @@ class Transport:
             "process": self._process,
         }
 
-    def check_identity(self, cluster_id: str, node_id: str, expected: str | None) -> None:
+    def check_identity(self, cluster_id: str, node_id: str, link: Link) -> None:
         """Check the identity of a verified certificate. Raises BadCertificate with the reason."""
         if cluster_id != self._me.cluster_id:
             raise BadCertificate(
                 f"its certificate belongs to cluster {cluster_id}, and this is cluster {self._me.cluster_id}"
             )
-        if expected is not None and node_id != expected:
+        if link.expected is not None and node_id != link.expected:
+            if node_id == self._me.node_id:
+                self._dialled_itself_from = link.local
             raise BadCertificate(
-                f"its certificate names {node_id}, but {expected} is configured at this address"
+                f"its certificate names {node_id}, but {link.expected} is configured at this address"
             )
+        if node_id == self._me.node_id:
+            # A replica that has taken over a peer's former address dials itself.
+            if link.where != self._dialled_itself_from:
+                self._duplicates[node_id] = Duplicate(_host(link.where), _host(link.local), self.now())
+            raise BadCertificate(f"its certificate names {node_id}, which is this replica")
 
     def hello_error(self, value: Value, link: Link) -> str | None:
         """Returns why the hello is refused, or None."""
@@ -342,9 +350,6 @@ class Transport:
             return f"it claims to be {value.get('node')!r}, but its certificate names {link.claimed!r}"
         if value.get("to") not in (None, self._me.node_id):
             return f"it expects {value['to']!r}, and this is {self._me.node_id!r}"
-        if link.claimed == self._me.node_id:
-            self._duplicates[self._me.node_id] = Duplicate(_host(link.where), link.local_host, self.now())
-            return f"its certificate names {link.claimed}, which is this replica"
         if link.claimed not in self._addresses:
             return f"{link.claimed} is not a peer of this replica"
         link.process = f"{value.get('process', '')!s:.64}"

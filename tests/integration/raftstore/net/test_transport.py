@@ -228,6 +228,15 @@ async def test_a_copy_finds_the_original_at_its_own_address(net: Net) -> None:
     await copy.start([("127.0.0.1", b.port)])
 
 
+async def test_a_replica_that_dials_itself_is_no_duplicate(
+    net: Net, caplog: pytest.LogCaptureFixture
+) -> None:
+    b = await net.add("b")
+    b.set_peers({"a": ("127.0.0.1", b.port)})
+    await eventually(lambda: caplog.text.count(" at 127.0.0.1:") >= 2, "both ends have logged the attempt")
+    assert b.duplicate_of("b") is None
+
+
 @pytest.mark.slow
 async def test_of_two_processes_that_each_have_a_peer_the_newer_one_ends(net: Net) -> None:
     a, b, original = [await net.add(node_id) for node_id in "abc"]
