@@ -209,7 +209,6 @@ class Transport:
         self._seen_at: dict[str, str] = {}  # peer to the host of its last connection
         self._process = secrets.token_hex(8)
         self._duplicates: dict[str, Duplicate] = {}  # the latest of each member, including this replica
-        self._dialled_itself_from = ""  # the local end of the last connection that it made to itself
         self._throttled = ThrottledLog(log, self._loop.time)
 
     # --- start and stop -------------------------------------------------------------------
@@ -327,15 +326,12 @@ class Transport:
                 f"its certificate belongs to cluster {cluster_id}, and this is cluster {self._me.cluster_id}"
             )
         if link.expected is not None and node_id != link.expected:
-            if node_id == self._me.node_id:
-                self._dialled_itself_from = link.local
             raise BadCertificate(
                 f"its certificate names {node_id}, but {link.expected} is configured at this address"
             )
         if node_id == self._me.node_id:
-            # A replica that has taken over a peer's former address dials itself.
-            if link.where != self._dialled_itself_from:
-                self._duplicates[node_id] = Duplicate(_host(link.where), _host(link.local), self.now())
+            # It is another process: if this one dials itself, it hangs up above, before the handshake is complete.
+            self._duplicates[node_id] = Duplicate(_host(link.where), _host(link.local), self.now())
             raise BadCertificate(f"its certificate names {node_id}, which is this replica")
 
     def hello_error(self, value: Value, link: Link) -> str | None:

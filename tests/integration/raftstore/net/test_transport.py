@@ -232,8 +232,11 @@ async def test_a_replica_that_dials_itself_is_no_duplicate(
     net: Net, caplog: pytest.LogCaptureFixture
 ) -> None:
     b = await net.add("b")
+    a = await net.add("a")
     b.set_peers({"a": ("127.0.0.1", b.port)})
-    await eventually(lambda: caplog.text.count(" at 127.0.0.1:") >= 2, "both ends have logged the attempt")
+    await refused(caplog, "but a is configured at this address")
+    net.connect()
+    await eventually(lambda: a.connected("b"))
     assert b.duplicate_of("b") is None
 
 
