@@ -21,6 +21,7 @@ from dp.envoy.draining import drain
 from dp.envoy.handover import POLL_S, Handovers, claim_connections
 from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy, forbid_core_dump
 from dp.envoy.reconnection import add_retry_policy
+from dp.envoy.runtime_flags import with_runtime_flags
 from dp.envoy.stats_tags import faster
 from dp.envoy.token_file import can_read_token, reading_token
 from dp.errors import BootstrapRefused, RunnerError
@@ -28,7 +29,7 @@ from dp.http.client import Failed
 from dp.opa.left_agents import stop_agents
 from dp.options import Options, check_resource
 from dp.reports import Reports, current_run_id, with_metadata, with_new_run_id
-from dp.versions import installed_version
+from dp.versions import installed_version, release_of
 from dp.workdir import write_bootstrap
 
 log = logging.getLogger("raftmesh.dp")
@@ -265,6 +266,7 @@ class Launcher:
         for program, version in (("kumaDp", installed_version("raftmesh")), ("envoy", self._version)):
             versions[program] = {**versions.get(program, {}), "version": version}
         config = with_metadata(config, {"version": versions})
+        config = with_runtime_flags(config, release_of(self._version))
         if can_read_token(self._version):
             config = reading_token(add_retry_policy(config), str(self._options.current_token_path))
         elif self._options.cache_dir is None:

@@ -11,6 +11,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
+from dp.versions import release_of
+
 # The oldest release with which this was tested.
 ENVOY_MIN: Final = (1, 36)
 TAP: Final = "system_tap"
@@ -30,8 +32,7 @@ function envoy_on_response(response) end
 
 def can_read_token(envoy_version: str) -> bool:
     """Return whether an Envoy of this version, such as "1.40.0", takes the filter."""
-    match = re.match(r"(\d{1,4})\.(\d{1,4})", envoy_version)
-    return match is not None and (int(match[1]), int(match[2])) >= ENVOY_MIN
+    return release_of(envoy_version) >= ENVOY_MIN
 
 
 def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool = False) -> dict[str, Any]:

@@ -139,3 +139,16 @@ async def own_deployment(call: Call, name: str) -> AsyncIterator[Call]:
         yield Call(deployment, NODE)
     finally:
         await deployment.close()
+
+
+@contextlib.asynccontextmanager
+async def readme_deployment(call: Call, name: str, server: Server, kuma_dp: str = "") -> AsyncIterator[Call]:
+    """Deploy the path again for one server, in the mesh that the README creates."""
+    deployment = Deployment(call.deployment.harness, call.deployment.path, [server], name)
+    deployment.uses_mesh_init = True
+    deployment.kuma_dp = kuma_dp
+    try:
+        await deployment.start()
+        yield Call(deployment, server)
+    finally:
+        await deployment.close()

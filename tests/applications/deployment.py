@@ -55,6 +55,7 @@ class Deployment:
         host: The machine on which all `servers` run.
         kuma_dp: If set before `start`, this program runs the proxies.
         has_caches: If set before `start`, the runners cache their configuration.
+        uses_mesh_init: If set before `start`, `raftmesh mesh init` creates the mesh, as in the README. For one zone.
     """
 
     cluster: Cluster
@@ -63,6 +64,7 @@ class Deployment:
     host: Machine
     kuma_dp = ""
     has_caches = False
+    uses_mesh_init = False
 
     def __init__(self, harness: MeshHarness, path: Path, servers: Sequence[Server], name: str = "") -> None:
         self._prefix = f"{path}-{name}" if name else str(path)
@@ -235,7 +237,10 @@ class Deployment:
             self.cluster = self.server_cluster = await harness.cluster(f"{self._prefix}-cp", 1)
         for cluster in {self.cluster, self.server_cluster, self.cluster.issuer}:
             self._machines += cluster.replicas
-        await self.write(self._mesh(), permission("allow-all", {"*": "Allow"}))
+        if self.uses_mesh_init:
+            await self.cluster.raftmesh("mesh", "init", f"--mesh={MESH}", "--allow-all")
+        else:
+            await self.write(self._mesh(), permission("allow-all", {"*": "Allow"}))
         if self.path is Path.ZONES:
             await self._start_zone_proxy(self.server_cluster, "ingress")
         if self.path is Path.EGRESS:

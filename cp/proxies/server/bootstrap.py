@@ -80,7 +80,6 @@ _DISCOVERY_SINCE = {
     EARLY_DENIAL_FEATURE: (1, 39),
     HTTP_FEATURE: (1, 40),
 }
-_PENDING_REQUESTS_SINCE = (1, 39)
 
 TOKEN_REQUIRED = (
     "dataplaneToken: is required; generate a token with `raftmesh generate dataplane-token -f DATAPLANE_FILE "
@@ -214,7 +213,7 @@ class Bootstrap:
             gateway_connections_max=self._settings.gateway_connections_max,
             heap_bytes_max=(request.resources and request.resources.max_heap_size_bytes) or 0,
             fail_over=bool(request.cp_addresses),
-            counts_pending_requests=request.envoy >= _PENDING_REQUESTS_SINCE,
+            envoy_release=request.envoy,
             metadata=metadata_of(request),
         )
         sidecar: dict[str, Any] = {

@@ -21,6 +21,7 @@ import yaml
 
 from dp.control_plane import BALANCED_FEATURE, DISCOVERY_FEATURE
 from dp.envoy.reconnection import add_retry_policy
+from dp.envoy.runtime_flags import STATIC_LAYER, flags_for
 from dp.envoy.stats_tags import FASTER
 from dp.envoy.token_file import TAP, token_filters
 from mesh.proxies.types import EARLY_DENIAL_FEATURE
@@ -31,7 +32,6 @@ from xds.model.inputs.client import LEAN_FEATURE
 from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER
 from xds.types import LATENCY_BOUNDS_MS, STAT_SCOPE
 
-COUNT_PENDING_REQUESTS = "envoy.reloadable_features.least_request_lb_count_pending_requests"
 TYPE = "type.googleapis.com/envoy."
 NAMING_FEATURE = "feature-unified-resource-naming"
 DNS_FEATURE = "feature-embedded-dns"
@@ -84,7 +84,7 @@ class Parameters:
     metadata: entries of node.metadata in addition to those derived from the other fields.
     token_path: the file from which Envoy reads its token (reloadable); if it is "", `token` is sent.
     stats_interval_s: how often it sends the statistics of its traffic; 0 for never.
-    counts_pending_requests: whether its Envoy has COUNT_PENDING_REQUESTS. It logs an error for an unknown flag.
+    envoy_release: such as (1, 40), which decides its runtime flags; (0, 0) if it is unknown.
     """
 
     mesh: str
@@ -106,7 +106,7 @@ class Parameters:
     gateway_connections_max: int = 50_000
     heap_bytes_max: int = 0
     fail_over: bool = False
-    counts_pending_requests: bool = False
+    envoy_release: tuple[int, int] = (0, 0)
     metadata: Mapping[str, Any] = field(default_factory=dict)
 
     @property
@@ -279,12 +279,11 @@ def _runtime(p: Parameters) -> list[dict[str, Any]]:
         # Envoy takes a few hundred early cancellations for a flood, and closes the connection. Between proxies, they
         # come from ordinary clients with short timeouts, and the connection carries other requests, too (ADR 144).
         limits["overload.premature_reset_total_stream_count"] = 4294967295
-    if p.counts_pending_requests:
-        # Otherwise an instance that answers no packet has no active request, and least-request balancing prefers it.
-        limits[COUNT_PENDING_REQUESTS] = True
     if EARLY_DENIAL_FEATURE in p.features:
         limits[DELAYED_ROUTE_SELECTION] = True
-    layers: list[dict[str, Any]] = [{"name": "kuma", "staticLayer": limits}]
+    layers: list[dict[str, Any]] = [
+        {"name": STATIC_LAYER, "staticLayer": limits | flags_for(p.envoy_release)}
+    ]
     if p.builtin_gateway:
         name = "gateway.listeners"
         rtds = {"ads": {}, "resourceApiVersion": "V3"}

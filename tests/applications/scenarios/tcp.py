@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from tests.applications.call import Call
-from tests.applications.model import scenario
-from tests.applications.servers import GUNICORN, NODE
+import contextlib
+import os
+
+from chaos.trials import RigFailed, until
+from tests.applications.call import Call, readme_deployment
+from tests.applications.model import Path, scenario
+from tests.applications.servers import GUNICORN, NODE, REDIS
 
 
 @scenario(GUNICORN.dedicated("tcp", protocol="tcp"), saw="ok", executed=1)
@@ -22,3 +26,43 @@ async def server_closes_after_sending(call: Call) -> str:
     """A TCP server closes its connection right after the last of 10 MB."""
     response = await call.exchange(f"GET {call.target('/download', megabytes=10)} HTTP/1.0\r\n\r\n")
     return f"{response.count(chr(0)) / 2**20:g} MB"
+
+
+@scenario(REDIS, saw="100 of 100")
+async def unread_replies(call: Call) -> str:
+    """A shell script sends commands to Redis, and closes each connection without reading the replies."""
+    # `read -t 0` only tells whether the reply has arrived. With unread input, closing the socket sends a reset.
+    script = f"""
+        for _ in {{1..100}}; do
+            exec 3<>/dev/tcp/{await call.address()}/{call.port}
+            echo PING >&3
+            until read -t 0 <&3; do sleep 0.05; done
+            echo INCR {call.id} >&3
+            exec 3>&-
+        done
+    """
+    await call.run("bash", "-c", script)
+
+    async def executed() -> str:
+        return await call.run("redis-cli", "-h", call.host, "-p", str(call.port), "GET", call.id)
+
+    async def has_executed_all() -> bool:
+        return await executed() == "100"
+
+    with contextlib.suppress(RigFailed):
+        await until("Redis has executed all commands", has_executed_all, 15, 0.5)
+    return f"{await executed() or 0} of 100"
+
+
+@scenario(saw="100 of 100", paths={Path.OUTBOUNDS})
+async def unread_replies_after_mesh_init(call: Call) -> str:
+    """The same script runs in a mesh that `raftmesh mesh init` has created."""
+    async with readme_deployment(call, "init", REDIS) as own:
+        return await unread_replies(own)
+
+
+@scenario(saw="100 of 100", paths={Path.OUTBOUNDS} if os.environ.get("KUMA_DP") else ())
+async def unread_replies_with_kuma_dp(call: Call) -> str:
+    """The same script runs behind proxies of an unchanged kuma-dp."""
+    async with readme_deployment(call, "init-kuma", REDIS, os.environ.get("KUMA_DP", "")) as own:
+        return await unread_replies(own)

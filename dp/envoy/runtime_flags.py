@@ -1,0 +1,47 @@
+"""The runtime flags of Envoy whose defaults would harm applications (ADR 235).
+
+A control plane sets them in every bootstrap, so that they reach kuma-dp. Our runner sets them again, because its
+bootstrap may come from the cache or from an older control plane.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+_PREFIX: Final = "envoy.reloadable_features."
+STATIC_LAYER: Final = "kuma"
+
+
+class Flag(NamedTuple):
+    """The value that we give a flag, and the first release of Envoy that has the flag."""
+
+    value: bool
+    since: tuple[int, int]
+
+
+FLAGS: Final = {
+    # A program that closes a socket with unread input sends a reset. To pass it on, Envoy drops the bytes that it has
+    # not written yet. Despite its name, the first flag applies to every TCP proxy.
+    f"{_PREFIX}propagate_upstream_rst_through_tunneled_tcp_proxy": Flag(False, since=(1, 38)),
+    f"{_PREFIX}propagate_downstream_rst_to_upstream": Flag(False, since=(1, 40)),
+    # Otherwise an instance that answers no packet has no active request, and least-request balancing prefers it.
+    f"{_PREFIX}least_request_lb_count_pending_requests": Flag(True, since=(1, 39)),
+}
+
+
+def flags_for(release: tuple[int, int]) -> dict[str, bool]:
+    """Return the flags for a release of Envoy, such as (1, 40). Envoy logs an error for one that it does not have."""
+    return {name: flag.value for name, flag in FLAGS.items() if release >= flag.since}
+
+
+def with_runtime_flags(bootstrap: Mapping[str, Any], release: tuple[int, int]) -> dict[str, Any]:
+    """Return the bootstrap with the flags for this release of Envoy, in place of those for another one."""
+    layers = []
+    for layer in bootstrap.get("layeredRuntime", {}).get("layers", ()):
+        if layer["name"] == STATIC_LAYER:
+            others = {name: value for name, value in layer["staticLayer"].items() if name not in FLAGS}
+            layers.append(layer | {"staticLayer": others | flags_for(release)})
+        else:
+            layers.append(layer)
+    return {**bootstrap, "layeredRuntime": {"layers": layers}}
