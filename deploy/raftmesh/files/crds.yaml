@@ -8530,7 +8530,8 @@ spec:
                                   additionalProperties:
                                     type: string
                   sampling:
-                    description: 'Percentages of traced requests: overall, client-sampled, and random.'
+                    description: 'Percentages of traced requests: overall, client-sampled, and random. A caller''s own decision
+                      stands.'
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:

@@ -50,7 +50,7 @@ class Backend(Model):
 
 
 class Sampling(Model):
-    """Percentages of traced requests: overall, client-sampled, and random.
+    """Percentages of traced requests: overall, client-sampled, and random. A caller's own decision stands.
 
     overall: a limit after the other two. client: of those with `x-client-trace-id`. random: of all others.
     """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import Any
 
 import pytest
@@ -121,3 +122,61 @@ async def test_meshmetric_serves_envoys_metrics(mesh: Services) -> None:
         return (await mesh.request(metrics, "/metrics")).status == 0
 
     await until("the port is closed again", closed)
+
+
+def tracing(kind: str, port: int, **sampling: int) -> dict[str, Any]:
+    backends = {
+        "OpenTelemetry": {"openTelemetry": {"endpoint": f"{HOST}:{port}"}},
+        "Zipkin": {"zipkin": {"url": f"http://{HOST}:{port}/api/v2/spans"}},
+    }
+    return {"default": {"backends": [{"type": kind, **backends[kind]}], "sampling": sampling}}
+
+
+def trace_context(kind: str, sampled: int) -> dict[str, str]:
+    return {
+        "OpenTelemetry": {"traceparent": f"00-{'a' * 32}-{'b' * 16}-0{sampled}"},
+        "Zipkin": {"x-b3-traceid": "a" * 32, "x-b3-spanid": "b" * 16, "x-b3-sampled": str(sampled)},
+    }[kind]
+
+
+async def count_sampled(mesh: Services, kind: str, calls: int, headers: dict[str, str]) -> int:
+    """Send requests through two sidecars, and return how many reach the server as sampled."""
+    name, sampled = {
+        "OpenTelemetry": ("traceparent", ".*-01"),
+        "Zipkin": ("x-b3-sampled", "1"),
+    }[kind]
+    server = mesh.apps["v1"]
+
+    async def is_tracing() -> bool:
+        await mesh.request(mesh.ports.v1)
+        return name in server.seen[-1].headers
+
+    await until("the proxies trace", is_tracing)
+    server.forget()
+    for _ in range(calls):
+        assert (await mesh.request(mesh.ports.v1, "/", **headers)).status == 200
+    return sum(bool(re.fullmatch(sampled, seen.headers[name])) for seen in server.seen)
+
+
+@pytest.mark.parametrize("kind", ["OpenTelemetry", "Zipkin"])
+@pytest.mark.parametrize("overall", [10, 100])
+async def test_meshtrace_keeps_the_decision_of_the_caller(mesh: Services, kind: str, overall: int) -> None:
+    async with mesh.policy("MeshTrace", tracing(kind, *free_ports(1), overall=overall)):
+        assert await count_sampled(mesh, kind, 20, trace_context(kind, 1)) == 20
+        assert await count_sampled(mesh, kind, 20, trace_context(kind, 0)) == 0
+        # Envoy takes its random number from the request ID, and traces nothing if that is no UUID.
+        assert await count_sampled(mesh, kind, 20, trace_context(kind, 1) | {"x-request-id": "order-7"}) == 20
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["OpenTelemetry", "Zipkin"])
+async def test_meshtrace_samples_requests_without_a_decision(mesh: Services, kind: str) -> None:
+    asked = {"x-client-trace-id": "7"}
+    async with mesh.policy("MeshTrace", tracing(kind, *free_ports(1), random=20)):
+        assert 10 < await count_sampled(mesh, kind, 200, {}) < 80
+        assert await count_sampled(mesh, kind, 20, asked) == 20
+    async with mesh.policy("MeshTrace", tracing(kind, *free_ports(1), overall=20)):
+        assert 10 < await count_sampled(mesh, kind, 200, asked) < 80
+    for sampling in ({"random": 0, "client": 0}, {"overall": 0}):
+        async with mesh.policy("MeshTrace", tracing(kind, *free_ports(1), **sampling)):
+            assert await count_sampled(mesh, kind, 20, asked) == 0

@@ -6,7 +6,7 @@ from mesh.formats.decimals import number
 from mesh.kinds.base import required
 from mesh.kinds.observability.meshtrace import KIND, Backend, PolicyConfig, Sampling
 from xds.envoy.draft import Draft, named_extension
-from xds.envoy.messages import hcm
+from xds.envoy.messages import hcm, trace_sampler
 from xds.envoy.messages.collectors import (
     DATADOG_PORT,
     ZIPKIN_PORT,
@@ -69,19 +69,23 @@ def _edit(draft: Draft, configs: KindConfigs, source: TelemetrySource, place: st
     if config is None or not config.backends:
         return
     tracing = {"custom_tags": _tags(config, source), "spawn_upstream_span": {"value": False}}
-    tracing |= _sampling(config.sampling)
-    tracing["provider"] = _provider(config.backends[0], source, place)
+    provider = _provider(config.backends[0], source, place)
+    tracing["provider"] = provider
+    percentages = _percentages(config.sampling)
+    if config.backends[0].type == "OpenTelemetry":
+        if percentages:
+            provider["typed_config"]["sampler"] = trace_sampler.parent_based_sampler(**percentages)
+        for manager in hcm.managers(draft):
+            trace_sampler.leave_decision_to_tracer(manager)
+    else:
+        tracing |= {f"{name}_sampling": {"value": value} for name, value in percentages.items()}
     for manager in hcm.managers(draft):
         manager["tracing"] = tracing
 
 
-def _sampling(sampling: Sampling | None) -> Draft:
-    draft: Draft = {}
-    for name in ("overall", "client", "random"):
-        value = getattr(sampling, name, None)
-        if value is not None:
-            draft[f"{name}_sampling"] = {"value": number(value)}
-    return draft
+def _percentages(sampling: Sampling | None) -> dict[str, float]:
+    written = {name: getattr(sampling, name, None) for name in ("overall", "client", "random")}
+    return {name: number(value) for name, value in written.items() if value is not None}
 
 
 def _tags(config: PolicyConfig, source: TelemetrySource) -> list[Draft]:
