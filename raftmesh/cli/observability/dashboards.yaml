@@ -133,7 +133,10 @@ dashboards:
         retries: sum(rate(envoy_cluster_upstream_rq_retry{PROXY}[$__rate_interval]))
         timeouts: sum(rate(envoy_cluster_upstream_rq_timeout{PROXY}[$__rate_interval]))
         failed connections: sum(rate(envoy_cluster_upstream_cx_connect_fail{PROXY}[$__rate_interval]))
-        refused by circuit breakers: sum(rate(envoy_cluster_upstream_rq_pending_overflow{PROXY}[$__rate_interval]))
+        # Since Envoy 1.38, `maxRequests` has a counter of its own. A counter that was never used may be absent.
+        refused by circuit breakers: >-
+          (sum(rate(envoy_cluster_upstream_rq_pending_overflow{PROXY}[$__rate_interval])) or vector(0))
+          + (sum(rate(envoy_cluster_upstream_rq_active_overflow{PROXY}[$__rate_interval])) or vector(0))
     - title: Healthy endpoints
       queries:
         "{{envoy_cluster_name}}": sum by (envoy_cluster_name) (envoy_cluster_membership_healthy{PROXY})

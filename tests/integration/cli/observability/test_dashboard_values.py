@@ -27,14 +27,19 @@ RATES = [
     ("connections", f'{TO_DB}, protocol="tcp"', 1),
     ("errors", f'{TO_DB}, protocol="tcp"', 1),
 ]
+PROXIES = 'job="raftmesh-proxies", mesh="default"'
+# The proxy, and its counter of a circuit breaker that refuses one request a second.
+OVERFLOWS = [("web", "active"), ("backend", "active"), ("backend", "pending")]
 
 
-def expectation(dashboard: str, title: str, values: dict[str, float], service: str = "") -> dict[str, Any]:
-    """Return promtool's check that the first query of the panel whose title ends so has these values, by labels."""
+def expectation(
+    dashboard: str, title: str, values: dict[str, float], service: str = "", query: int = 0
+) -> dict[str, Any]:
+    """Return promtool's check that a query of the panel whose title ends so has these values, by labels."""
     (panel,) = (panel for panel in dashboards()[dashboard]["panels"] if panel["title"].endswith(title))
     variables = {"control_plane": ".*", "mesh": "default", "service": service, "__rate_interval": "4m"}
     return {
-        "expr": Template(panel["targets"][0]["expr"]).safe_substitute(variables),
+        "expr": Template(panel["targets"][query]["expr"]).safe_substitute(variables, dataplane=service),
         "eval_time": "10m",
         "exp_samples": [{"labels": f"{{{labels}}}", "value": value} for labels, value in values.items()],
     }
@@ -49,6 +54,13 @@ def test_panels_show_the_known_rates(tmp_path: Path) -> None:
         }
         for counter, labels, rate in RATES
     ]
+    series += [
+        {
+            "series": f'envoy_cluster_upstream_rq_{counter}_overflow{{{PROXIES}, dataplane="{proxy}"}}',
+            "values": "0+60x10",
+        }
+        for proxy, counter in OVERFLOWS
+    ]
     by_destination = {
         'destination="backend", destination_namespace="shop"': 8.0,
         'destination="backend", destination_namespace="bank"': 16.0,
@@ -62,6 +74,8 @@ def test_panels_show_the_known_rates(tmp_path: Path) -> None:
         expectation("service", "as callers see them", {"": 2}, service="backend_shop_svc_80"),
         # Prometheus knows a pod without service tags by its workload.
         expectation("service", "to other services", by_destination, service="web"),
+        expectation("proxy", "Retries and failures", {"": 1}, service="web", query=3),
+        expectation("proxy", "Retries and failures", {"": 2}, service="backend", query=3),
     ]
     cases = tmp_path / "cases.yaml"
     case = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
