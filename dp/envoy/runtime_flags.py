@@ -25,6 +25,8 @@ FLAGS: Final = {
     # not written yet. Despite its name, the first flag applies to every TCP proxy.
     f"{_PREFIX}propagate_upstream_rst_through_tunneled_tcp_proxy": Flag(False, since=(1, 38)),
     f"{_PREFIX}propagate_downstream_rst_to_upstream": Flag(False, since=(1, 40)),
+    # Otherwise Envoy closes WebSockets in the last third of the drain time, even in a proxy that is to keep running.
+    f"{_PREFIX}use_connection_event_drain": Flag(False, since=(1, 40)),
     # Otherwise an instance that answers no packet has no active request, and least-request balancing prefers it.
     f"{_PREFIX}least_request_lb_count_pending_requests": Flag(True, since=(1, 39)),
 }

@@ -145,7 +145,7 @@ async def own_deployment(call: Call, name: str) -> AsyncIterator[Call]:
 async def readme_deployment(call: Call, name: str, server: Server, kuma_dp: str = "") -> AsyncIterator[Call]:
     """Deploy the path again for one server, in the mesh that the README creates."""
     deployment = Deployment(call.deployment.harness, call.deployment.path, [server], name)
-    deployment.uses_mesh_init = True
+    deployment.follows_readme = True
     deployment.kuma_dp = kuma_dp
     try:
         await deployment.start()

@@ -21,6 +21,7 @@ from tests.applications.model import GATEWAYS, ROUTED, TO_SIDECAR, Path
 from tests.applications.servers import NGINX, START_S, Server
 from tests.support.mesh.gateways import mesh_gateway
 from tests.support.policies.opa import OPA
+from xds.ecds.drains import DEFAULT_DRAIN_TIME_S
 
 Json = dict[str, Any]
 M = TypeVar("M", bound=Machine)
@@ -55,7 +56,8 @@ class Deployment:
         host: The machine on which all `servers` run.
         kuma_dp: If set before `start`, this program runs the proxies.
         has_caches: If set before `start`, the runners cache their configuration.
-        uses_mesh_init: If set before `start`, `raftmesh mesh init` creates the mesh, as in the README. For one zone.
+        follows_readme: If set before `start`, `raftmesh mesh init` creates the mesh, and proxies have the default
+            drain time instead of the short one of the harness. For paths with one zone.
     """
 
     cluster: Cluster
@@ -64,7 +66,7 @@ class Deployment:
     host: Machine
     kuma_dp = ""
     has_caches = False
-    uses_mesh_init = False
+    follows_readme = False
 
     def __init__(self, harness: MeshHarness, path: Path, servers: Sequence[Server], name: str = "") -> None:
         self._prefix = f"{path}-{name}" if name else str(path)
@@ -203,6 +205,8 @@ class Deployment:
         proxy.token = await self.harness.token_for(cluster, proxy.document)
         proxy.kuma_dp = self.kuma_dp
         proxy.options.append(f"--work-dir={proxy.work_dir}")
+        if self.follows_readme:
+            proxy.options.append(f"--drain-time={DEFAULT_DRAIN_TIME_S:g}s")
         if self.has_caches:
             proxy.options.append(f"--cache-dir={proxy.directory / 'cache'}")
         if OPA and not self.kuma_dp:
@@ -237,7 +241,7 @@ class Deployment:
             self.cluster = self.server_cluster = await harness.cluster(f"{self._prefix}-cp", 1)
         for cluster in {self.cluster, self.server_cluster, self.cluster.issuer}:
             self._machines += cluster.replicas
-        if self.uses_mesh_init:
+        if self.follows_readme:
             await self.cluster.raftmesh("mesh", "init", f"--mesh={MESH}", "--allow-all")
         else:
             await self.write(self._mesh(), permission("allow-all", {"*": "Allow"}))

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 
 from chaos.trials import until
-from tests.applications.call import PATIENCE_S, Call, own_deployment
+from tests.applications.call import PATIENCE_S, Call, own_deployment, readme_deployment
 from tests.applications.deployment import resource
 from tests.applications.model import HTTP_AWARE, SIDECARS, Difference, Observation, Path, scenario
 from tests.applications.scenarios.http1 import AS_TCP, statuses
 from tests.applications.scenarios.timeouts import LONG_S
 from tests.applications.servers import GUNICORN, NGINX, NODE, UVICORN
+from xds.ecds.drains import DEFAULT_DRAIN_TIME_S
 from xds.envoy.messages.hcm import HCM_FILTER
 
 HANDSHAKE = (
@@ -45,6 +47,23 @@ async def silent_websocket(call: Call) -> str:
         await asyncio.sleep(LONG_S)
         await socket.send_str("hello")
         return await socket.receive_str()
+
+
+@scenario(saw="still open", paths={Path.OUTBOUNDS})
+async def websocket_during_a_drain(call: Call) -> str:
+    """A WebSocket is busy for longer than the drain time, after the server's proxy has got SIGUSR2."""
+    async with (
+        readme_deployment(call, "drain", NODE) as own,
+        own.session() as session,
+        session.ws_connect(own.target("/")) as socket,
+    ):
+        if own.deployment.path is not Path.DIRECT:
+            own.deployment.host.send(signal.SIGUSR2, "--dataplane-file")
+        for _ in range(int(DEFAULT_DRAIN_TIME_S) + 10):
+            await asyncio.sleep(1)
+            await socket.send_str("hello")
+            await socket.receive_str()
+    return "still open"
 
 
 @scenario(NODE, saw="101", executed=1)
