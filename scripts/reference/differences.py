@@ -15,6 +15,17 @@ _INTRODUCTION = """\
 An application should [behave in the mesh as it does without it](../concepts/transparency.md). `make applications` runs
 real software both ways, in a new mesh with strict mTLS and the default policies, and compares what the client saw and
 what the server executed. This page lists every difference that the suite finds, on these paths:"""
+_WHILE_SENDING = """\
+### A program closes its socket while its peer is still sending
+
+For example, Python's `http.server` refuses an upload of 5 MB with `send_error(413)`. Without a mesh, the client's write
+fails, but it can nearly always still read the response. In the mesh, it is a race, which more than half of such calls
+lose: the client gets a 503 or a part of the response. At a TCP port, the last bytes can be lost in the same way.
+
+When a write fails, Envoy closes the connection without reading what has arrived on it. No setting changes that.
+
+**Workaround:** Read and discard the input before you close the socket, as nginx does. Or let the client send
+`Expect: 100-continue`, and refuse the upload in place of the `100`."""
 _ELSEWHERE = """\
 Three more differences depend on timing or on the machine, so no scenario can state their result: a
 [change of policy](../concepts/transparency.md#existing-meshes-and-kuma-zones) can close connections, an older kernel
@@ -73,7 +84,7 @@ def page() -> list[str]:
     for scenario in scenarios:
         if scenario.differences:
             paragraphs += _differences(scenario)
-    paragraphs += ["### Others", _ELSEWHERE, *_of_kubernetes()]
+    paragraphs += [_WHILE_SENDING, "### Others", _ELSEWHERE, *_of_kubernetes()]
     rows = [
         (limit.setting, limit.in_envoy, limit.in_mesh, limit.reason or f"`{limit.scenario}`")
         for limit in LIMITS

@@ -1,6 +1,9 @@
 """A grpcio client for grpc_server.py: grpc_client.py TARGET FUNCTION [KEY=VALUE ...]. The pairs are metadata."""
 
+import contextlib
+import os
 import queue
+import signal
 import sys
 import time
 
@@ -74,6 +77,37 @@ def cancel():
     outbox.put(b"still open")
     outbox.put(None)
     return b"".join(bystander).decode()
+
+
+def open_chats():
+    """Return `count` streams that have each had a message, with the queues of their next ones."""
+    chats = []
+    for _ in range(count):
+        outbox = queue.Queue()
+        call = chat_method(iter(outbox.get, None), metadata=metadata)
+        outbox.put(b"hello")
+        next(call)
+        chats.append((call, outbox))
+    return chats
+
+
+def let_server_end():
+    """Send the metadata `ending` on streams that stay open, and return their distinct results."""
+    results = set()
+    for call, outbox in open_chats():
+        outbox.put(dict(metadata)["ending"].encode())
+        messages = 0
+        with contextlib.suppress(grpc.RpcError):
+            for _ in call:
+                messages += 1
+        results.add(f"{messages} more, {call.code().name}")
+    return " or ".join(sorted(results))
+
+
+def die():
+    chats = open_chats()
+    print(f"{len(chats)} streams", flush=True)
+    os.kill(os.getpid(), signal.SIGKILL)
 
 
 try:

@@ -1,6 +1,8 @@
 """A grpcio server with the four kinds of call: grpc_server.py PORT. Metadata says how it is to behave."""
 
 import asyncio
+import os
+import signal
 import sys
 
 import grpc
@@ -41,7 +43,13 @@ async def upload(requests, context):
 async def chat(requests, context):
     await begin(context)
     async for request in requests:
+        if request == b"die":
+            os.kill(os.getpid(), signal.SIGKILL)
         yield request
+        if request == b"abort":
+            await context.abort(grpc.StatusCode.ABORTED, "as asked")
+        if request == b"finish":
+            return
 
 
 async def main():

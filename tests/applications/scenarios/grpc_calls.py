@@ -6,7 +6,7 @@ import asyncio
 import sys
 
 from tests.applications.call import Call, until_printed
-from tests.applications.model import GATEWAYS, Difference, Observation, scenario
+from tests.applications.model import GATEWAYS, HTTP_AWARE, Difference, Observation, scenario
 from tests.applications.scenarios.timeouts import LONG_S
 from tests.applications.servers import ETCD, GRPC, PROGRAMS
 
@@ -14,7 +14,12 @@ from tests.applications.servers import ETCD, GRPC, PROGRAMS
 async def _client(call: Call, function: str, **metadata: object) -> str:
     pairs = [f"{key}={value}" for key, value in {"id": call.id, **metadata}.items()]
     return await call.run(
-        sys.executable, str(PROGRAMS / "grpc_client.py"), f"{call.host}:{call.port}", function, *pairs
+        sys.executable,
+        str(PROGRAMS / "grpc_client.py"),
+        f"{call.host}:{call.port}",
+        function,
+        *pairs,
+        check=function != "die",
     )
 
 
@@ -78,6 +83,39 @@ async def cancellations(call: Call) -> str:
     """A client cancels 100 streams. The server learns of each, and another stream stays open."""
     result = await _client(call, "cancel", count=100)
     await call.until_logged("closed", 101, within_s=30)
+    return result
+
+
+@scenario(GRPC, saw="1 more, OK; 1 more, ABORTED", executed=40)
+async def server_ends_early(call: Call) -> str:
+    """A gRPC server ends streams after a last message, with and without an error, before the client has finished."""
+    endings = ("finish", "abort")
+    return "; ".join([await _client(call, "let_server_end", count=20, ending=ending) for ending in endings])
+
+
+@scenario(
+    GRPC.dedicated("dying"),
+    saw="0 more, UNAVAILABLE",
+    executed=20,
+    differences=[
+        Difference(
+            HTTP_AWARE,
+            Observation("0 more, INTERNAL", 20),
+            "Once a response has begun, Envoy can only reset its stream, which gRPC reports as `INTERNAL`.",
+            "Open a stream again after `INTERNAL` as after `UNAVAILABLE`, or declare the port as `tcp`.",
+        )
+    ],
+)
+async def server_dies(call: Call) -> str:
+    """A gRPC server dies within its streams."""
+    return await _client(call, "let_server_end", count=20, ending="die")
+
+
+@scenario(GRPC, saw="20 streams", executed=20)
+async def client_dies(call: Call) -> str:
+    """A gRPC client dies within its streams, and the server learns of each."""
+    result = await _client(call, "die", count=20)
+    await call.until_logged("closed", 20)
     return result
 
 

@@ -14,6 +14,7 @@ from tests.applications.call import Call
 from tests.applications.model import (
     GATEWAYS,
     HTTP_AWARE,
+    MESHED,
     ROUTED,
     SIDECARS,
     Difference,
@@ -21,7 +22,7 @@ from tests.applications.model import (
     Path,
     scenario,
 )
-from tests.applications.servers import GUNICORN, NGINX, NODE, NODE_HTTP2, UVICORN
+from tests.applications.servers import GUNICORN, NGINX, NODE, NODE_HTTP2, PLAIN_HTTP, UVICORN
 
 AS_TCP = "Declare the port as `tcp`. Permissions and mTLS still apply to it, but no HTTP policy does."
 EXTERNAL = frozenset({Path.EXTERNAL, Path.EGRESS})
@@ -204,6 +205,23 @@ async def dot_segments(call: Call) -> str:
 
 @scenario(
     NODE,
+    saw="/echo/%7Eann/a%2Eb",
+    differences=[
+        Difference(
+            ROUTED,
+            Observation("/echo/~ann/a.b"),
+            "The calling proxy normalizes paths (RFC 3986), so that a route cannot be evaded.",
+            "Do not escape letters, digits and `-._~` in a URL that you sign, or declare the port as `tcp`.",
+        )
+    ],
+)
+async def needless_escapes(call: Call) -> str:
+    """A path escapes characters that need no escape."""
+    return (await echo(call, path="/echo/%7Eann/a%2Eb"))["url"].partition("?")[0]
+
+
+@scenario(
+    NODE,
     saw="/echo/a//b",
     differences=[
         Difference(GATEWAYS, Observation("/echo/a/b"), _AMBIGUOUS, _gateway_patch("mergeSlashes: false"))
@@ -340,6 +358,24 @@ async def server_header(call: Call) -> str:
     return await call.curl(call.url("/ok"), show="%header{server}")
 
 
+@scenario(
+    NODE,
+    saw="http://app/#/cart",
+    differences=[
+        Difference(
+            HTTP_AWARE,
+            Observation("removed"),
+            "RFC 9110 forbids a fragment there, and Envoy removes the header before it chooses a route. If the mesh "
+            "put it back, the application would see a header that no route has seen.",
+            "Leave the fragment out, as browsers do, or send it in a header of your own.",
+        )
+    ],
+)
+async def referer_with_a_fragment(call: Call) -> str:
+    """A `Referer` has a fragment."""
+    return (await echo(call, "--referer", "http://app/#/cart"))["headers"].get("referer", "removed")
+
+
 @scenario(NODE, saw="shop.example")
 async def host_header(call: Call) -> str:
     """A request names a virtual host."""
@@ -396,10 +432,26 @@ async def expect_100_continue(call: Call) -> str:
 
 @scenario(NGINX, saw="413")
 async def early_response(call: Call) -> str:
-    """A server refuses an upload after its first bytes."""
+    """A server refuses an upload after its first bytes, while the client waits."""
     async with call.connection() as (reader, writer):
         writer.write(b"POST /ok HTTP/1.1\r\nHost: app\r\nContent-Length: 50000000\r\n\r\nfirst bytes")
         return statuses((await reader.readline()).decode())
+
+
+@scenario(NGINX, PLAIN_HTTP, saw="413")
+async def refused_upload(call: Call) -> str:
+    """A server refuses an upload of 5 MB that is under way, and discards the rest before it closes the connection."""
+    file = call.client.directory / call.id
+    file.write_bytes(bytes(5_000_000))
+    upload = ("--header", "Expect:", "--data-binary", f"@{file}", call.url("/refuse_and_linger"))
+    return " ".join(sorted({await call.curl(*upload) for _ in range(20)}))
+
+
+@scenario(PLAIN_HTTP, saw="413")
+async def refused_before_continue(call: Call) -> str:
+    """A server refuses an upload that waits for `100 Continue`, and closes the connection at once."""
+    upload = ("--header", "Expect: 100-continue", "--expect100-timeout", "60", "--data", "a" * 5000)
+    return " ".join(sorted({await call.curl(*upload, call.url("/refuse")) for _ in range(20)}))
 
 
 @scenario(NODE, saw="3 echoes", executed=1)
@@ -432,6 +484,58 @@ async def early_hints(call: Call) -> str:
     return statuses(await call.fetch("--include", call.url("/hints")))
 
 
+@scenario(
+    PLAIN_HTTP,
+    saw="103 102 200",
+    differences=[
+        Difference(
+            HTTP_AWARE,
+            Observation("103 200"),
+            "Envoy forwards only the first informational response to a request.",
+            "Put all hints into one response, or declare the port as `tcp`.",
+        )
+    ],
+)
+async def informational_responses(call: Call) -> str:
+    """A server sends more than one 1xx response."""
+    return statuses(await call.fetch("--include", call.url("/progress")))
+
+
+@scenario(
+    PLAIN_HTTP,
+    saw="204",
+    executed=1,
+    differences=[
+        Difference(
+            HTTP_AWARE,
+            Observation("502", 1),
+            "A 204 has no body. Envoy refuses one that announces a body, because the next response could be misread.",
+            "Send no `Content-Length` with a 204, or declare the port as `tcp`.",
+        )
+    ],
+)
+async def no_content_with_a_length(call: Call) -> str:
+    """A server answers a DELETE with 204 and `Content-Length: 2`."""
+    return await call.curl("--request", "DELETE", call.url("/no_content"))
+
+
+@scenario(
+    PLAIN_HTTP,
+    saw="200 (curl: 56)",
+    differences=[
+        Difference(
+            MESHED,
+            Observation("200"),
+            "Such a response ends with its connection, and proxies take a reset for that end. So it looks complete.",
+            "Send `Content-Length`, or use chunks.",
+        )
+    ],
+)
+async def reset_response_without_a_length(call: Call) -> str:
+    """A reset cuts off a response that has neither a length nor chunks."""
+    return await call.curl(call.url("/abort"))
+
+
 @scenario(NGINX, saw="200 0, 206 10, 304 0")
 async def static_file(call: Call) -> str:
     """HEAD, a range and a conditional request for a file."""
@@ -449,7 +553,7 @@ async def status_codes(call: Call) -> str:
 
 @scenario(NODE, saw="200 (curl: 18)", executed=1)
 async def truncated_response(call: Call) -> str:
-    """A server dies within its response, which must not look complete."""
+    """A server dies within its chunked response, which must not look complete."""
     return await call.curl(call.url("/truncated"))
 
 

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
+import socket
+import struct
 
 from chaos.trials import RigFailed, until
-from tests.applications.call import Call, readme_deployment
-from tests.applications.model import Path, scenario
-from tests.applications.servers import GUNICORN, NODE, REDIS
+from tests.applications.call import PATIENCE_S, Call, readme_deployment
+from tests.applications.model import MESHED, Path, scenario
+from tests.applications.servers import GUNICORN, NODE, PLAIN_HTTP, REDIS
 
 
 @scenario(GUNICORN.dedicated("tcp", protocol="tcp"), saw="ok", executed=1)
@@ -42,6 +45,11 @@ async def unread_replies(call: Call) -> str:
         done
     """
     await call.run("bash", "-c", script)
+    return await _increments(call)
+
+
+async def _increments(call: Call) -> str:
+    """Return how many of the scenario's 100 INCR commands Redis executes."""
 
     async def executed() -> str:
         return await call.run("redis-cli", "-h", call.host, "-p", str(call.port), "GET", call.id)
@@ -66,3 +74,27 @@ async def unread_replies_with_kuma_dp(call: Call) -> str:
     """The same script runs behind proxies of an unchanged kuma-dp."""
     async with readme_deployment(call, "init-kuma", REDIS, os.environ.get("KUMA_DP", "")) as own:
         return await unread_replies(own)
+
+
+# The first connection to a destination on demand is a known difference.
+@scenario(REDIS, saw="100 of 100", paths=MESHED - {Path.ON_DEMAND})
+async def send_and_leave(call: Call) -> str:
+    """A client connects to Redis, sends a command, and closes or resets the connection at once."""
+    for resets in (False, True) * 50:
+        with await call.client.connect(await call.address(), call.port, PATIENCE_S) as connection:
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
+            connection.send(f"INCR {call.id}\n".encode())
+    return await _increments(call)
+
+
+@scenario(PLAIN_HTTP.dedicated("tcp", protocol="tcp"), saw="100 of 100")
+async def early_refusal(call: Call) -> str:
+    """A TCP server writes an error and closes the connection, without reading the whole request."""
+    request = f"POST {call.target('/refuse')} HTTP/1.0\r\n\r\n".encode() + bytes(12_000)
+    errors = 0
+    for _ in range(100):
+        with await call.client.connect(await call.address(), call.port, PATIENCE_S) as connection:
+            connection.send(request)
+            with contextlib.suppress(ConnectionResetError):
+                errors += b" 413 " in await asyncio.get_running_loop().sock_recv(connection, 100)
+    return f"{errors} of 100"
