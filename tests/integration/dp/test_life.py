@@ -21,6 +21,7 @@ import pytest
 import yaml
 from aiohttp import web
 
+from dp.envoy.runtime_flags import FLAGS
 from dp.http.client import Address, Failed, Response, request_async
 from dp.ports import free_ports
 from tests.support.certificates import Certificate, make_certificate
@@ -206,9 +207,17 @@ def bootstrap(directory: str, inbound: int, application: int) -> str:
         {
             "node": {"id": "default.web", "cluster": "web"},
             "admin": {"address": {"pipe": {"path": f"{directory}/admin.sock"}}},
+            "layeredRuntime": {"layers": [{"name": "kuma", "staticLayer": {}}]},
             "static_resources": {"listeners": [listener], "clusters": [cluster]},
         }
     )
+
+
+async def test_it_sets_the_runtime_flags_that_an_older_bootstrap_lacks(proxy: Proxy) -> None:
+    await proxy.run()
+    admin = Address(path=f"{proxy.directory}/admin.sock")
+    runtime = await request_async(admin, "GET", "/runtime", timeout_s=PATIENCE_S)
+    assert json.loads(runtime.text)["entries"].keys() == FLAGS.keys()
 
 
 async def test_it_ends_when_the_connections_have(proxy: Proxy) -> None:
