@@ -26,6 +26,15 @@ When a write fails, Envoy closes the connection without reading what has arrived
 
 **Workaround:** Read and discard the input before you close the socket, as nginx does. Or let the client send
 `Expect: 100-continue`, and refuse the upload in place of the `100`."""
+_BEFORE_DETECTION = """\
+### A client connects, sends and closes at once, where a proxy detects the protocol
+
+Without a mesh, the bytes arrive. Envoy drops such a connection if the client has closed it before the detection has read
+from it, and the client sees no error. That race concerns all calls of a client whose MeshPassthrough is `Matched`, and
+callers without a sidecar at a permissive port.
+
+**Workaround:** Wait for a reply before you close. In a MeshPassthrough, a match with the protocol `mysql` carries any
+TCP, and turns the detection off for its port."""
 _ELSEWHERE = """\
 Three more differences depend on timing or on the machine, so no scenario can state their result: a
 [change of policy](../concepts/transparency.md#existing-meshes-and-kuma-zones) can close connections, an older kernel
@@ -84,7 +93,7 @@ def page() -> list[str]:
     for scenario in scenarios:
         if scenario.differences:
             paragraphs += _differences(scenario)
-    paragraphs += [_WHILE_SENDING, "### Others", _ELSEWHERE, *_of_kubernetes()]
+    paragraphs += [_WHILE_SENDING, _BEFORE_DETECTION, "### Others", _ELSEWHERE, *_of_kubernetes()]
     rows = [
         (limit.setting, limit.in_envoy, limit.in_mesh, limit.reason or f"`{limit.scenario}`")
         for limit in LIMITS

@@ -76,10 +76,12 @@ async def unread_replies_with_kuma_dp(call: Call) -> str:
         return await unread_replies(own)
 
 
-# The first connection to a destination on demand is a known difference.
-@scenario(REDIS, saw="100 of 100", paths=MESHED - {Path.ON_DEMAND})
+# This is a race for the first connection to a destination on demand, and wherever a proxy detects the protocol. The
+# page of differences has both, and the workaround of a MeshPassthrough with `mysql`.
+@scenario(REDIS.dedicated("undetected", protocol="mysql"), saw="100 of 100", paths={Path.MATCHED})
+@scenario(REDIS, saw="100 of 100", paths=MESHED - {Path.ON_DEMAND, Path.MATCHED})
 async def send_and_leave(call: Call) -> str:
-    """A client connects to Redis, sends a command, and closes or resets the connection at once."""
+    """A client sends a command, and closes or resets its new connection at once. No proxy detects the protocol."""
     for resets in (False, True) * 50:
         with await call.client.connect(await call.address(), call.port, PATIENCE_S) as connection:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
