@@ -12,11 +12,12 @@ import yaml
 from dp.envoy.process import envoy_version, find_envoy
 from dp.envoy.runtime_flags import FLAGS, flags_for
 from dp.versions import release_of
+from xds.ecds.early_denial import DELAYED_ROUTE_SELECTION
 
 pytestmark = pytest.mark.envoy
 
 REVIEWS = Path(__file__).parents[2] / "fixtures" / "envoy-runtime-flags.yaml"
-SET_BY_US = {name.rpartition(".")[2] for name in FLAGS}
+SET_BY_US = {name.rpartition(".")[2] for name in (*FLAGS, DELAYED_ROUTE_SELECTION)}
 
 
 @pytest.fixture(scope="module")
