@@ -29,7 +29,7 @@ When a write fails, Envoy closes the connection without reading what has arrived
 _BEFORE_DETECTION = """\
 ### A client connects, sends and closes at once, where a proxy detects the protocol
 
-Without a mesh, the bytes arrive. Envoy drops such a connection if the client has closed it before the detection has read
+Without a mesh, the bytes arrive. Envoy drops such a connection if the client closes it before the detection has read
 from it, and the client sees no error. That race concerns all calls of a client whose MeshPassthrough is `Matched`, and
 callers without a sidecar at a permissive port.
 

@@ -59,7 +59,7 @@ async def tcp_half_close(call: Call) -> str:
 
 @scenario(HTTP1, HTTP2, saw="all bytes, end")
 async def request_ends_first(call: Call) -> str:
-    """A streamed request ends, and its response goes on."""
+    """A streamed request ends, and its response continues."""
     return await _outcomes(call, "half_closes", sides=("client",))
 
 

@@ -367,7 +367,7 @@ async def server_header(call: Call) -> str:
             Observation("removed"),
             "RFC 9110 forbids a fragment there, and Envoy removes the header before it chooses a route. If the mesh "
             "put it back, the application would see a header that no route has seen.",
-            "Leave the fragment out, as browsers do, or send it in a header of your own.",
+            "Omit the fragment, as browsers do, or send it in a header of your own.",
         )
     ],
 )

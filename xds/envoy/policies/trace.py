@@ -6,7 +6,7 @@ from mesh.formats.decimals import number
 from mesh.kinds.base import required
 from mesh.kinds.observability.meshtrace import KIND, Backend, PolicyConfig, Sampling
 from xds.envoy.draft import Draft, named_extension
-from xds.envoy.messages import hcm, trace_sampler
+from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import (
     DATADOG_PORT,
     ZIPKIN_PORT,
@@ -15,7 +15,7 @@ from xds.envoy.messages.collectors import (
     http_service,
     otel_collector,
 )
-from xds.envoy.policies import hooks
+from xds.envoy.policies import hooks, trace_sampler
 from xds.model.gateway import GatewayListener
 from xds.model.inbound import Inbound
 from xds.model.inputs.policy_config import KindConfigs, config_of
