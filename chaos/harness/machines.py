@@ -51,16 +51,18 @@ class Machine:
         variables = [f"{name}={value}" for name, value in self.environ.items()]
         return self.network.inside(self.number, ["env", *variables, *self.program, *arguments])
 
-    def new_socket(self, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
+    def new_socket(
+        self, kind: socket.SocketKind = socket.SOCK_STREAM, family: socket.AddressFamily = socket.AF_INET
+    ) -> socket.socket:
         """A non-blocking socket of this machine."""
         with self.network.entered(self.number):
-            made = socket.socket(type=kind)
+            made = socket.socket(family, kind)
         made.setblocking(False)
         return made
 
     async def connect(self, address: str, port: int, timeout_s: float = 5.0) -> socket.socket:
         """Return a connected, non-blocking socket of this machine. Raises OSError."""
-        connection = self.new_socket()
+        connection = self.new_socket(family=socket.AF_INET6 if ":" in address else socket.AF_INET)
         try:
             async with asyncio.timeout(timeout_s):
                 await asyncio.get_running_loop().sock_connect(connection, (address, port))

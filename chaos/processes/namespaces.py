@@ -65,6 +65,14 @@ class Network:
         await self._connect(number)
         return number
 
+    async def recreate(self, number: int) -> None:
+        """Replace a namespace by an empty one with the same addresses, as a boot does."""
+        (link,) = json.loads(await run("ip", "-n", self.namespace(number), "-json", "link", "show", DEVICE))
+        await run("ip", "-n", f"{self.tag}-hub", "link", "del", f"v{number}")
+        await run("ip", "netns", "del", self.namespace(number))
+        await self._connect(number)
+        await run("ip", "-n", self.namespace(number), "link", "set", DEVICE, "address", link["address"])
+
     def entered(self, number: int) -> contextlib.AbstractContextManager[None]:
         """As the function `entered`, for one of its namespaces."""
         return entered(self.path(number))

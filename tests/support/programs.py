@@ -29,13 +29,16 @@ SYSTEM_PROGRAMS = {
     "iproute2": ("ip", "ss", "tc"),
     "iptables": ("iptables", "iptables-nft"),
     "nftables": ("nft",),
+    "nginx": ("nginx",),
     "npm": ("npm",),
+    "openssh-server": ("sshd",),
     "openssl": ("openssl",),
     "procps": ("sysctl",),
     "prometheus": ("prometheus", "promtool"),
     "redis-server": ("redis-server",),
     "runc": ("runc",),
     "systemd": ("systemd-analyze",),
+    "systemd-container": ("systemd-nspawn",),
     "util-linux": ("fsfreeze", "nsenter", "setpriv", "unshare"),
 }
 # The programs that the Makefile installs with micromamba, by the variable that names their folder.

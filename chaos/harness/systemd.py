@@ -1,0 +1,136 @@
+"""Machines that boot a real systemd, with the programs and units of the Debian on which the test runs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shlex
+import shutil
+import sys
+import uuid
+from pathlib import Path
+
+from chaos.commands import CommandFailed, run
+from chaos.harness.clusters import START_S
+from chaos.harness.machines import Machine
+from chaos.processes.namespaces import DEVICE
+from chaos.trials import RigFailed, until
+
+CHECKOUT = Path(__file__).parents[2]
+_DIRECTORIES = ("usr", "etc/systemd/system", "root", "var/log", "var/lib", "var/tmp", "opt")
+_COPIED_FILES = ("passwd", "group", "os-release", "login.defs", "protocols", "services")
+# They would change the real machine, or only cost time.
+_MASKED_UNITS = (
+    "console-getty.service",
+    "getty.target",
+    "proc-sys-fs-binfmt_misc.automount",
+    "systemd-binfmt.service",
+    "systemd-firstboot.service",
+    "systemd-journald-audit.socket",
+    "systemd-logind.service",
+    "systemd-modules-load.service",
+    "systemd-networkd-wait-online.service",
+    "systemd-random-seed.service",
+    "systemd-repart.service",
+    "systemd-sysctl.service",
+)
+_MOUNT_CGROUPS = "mount -t tmpfs tmpfs /sys/fs/cgroup; mount -t cgroup2 cgroup2 /sys/fs/cgroup"
+
+
+class SystemdMachine(Machine):
+    """A machine under systemd-nspawn. It shares /usr and this checkout read-only; the rest of its disk is in `root`."""
+
+    _init_pid = 0
+
+    @property
+    def root(self) -> Path:
+        return self.directory / "root"
+
+    @property
+    def address_v6(self) -> str:
+        return f"fd77::{self.number}"
+
+    @property
+    def _cgroup(self) -> str:
+        return f"/sys/fs/cgroup/{self.network.namespace(self.number)}"
+
+    def write(self, path: str, text: str) -> None:
+        """Write a file of its disk, given by its absolute path there."""
+        file = self.root / path.lstrip("/")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+
+    def create_disk(self) -> None:
+        """Create a root directory with users and a network configuration. No unit is enabled."""
+        for name in _DIRECTORIES:
+            (self.root / name).mkdir(parents=True)
+        for name in ("bin", "sbin", "lib", "lib64"):
+            (self.root / name).symlink_to(f"usr/{name}")
+        for name in _COPIED_FILES:
+            shutil.copy(f"/etc/{name}", self.root / "etc")
+        shutil.copytree("/etc/alternatives", self.root / "etc/alternatives", symlinks=True)
+        for unit in _MASKED_UNITS:
+            (self.root / "etc/systemd/system" / unit).symlink_to("/dev/null")
+        self.write("/etc/machine-id", f"{uuid.uuid4().hex}\n")
+        self.write("/etc/hosts", f"127.0.0.1 localhost {self.name}\n")
+        self.write("/etc/resolv.conf", f"nameserver {self.network.client_address}\n")
+        addresses = f"Address={self.address}/24\nAddress={self.address_v6}/64\nIPv6AcceptRA=no\n"
+        self.write("/etc/systemd/network/eth.network", f"[Match]\nName={DEVICE}\n[Network]\n{addresses}")
+
+    async def boot(self) -> None:
+        """Switch it on, and wait until systemd accepts commands. Raises RigFailed."""
+        # In the former namespace, rules and routes would survive, and hide the faults of a boot.
+        await self.network.recreate(self.number)
+        shared = dict.fromkeys(["/usr", str(CHECKOUT), sys.prefix, sys.base_prefix])
+        nspawn = [
+            "systemd-nspawn",
+            "--boot",
+            f"--directory={self.root}",
+            f"--machine={self.network.namespace(self.number)}",
+            f"--hostname={self.name}",
+            f"--network-namespace-path={self.network.path(self.number)}",
+            *(f"--bind-ro={path}" for path in shared),
+            *("--register=no", "--keep-unit", "--resolv-conf=off", "--link-journal=no", "--console=pipe"),
+            *("--capability=CAP_NET_ADMIN", "--system-call-filter=pidfd_getfd"),
+        ]
+        steps = [
+            _MOUNT_CGROUPS,
+            f"mkdir -p {self._cgroup}",
+            f"echo $$ > {self._cgroup}/cgroup.procs",
+            f"mount --bind -o ro /usr {self.root}/usr",
+            f"exec {shlex.join(nspawn)}",
+        ]
+        self.process.command = ["unshare", "--mount", "sh", "-ec", "\n".join(steps)]
+        await self.process.start()
+        await until(f"systemd runs on {self.name}", self._accepts_commands, START_S, 0.1)
+
+    async def _accepts_commands(self) -> bool:
+        if not self.process.running:
+            raise RigFailed(f"{self.name} did not boot:\n{self.process.log_tail()}")
+        for pid in self.pids():
+            with contextlib.suppress(OSError, CommandFailed):
+                if Path(f"/proc/{pid}/comm").read_text() == "systemd\n":
+                    self._init_pid = pid
+                    return bool(await self.shell("systemctl show --property Version"))
+        return False
+
+    async def shell(self, script: str, *, check: bool = True) -> str:
+        """Run a script as root, with `raftmesh` in PATH, and return its standard output. Raises CommandFailed."""
+        enter = ["nsenter", f"--target={self._init_pid}", "--all"]
+        environment = ["env", "-i", f"PATH=/usr/sbin:/usr/bin:{os.path.dirname(sys.executable)}"]
+        output = await run(*enter, *environment, "sh", "-ec", script, check=check, timeout_s=START_S)
+        return output.strip()
+
+    async def shut_down(self) -> None:
+        """Stop all units in their order, and switch it off."""
+        await self.shell(
+            "systemctl start --no-block --job-mode=replace-irreversibly poweroff.target", check=False
+        )
+        await asyncio.wait_for(self.process.wait(), START_S)
+        await self.kill()
+
+    async def kill(self) -> None:
+        await super().kill()
+        removal = f"{_MOUNT_CGROUPS}; find {self._cgroup} -depth -type d -delete"
+        await run("unshare", "--mount", "sh", "-ec", removal, check=False)
