@@ -11,7 +11,7 @@ import contextlib
 import os
 import pwd
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -20,7 +20,7 @@ import msgspec
 import yaml
 
 from dp.errors import BadInput
-from dp.host import units
+from dp.host import reconciler, units
 from dp.transparent_proxy import record
 from dp.transparent_proxy.installation import DEFAULT_UID, DEFAULT_USER, uninstall
 from dp.transparent_proxy.programs import CannotInstall, call, find
@@ -31,7 +31,7 @@ from raftstore.private_files import private_file
 DIRECTORY: Final = Path("/etc/raftmesh/dp")
 CACHE: Final = Path("/var/lib") / units.PROXY
 WORK_DIR: Final = Path("/run") / units.PROXY
-UNITS: Final = Path("/etc/systemd/system")
+_SERVICES: Final = tuple(f"{name}.service" for name in (units.PROXY, units.RULES, units.FIREWALL))
 # Marks a user that was created here, and may be deleted again.
 COMMENT: Final = "created by raftmesh dp install"
 LOG_LINES: Final = 12
@@ -123,18 +123,17 @@ def write_files(wanted: Installation) -> None:
     _write(directory / "dataplane.yaml", yaml.safe_dump(dict(wanted.dataplane), sort_keys=False))
     _write(directory / "transparent-proxy.yaml", _format_settings(settings))
     _write(directory / "token", wanted.token, is_secret=True)
-    folder = wanted.path(UNITS)
+    folder = wanted.path(units.DIRECTORY)
     folder.mkdir(parents=True, exist_ok=True)
     service = units.proxy(
         wanted.program,
         run,
-        settings_path,
         DEFAULT_USER,
         wanted.drain_time_s,
         preserves_client_address=settings.redirect.inbound.preserve_client_address,
     )
     _write(folder / f"{units.PROXY}.service", service)
-    for name, text in units.rules(wanted.program, settings_path).items():
+    for name, text in units.rules(wanted.program).items():
         _write(folder / name, text)
 
 
@@ -168,32 +167,55 @@ def _write(path: Path, text: str, *, is_secret: bool = False) -> None:
                 os.fchown(file.fileno(), pwd.getpwnam(DEFAULT_USER).pw_uid, -1)
 
 
-def start() -> None:
-    """Start the proxy and the redirection, now and at each boot. Raises CannotInstall with the end of the log."""
+def start(wait_until_ready: Callable[[int], None], *, is_first: bool) -> None:
+    """Start the proxy and the redirection, now and at each boot.
+
+    Args:
+        wait_until_ready: Takes the runner's process ID, and raises CannotInstall if the proxy does not get ready.
+        is_first: Whether the host joins the mesh now. Its service then serves on until the proxy takes over.
+
+    Raises:
+        CannotInstall: With the end of the log.
+    """
     systemctl = systemctl_path()
+    if is_first:
+        record.DIRECTORY.mkdir(mode=0o755, exist_ok=True)
+        reconciler.JOINING.touch()
+    _remove_units([units.LEGACY_PATH_UNIT])
     call([systemctl, "daemon-reload"])
-    call([systemctl, "enable", units.PROXY])
+    # Unlike `enable`, this also deletes the links of earlier releases.
+    call([systemctl, "reenable", *_SERVICES])
     try:
         call([systemctl, "restart", units.PROXY], timeout_s=START_S)
+        wait_until_ready(int(call([systemctl, "show", "--property=MainPID", "--value", units.PROXY])))
+        # A reconciler that was running already may be of another version.
+        call([systemctl, "restart", units.RULES])
     except CannotInstall as error:
-        journal = [find("journalctl") or "journalctl", "--unit", units.PROXY, "--output", "cat"]
+        journal = [find("journalctl") or "journalctl", "--unit", f"{units.PROXY}*", "--output", "cat"]
         log = call([*journal, "--lines", str(LOG_LINES), "--no-pager"])
         raise CannotInstall(f"{error}\nThe proxy's log ends with:\n{log.rstrip()}") from None
 
 
+def _remove_units(names: Sequence[str]) -> bool:
+    """Stop and delete those of these units that exist. False if none does."""
+    existing = [name for name in names if (units.DIRECTORY / name).exists()]
+    if existing and is_booted():
+        call([systemctl_path(), "disable", "--now", *existing], timeout_s=START_S)
+    for name in existing:
+        (units.DIRECTORY / name).unlink()
+    return bool(existing)
+
+
 def remove() -> bool:
     """Stop and remove everything that was installed. False if there was nothing."""
-    unit = UNITS / f"{units.PROXY}.service"
-    had_unit = unit.exists()
-    if had_unit and is_booted():
-        call([systemctl_path(), "disable", "--now", units.PROXY], timeout_s=START_S)
-    for path in (unit, *UNITS.glob(f"{units.RULES}.*")):
-        path.unlink(missing_ok=True)
+    had_unit = _remove_units([*_SERVICES, units.LEGACY_PATH_UNIT])
     if had_unit and is_booted():
         call([systemctl_path(), "daemon-reload"])
+    for path in (reconciler.INSTALLED_RULES, reconciler.JOINING, reconciler.LOCK):
+        path.unlink(missing_ok=True)
     had_rules = uninstall(merge_settings([]))
     is_there = DIRECTORY.is_dir()
-    for directory in (DIRECTORY, CACHE):
+    for directory in (DIRECTORY, CACHE, WORK_DIR):
         shutil.rmtree(directory, ignore_errors=True)
     for directory in (DIRECTORY.parent, record.DIRECTORY):
         with contextlib.suppress(OSError):

@@ -1,8 +1,8 @@
 """The systemd units of a proxy.
 
-    raftmesh-dp.service  the proxy, as a user of its own, whose traffic is not redirected; and the redirection, which
-                         begins when the proxy is ready, and ends when Envoy has exited, so that the host is not cut off
-    raftmesh-dp-rules.service, .path  renew the rules when resolv.conf has changed, or Docker has started
+    raftmesh-dp.service           the proxy, as a user of its own, whose traffic is not redirected
+    raftmesh-dp-rules.service     the reconciler, which runs from before the first application until after the last
+    raftmesh-dp-firewall.service  one more pass at boot, between the start of the firewall and that of the network
 
 If only the runner is killed, Envoy and the redirection go on, and the next runner takes over both. So for `systemctl
 restart` it is killed: no request fails, even if Envoy is replaced because of other settings or versions (ADR 150).
@@ -13,14 +13,28 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
+DIRECTORY: Final = Path("/etc/systemd/system")
 PROXY: Final = "raftmesh-dp"
 RULES: Final = f"{PROXY}-rules"
+FIREWALL: Final = f"{PROXY}-firewall"
+# In 0.3.0, this unit and a link in docker.service.wants started RULES, which ran once.
+LEGACY_PATH_UNIT: Final = f"{RULES}.path"
+# The longest time for which one of these units delays a boot.
+BOOT_S: Final = 30
 # Envoy, and the runner's last reports, after the drain time.
 STOP_S: Final = 10
 SOCKETS_MAX: Final = 16
-
+# The units for which network-online.target usually waits.
+NETWORK_WAITERS: Final = (
+    "systemd-networkd-wait-online.service NetworkManager-wait-online.service ifupdown-wait-online.service"
+)
+_FIREWALLS: Final = (
+    "nftables.service netfilter-persistent.service iptables.service ip6tables.service ufw.service "
+    "firewalld.service"
+)
 
 # Otherwise, systemd ends the runner with SIGTERM, and Envoy is drained.
 _STOP: Final = (
@@ -32,7 +46,6 @@ _STOP: Final = (
 def proxy(
     program: str,
     run: Sequence[str],
-    settings_path: str,
     user: str,
     drain_time_s: float,
     *,
@@ -42,25 +55,26 @@ def proxy(
     capabilities = "CAP_NET_BIND_SERVICE"
     if preserves_client_address:
         capabilities += " CAP_NET_ADMIN"
-    release = [program, "uninstall", "transparent-proxy", "--kuma-dp-user", user, "--if-unused"]
+    wait = [program, "dp", "wait", "--timeout", f"{BOOT_S}s", "--pid"]
     return _text(
         [
             "[Unit]",
             "Description=Proxy of the service mesh (raftmesh dp run)",
-            f"Wants=network-online.target {RULES}.path",
-            "After=network-online.target firewalld.service",
+            f"Wants=network-online.target nss-lookup.target {RULES}.service",
+            f"After=network.target {RULES}.service {NETWORK_WAITERS}",
+            # Applications that wait for the network or for names start after the proxy, and stop before it.
+            "Before=network-online.target nss-lookup.target",
             "StartLimitIntervalSec=0",
             "",
             "[Service]",
             "Type=exec",
             f"ExecStart={quote_command([program, *run])}",
-            # `+` is for root. The runner itself limits the time for its start.
-            f"ExecStartPost=+{quote_command([program, 'dp', 'wait', '--timeout', '1h', '--pid'])} $MAINPID",
-            f"ExecStartPost=+{_redirect(program, settings_path)}",
+            # `+` is for root. With `-`, the boot goes on without the proxy, and RULES redirects once it is ready.
+            f"ExecStartPost=-+{quote_command(wait)} $MAINPID",
+            f"ExecStartPost=+{_reconcile(program, '--once', '--reload')}",
             f"ExecStop={_STOP}",
             "SuccessExitStatus=SIGKILL",
-            f"ExecStopPost=+{quote_command(release)}",
-            "TimeoutStartSec=infinity",
+            f"ExecStopPost=+{_reconcile(program, '--once')}",
             f"TimeoutStopSec={int(drain_time_s) + STOP_S}",
             "Restart=always",
             "RestartSec=1",
@@ -85,43 +99,60 @@ def proxy(
             "",
             "[Install]",
             "WantedBy=multi-user.target",
-            f"Also={RULES}.service",
         ]
     )
 
 
-def rules(program: str, settings_path: str) -> dict[str, str]:
-    """Return the units that renew the rules, by file name."""
-    service = [
+def rules(program: str) -> dict[str, str]:
+    """Return the units that keep the rules in place, by file name."""
+    early = ["DefaultDependencies=no", "Wants=network-pre.target", "Conflicts=shutdown.target"]
+    install = ["", "[Install]", "WantedBy=sysinit.target"]
+    reconciler = [
         "[Unit]",
-        "Description=Renew the redirection to the proxy of the service mesh",
-        f"After={PROXY}.service docker.service",
+        "Description=Redirection to the proxy of the service mesh (raftmesh dp reconcile)",
+        *early,
+        "After=local-fs.target systemd-modules-load.service systemd-sysctl.service",
+        "Before=sysinit.target network-pre.target shutdown.target",
         "StartLimitIntervalSec=0",
         "",
         "[Service]",
-        "Type=oneshot",
-        "Restart=on-failure",
-        "RestartSec=5",
-        f"ExecCondition=/bin/sh -c 'systemctl is-active --quiet {PROXY}.service'",
-        f"ExecStart={_redirect(program, settings_path)}",
-        "",
-        "[Install]",
-        "WantedBy=docker.service",
+        "Type=notify",
+        f"ExecStart={_reconcile(program)}",
+        f"TimeoutStartSec={BOOT_S}",
+        "Restart=always",
+        "RestartSec=1",
+        *install,
     ]
-    path = [
+    # The reconciler itself cannot wait for the firewalls, because some of them start after sysinit.target.
+    after_firewall = [
         "[Unit]",
-        "Description=Watch the name servers for the proxy of the service mesh",
-        f"PartOf={PROXY}.service",
+        "Description=Restore the rules of the service mesh after the start of the firewall",
+        *early,
+        f"After={RULES}.service {_FIREWALLS}",
+        "Before=network-pre.target shutdown.target",
         "",
-        "[Path]",
-        "PathChanged=/etc/resolv.conf",
+        "[Service]",
+        "Type=oneshot",
+        "RemainAfterExit=yes",
+        f"ExecStart={_reconcile(program, '--once')}",
+        f"TimeoutStartSec={BOOT_S}",
+        *install,
     ]
-    return {f"{RULES}.service": _text(service), f"{RULES}.path": _text(path)}
+    return {f"{RULES}.service": _text(reconciler), f"{FIREWALL}.service": _text(after_firewall)}
 
 
-def _redirect(program: str, settings_path: str) -> str:
-    options = ["--config", settings_path, "--require-proxy", "--if-changed"]
-    return quote_command([program, "install", "transparent-proxy", *options])
+def are_legacy() -> bool:
+    """Return whether this host has the units of 0.3.0, which leave its ports open while the proxy does not serve."""
+    return (DIRECTORY / LEGACY_PATH_UNIT).exists()
+
+
+def has_reconciler() -> bool:
+    """Return whether a unit keeps this host's rules in place."""
+    return (DIRECTORY / f"{RULES}.service").exists() and not are_legacy()
+
+
+def _reconcile(program: str, *options: str) -> str:
+    return quote_command([program, "dp", "reconcile", *options])
 
 
 def quote_command(command: Sequence[str]) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import socket
 import sys
 from collections.abc import Iterable
@@ -28,21 +29,23 @@ def list_listening() -> list[Listening]:
     """Return all of them."""
     sockets = []
     for path in ("/proc/net/tcp", "/proc/net/tcp6"):
-        with contextlib.suppress(OSError):
-            for line in Path(path).read_text().splitlines()[1:]:
+        with contextlib.suppress(OSError), open(path) as file:
+            for line in itertools.islice(file, 1, None):
                 _, local, _, state, _, _, _, uid, _, inode, *_ = line.split()
-                if state == _LISTENS:
-                    sockets.append(Listening(int(local.rpartition(":")[2], 16), int(uid), int(inode)))
+                if state != _LISTENS:
+                    break  # Linux lists listening sockets first, and a busy host has very many others
+                sockets.append(Listening(int(local.rpartition(":")[2], 16), int(uid), int(inode)))
     return sockets
 
 
 def proxy_listens(settings: Settings, uid: int) -> None:
     """Raises CannotInstall unless the proxy listens where the traffic goes, and runs as the user who is exempt."""
     redirect = settings.redirect
+    listening = list_listening()
     for direction in (redirect.outbound, redirect.inbound):
         if not direction.enabled:
             continue
-        owners = {found.uid for found in list_listening() if found.port == direction.port}
+        owners = {found.uid for found in listening if found.port == direction.port}
         if not owners:
             raise CannotInstall(
                 f"port {direction.port}: nothing is listening on it, so requests would fail; start the proxy first, "
@@ -53,6 +56,15 @@ def proxy_listens(settings: Settings, uid: int) -> None:
                 f"port {direction.port}: the proxy has the UID {min(owners)}, so its requests would loop back to it; "
                 f"run it with the UID {uid}, or specify its user with --kuma-dp-user"
             )
+
+
+def is_proxy_listening(settings: Settings, uid: int) -> bool:
+    """Return whether the proxy passes the test `proxy_listens`."""
+    try:
+        proxy_listens(settings, uid)
+    except CannotInstall:
+        return False
+    return True
 
 
 def dns_lacks_tcp(port: int) -> bool:

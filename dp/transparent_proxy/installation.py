@@ -7,6 +7,7 @@ given, and a connection from outside is tried after the rules are installed.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import fcntl
 import ipaddress
 import logging
@@ -16,7 +17,7 @@ import socket
 import struct
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -33,7 +34,7 @@ from dp.transparent_proxy.programs import (
     find_filters,
     install_with_retries,
 )
-from dp.transparent_proxy.rules import PASS, PROBE_SOURCE, Host, Rules, precedes_others
+from dp.transparent_proxy.rules import PASS, PROBE_SOURCE, Host, Protection, Rules, precedes_others
 from dp.transparent_proxy.settings import UID_MAX, Settings
 from mesh.formats.durations import parse_s
 
@@ -57,6 +58,13 @@ _CAPTURED: Final = (
     "these ports now lead to the proxy, although other rules forward them: %s; specify the ports that should stay "
     "published with --exclude-inbound-ports"
 )
+
+
+class _Applied(NamedTuple):
+    """The result of an installation for one family. rules: as listed afterwards, or a note that no listing equals."""
+
+    packet_filter: Filter
+    rules: list[str]
 
 
 def user_id(text: str) -> int:
@@ -149,18 +157,35 @@ def rules_as_text(settings: Settings, uid: int, *, hardened: bool = False) -> di
 
 
 def install(
-    settings: Settings, uid: int, tests: Sequence[Callable[[], None]], *, in_pod: bool = False
-) -> None:
+    settings: Settings,
+    uid: int,
+    tests: Sequence[Callable[[], None]],
+    *,
+    in_pod: bool = False,
+    protection: Protection | None = None,
+) -> list[str]:
     """Replace our rules by new ones. If one raises an error, or a test, the host has no rules of ours afterwards.
 
-    in_pod: nobody can be locked out, and nobody reads warnings. So earlier rules stay after an error, and it is an
-    error if a routable IPv6 address cannot be redirected.
+    Args:
+        in_pod: Nobody can be locked out, and nobody reads warnings. So earlier rules stay after an error, and it is
+            an error if a routable IPv6 address cannot be redirected.
+        protection: Set by the reconciler, which falls back to other rules after an error. It has the same two
+            effects, and IPv6 gets rules even before the host has an address.
 
-    Raises BadInput, CannotInstall.
+    Returns:
+        The rules as `programs.own_rules` lists them while none is lost.
+
+    Raises:
+        BadInput, CannotInstall.
     """
-    has_ipv6 = _replace_rules(settings, uid, _redirected_servers(settings), tests, in_pod=in_pod)
-    record.write(_record(settings, uid, has_ipv6=has_ipv6))
+    # Read first: if resolv.conf changes during the installation, the record must not claim the new servers.
+    asked = _asked(settings)
+    host = Host(uid, _redirected_servers(settings), hardened=True, protection=protection)
+    applied = _replace_rules(settings, host, tests, in_pod=in_pod)
+    installed = _record(settings, uid, has_ipv6="ipv6" in _served_families(applied))
+    record.write(installed._replace(name_servers=asked))
     _warn_of_forwarding(settings)
+    return [rule for result in applied.values() for rule in result.rules]
 
 
 def install_for_pod(settings: Settings) -> record.Installed:
@@ -169,34 +194,41 @@ def install_for_pod(settings: Settings) -> record.Installed:
     Raises CannotInstall.
     """
     uid = int(settings.kuma_dp_user)
-    return _record(settings, uid, has_ipv6=_replace_rules(settings, uid, (), (), in_pod=True))
+    applied = _replace_rules(settings, Host(uid, hardened=True), (), in_pod=True)
+    return _record(settings, uid, has_ipv6="ipv6" in applied)
 
 
 def _replace_rules(
-    settings: Settings, uid: int, servers: Sequence[str], tests: Sequence[Callable[[], None]], *, in_pod: bool
-) -> bool:
-    """Return whether IPv6 is redirected. servers: the name servers of resolv.conf."""
+    settings: Settings, host: Host, tests: Sequence[Callable[[], None]], *, in_pod: bool
+) -> dict[Family, _Applied]:
     _check_firewalld(settings)
-    used: dict[Family, Filter] = {}
+    fails_closed = in_pod or host.protection is not None
+    applied: dict[Family, _Applied] = {}
     try:
         for family in FAMILIES[settings.ip_family_mode]:
             try:
-                used[family] = _install(settings, uid, servers, family)
+                applied[family] = _install(settings, host, family)
             except CannotInstall as error:
-                if family == "ipv4" or (in_pod and _has_global_ipv6()):
+                if family == "ipv4" or (fails_closed and _has_global_ipv6()):
                     raise
                 log.warning("IPv6 is not redirected: %s", error)
-        _remove(settings, unless=used)
-        routes.set_reply_routes(used if settings.redirect.inbound.preserve_client_address else ())
+        _remove(settings, unless={family: result.packet_filter for family, result in applied.items()})
+        is_preserved = settings.redirect.inbound.preserve_client_address
+        routes.set_reply_routes(_served_families(applied) if is_preserved else ())
         if not in_pod:  # a pod has a default route, and its image has no `ip`
             routes.add_virtual_route()
         for test in tests:
             test()
     except BaseException:
-        if not in_pod:
+        if not fails_closed:
             uninstall(settings)
         raise
-    return "ipv6" in used
+    return applied
+
+
+def _served_families(with_rules: Iterable[Family]) -> list[Family]:
+    """Return those of the families in which Envoy can reach the application."""
+    return [family for family in with_rules if family == "ipv4" or _has_address_v6(PASS[family])]
 
 
 def _warn_of_forwarding(settings: Settings) -> None:
@@ -243,7 +275,8 @@ def _asked(settings: Settings) -> list[str] | None:
 
 def _check_firewalld(settings: Settings) -> None:
     rules = firewalld.active_rules(filters(settings, "ipv6"))
-    if _has_global_ipv6() and "ipv6" in FAMILIES[settings.ip_family_mode]:
+    leads_to_loopback = settings.redirect.outbound.enabled or settings.redirect.dns.enabled
+    if leads_to_loopback and _has_global_ipv6() and "ipv6" in FAMILIES[settings.ip_family_mode]:
         firewalld.check_ipv6(rules)
     if rules and settings.redirect.inbound.enabled:
         log.warning("firewalld leaves redirected ports to the proxy; exclude those that it must keep closed")
@@ -260,18 +293,21 @@ def _packet_filter(settings: Settings, family: Family) -> Filter | None:
     return candidates[-1]
 
 
-def _install(settings: Settings, uid: int, servers: Sequence[str], family: Family) -> Filter:
+def _install(settings: Settings, host: Host, family: Family) -> _Applied:
     packet_filter = _packet_filter(settings, family)
     if packet_filter is None:
         raise CannotInstall("neither iptables nor nft works here; install the package iptables or nftables")
     if family == "ipv6":
-        _add_loopback_address(PASS[family])
-        _add_loopback_address(PROBE_SOURCE[family])
-    host = Host(
-        uid,
-        servers,
+        try:
+            _add_loopback_address(PASS[family])
+            _add_loopback_address(PROBE_SOURCE[family])
+        except CannotInstall:
+            # At boot, the ports must be closed before the host gets its addresses.
+            if host.protection is None:
+                raise
+    host = dataclasses.replace(
+        host,
         has_docker_dns=packet_filter.has_docker_dns,
-        hardened=True,
         routes_loopback=_routes_loopback(),
         matches_ttl=packet_filter.matches_ttl,
     )
@@ -290,14 +326,18 @@ def _install(settings: Settings, uid: int, servers: Sequence[str], family: Famil
         # Without their conntrack zone, some connections from the client's address would hang.
         if rest == tables or settings.redirect.inbound.preserve_client_address:
             raise
-        _try(packet_filter, rest, settings)
+        tables = rest
+        _try(packet_filter, tables, settings)
         log.warning(
             "%s: DNS queries are not tracked in separate conntrack zones, so under load some may get no response: %s",
             family,
             error,
         )
     log.info("%s: redirected with %s", family, packet_filter.command)
-    return packet_filter
+    listed = packet_filter.own_rules()
+    # Another program may have removed some in the meantime.
+    is_complete = len(listed) == sum(len(chain) for table in tables for chain in table.rules.values())
+    return _Applied(packet_filter, listed if is_complete else [f"{family}: incomplete"])
 
 
 def _routes_loopback() -> bool:
@@ -337,6 +377,17 @@ def _add_loopback_address(text: str) -> None:
         ) from None
 
 
+def lacks_ipv6_sources() -> bool:
+    """Return whether the host uses IPv6, but lacks the loopback addresses from which Envoy connects."""
+    if not _has_global_ipv6() or not _has_address_v6("::1"):
+        return False
+    return not (_has_address_v6(PASS["ipv6"]) and _has_address_v6(PROBE_SOURCE["ipv6"]))
+
+
+def _has_address_v6(text: str) -> bool:
+    return any(line.startswith(ipaddress.IPv6Interface(text).packed.hex()) for line in _addresses_v6())
+
+
 def _has_global_ipv6() -> bool:
     return any(line.split()[3] == "00" and not line.endswith(" lo") for line in _addresses_v6())
 
@@ -344,7 +395,7 @@ def _has_global_ipv6() -> bool:
 def _addresses_v6() -> list[str]:
     """Lines such as `00000000000000000000000000000001 01 80 10 80 lo`."""
     try:
-        return Path("/proc/net/if_inet6").read_text().splitlines()
+        return Path("/proc/thread-self/net/if_inet6").read_text().splitlines()
     except OSError:
         return []
 
@@ -354,13 +405,23 @@ def filters(settings: Settings, family: Family) -> Iterable[Filter]:
     return find_filters(family, settings.iptables_executables, settings.wait, settings.wait_interval)
 
 
-def is_installed(settings: Settings, uid: int) -> bool:
-    """Return whether rules with these settings are in place, for the present name servers and rules of others."""
+def is_installed(settings: Settings, uid: int, *, in_pod: bool = False) -> bool:
+    """Return whether rules and routes for these settings are in place, for the present name servers and other rules."""
     recorded = record.read()
     if recorded is None or recorded != _record(settings, uid, has_ipv6=recorded.has_ipv6):
         return False
+    if not in_pod and not routes.are_installed(recorded):
+        return False
+    if settings.ip_family_mode != "ipv4" and lacks_ipv6_sources():
+        return False
+    return all(
+        _has_rules(settings, family) for family in FAMILIES["dualstack" if recorded.has_ipv6 else "ipv4"]
+    )
+
+
+def _has_rules(settings: Settings, family: Family) -> bool:
     return any(
-        each.has_ours and (each.is_last or precedes_others(settings)) for each in filters(settings, "ipv4")
+        each.has_ours and (each.is_last or precedes_others(settings)) for each in filters(settings, family)
     )
 
 

@@ -58,10 +58,7 @@ def conditions(rule: Rule) -> Iterator[str]:
         yield f"-m owner --uid-owner {rule.owner}"
     if rule.not_owner:
         yield f"-m owner ! --uid-owner {rule.not_owner}"
-    if rule.is_open:
-        yield "! --syn"
-    if rule.is_reopening:
-        yield "--syn -m conntrack ! --ctstate DNAT,UNTRACKED --ctstatus CONFIRMED"
+    yield from _connection_conditions(rule)
     if rule.is_local:
         yield "-m addrtype --dst-type LOCAL"
     if rule.state:
@@ -69,6 +66,17 @@ def conditions(rule: Rule) -> Iterator[str]:
     if rule.is_remote:
         yield "-m addrtype ! --dst-type LOCAL"
     yield from _mark_conditions(rule)
+
+
+def _connection_conditions(rule: Rule) -> Iterator[str]:
+    if rule.is_open:
+        yield "! --syn"
+    if rule.is_opening:
+        yield "--syn"
+    if rule.is_reopening:
+        yield "--syn -m conntrack ! --ctstate DNAT,UNTRACKED --ctstatus CONFIRMED"
+    if rule.not_translated_to:
+        yield f"-m conntrack --ctstate DNAT ! --ctreplsrcport {rule.not_translated_to} --ctdir ORIGINAL"
 
 
 def _mark_conditions(rule: Rule) -> Iterator[str]:

@@ -19,6 +19,8 @@ class Rule:
     only packets that open a connection which is tracked already, without a changed destination. is_local: only packets
     for an address of this host. is_remote: only packets for other addresses. at_top: before the rules that others
     have made. ttl, hop_limit: of an IPv4 and an IPv6 packet. mark, connection_mark: firewall marks.
+    is_opening: only packets that open a connection. not_translated_to: only connections whose destination was
+    changed, to another port than this one.
     """
 
     target: str
@@ -37,6 +39,7 @@ class Rule:
     not_owner: str = ""
     state: str = ""
     is_open: bool = False
+    is_opening: bool = False
     is_reopening: bool = False
     is_local: bool = False
     is_remote: bool = False
@@ -44,6 +47,7 @@ class Rule:
     hop_limit: int = 0
     mark: int = 0
     connection_mark: int = 0
+    not_translated_to: int = 0
     at_top: bool = False
 
 

@@ -18,6 +18,7 @@ _HOOKS = {
     ("raw", "PREROUTING"): "type filter hook prerouting priority -301;",
     ("raw", "OUTPUT"): "type filter hook output priority -301;",
     ("mangle", "PREROUTING"): "type filter hook prerouting priority -151;",
+    ("mangle", "INPUT"): "type filter hook input priority -151;",
     ("mangle", "OUTPUT"): "type route hook output priority -151;",
     ("mangle", "POSTROUTING"): "type filter hook postrouting priority -151;",
     ("nat", "PREROUTING"): "type nat hook prerouting priority -101;",
@@ -34,10 +35,13 @@ _TARGETS_WITH_VALUE = {
 _TARGETS = {"RETURN": "return", "DROP": "drop", "DOCKER_OUTPUT": "return"}
 
 
-def ruleset(tables: Iterable[Table], family: Family) -> str:
-    """Return the input of `nft -f -`; it replaces what was there before."""
-    name = f"{_FAMILIES[family]} {TABLE}"
-    lines = [f"table {name}", f"delete table {name}", f"table {name} {{"]
+def ruleset(
+    tables: Iterable[Table], family: Family, table_name: str = TABLE, *, is_owned: bool = False
+) -> str:
+    """Return the input of `nft -f -`; it replaces what was there before. is_owned: see dp/host/owned_table.py."""
+    name = f"{_FAMILIES[family]} {table_name}"
+    header = f"table {name} {{ flags owner;" if is_owned else f"table {name} {{"
+    lines = [f"{header} }}", f"delete table {name}", header]
     for table in tables:
         for chain in table.own:
             lines.append(f"  chain {chain} {{ }}")
@@ -103,15 +107,23 @@ def _conditions(rule: Rule, ip: str) -> Iterator[str]:
         yield f"meta skuid {rule.owner}"
     if rule.not_owner:
         yield f"meta skuid != {rule.not_owner}"
-    if rule.is_open:
-        yield "tcp flags & (fin | syn | rst | ack) != syn"
-    if rule.is_reopening:
-        yield "tcp flags & (fin | syn | rst | ack) == syn ct status & (confirmed | dnat) == confirmed"
+    yield from _connection_conditions(rule)
     if rule.state:
         yield f"ct state {rule.state.lower()}"
     if rule.is_remote:
         yield "fib daddr type != local"
     yield from _mark_conditions(rule)
+
+
+def _connection_conditions(rule: Rule) -> Iterator[str]:
+    if rule.is_open:
+        yield "tcp flags & (fin | syn | rst | ack) != syn"
+    if rule.is_opening:
+        yield "tcp flags & (fin | syn | rst | ack) == syn"
+    if rule.is_reopening:
+        yield "tcp flags & (fin | syn | rst | ack) == syn ct status & (confirmed | dnat) == confirmed"
+    if rule.not_translated_to:
+        yield f"ct status dnat ct direction original ct reply proto-src != {rule.not_translated_to}"
 
 
 def _mark_conditions(rule: Rule) -> Iterator[str]:

@@ -7,7 +7,7 @@ import os
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from dp.errors import RunnerError
@@ -65,6 +65,11 @@ class Iptables(NamedTuple):
         return has_ours(self.saved)
 
     @property
+    def is_incompatible(self) -> bool:
+        """Whether nft has written rules to a table that we need, so that iptables can no longer list it."""
+        return any(f"`{table}' is incompatible" in self.saved for table in ("raw", "nat", "mangle"))
+
+    @property
     def has_docker_dns(self) -> bool:
         return f":{DOCKER} " in self.saved
 
@@ -90,6 +95,14 @@ class Iptables(NamedTuple):
             return False
         call(restore, f"*nat\n-F {chain}\n-X {chain}\nCOMMIT\n")
         return True
+
+    def list_rules(self) -> list[str]:
+        """Return the present rules, also those of others. Raises CannotInstall."""
+        return [line for line in call([self.save]).splitlines() if line.startswith("-A ")]
+
+    def own_rules(self) -> list[str]:
+        """Return our present rules. Raises CannotInstall."""
+        return list(filter(has_ours, self.list_rules()))
 
     def install(self, tables: Sequence[Table], *, comments: bool = True) -> None:
         """Replace our rules. Raises CannotInstall."""
@@ -131,6 +144,18 @@ class Nft(NamedTuple):
         ours = f"table {'ip' if self.family == 'ipv4' else 'ip6'} {TABLE}\n"
         return ours in call([self.command, "list", "tables"])
 
+    def list_rules(self) -> list[str]:
+        """Return the present rules of our table; those of other tables cannot displace them."""
+        try:
+            listed = call([self.command, "list", "table", "ip" if self.family == "ipv4" else "ip6", TABLE])
+        except CannotInstall:
+            return []  # the table does not exist
+        return [line.strip() for line in listed.splitlines() if ' comment "' in line]
+
+    def own_rules(self) -> list[str]:
+        """Return our present rules."""
+        return self.list_rules()
+
     def install(self, tables: Sequence[Table], *, comments: bool = True) -> None:
         call([self.command, "-f", "-"], ruleset(tables, self.family))
 
@@ -143,6 +168,11 @@ class Nft(NamedTuple):
 
 
 Filter = Iptables | Nft
+
+
+def own_rules(filters: Iterable[Filter]) -> list[str]:
+    """Return our present rules in these packet filters. Raises CannotInstall."""
+    return [rule for packet_filter in filters for rule in packet_filter.own_rules()]
 
 
 def find_filters(family: Family, given: Mapping[str, str], wait_s: int, interval_us: int) -> Iterator[Filter]:
@@ -179,6 +209,9 @@ def find_filters(family: Family, given: Mapping[str, str], wait_s: int, interval
 def choose_filter(filters: Sequence[Filter]) -> Filter | None:
     """The one to install with: the iptables that has Docker's name server, or rules, the nft mode first; else nft."""
     modes = [each for each in filters if isinstance(each, Iptables)]
+    if any(mode.is_incompatible for mode in modes):
+        # Rules that cannot be listed can be neither checked nor removed.
+        return filters[-1]
     for preferred in (
         [each for each in modes if each.has_docker_dns],
         [each for each in modes if each.has_rules],

@@ -9,6 +9,7 @@ from typing import Final
 
 from dp.transparent_proxy.model import Family
 from dp.transparent_proxy.programs import CannotInstall, call, find
+from dp.transparent_proxy.record import Installed
 from dp.transparent_proxy.rules import VIRTUAL_RANGE
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 
@@ -52,9 +53,24 @@ def set_reply_routes(families: Collection[Family]) -> None:
         try:
             _run_ip(family, f"route replace {_REPLY_ROUTE}")
             if not _run_ip(family, f"rule list {_REPLY_RULE}"):
-                _run_ip(family, f"rule add {_REPLY_RULE}")
+                # systemd-networkd deletes all rules that it does not know, except those of the kernel.
+                _run_ip(family, f"rule add {_REPLY_RULE} protocol kernel")
         except CannotInstall as error:
             raise CannotInstall(f"redirect.inbound.preserveClientAddress: {error}") from None
+
+
+def are_installed(installed: Installed) -> bool:
+    """Return whether a host has all routes that these rules need; True without the command that would add them."""
+    if find("ip") is None:
+        return True
+    queries: list[tuple[Family, str]] = [("ipv4", f"route list {_VIRTUAL_ROUTE}")]
+    for family in _FAMILY_OPTIONS if installed.preserves_client_address else ():
+        if family == "ipv4" or installed.has_ipv6:
+            queries += [(family, f"route list type {_REPLY_ROUTE}"), (family, f"rule list {_REPLY_RULE}")]
+    try:
+        return all(_run_ip(family, query) for family, query in queries)
+    except CannotInstall:
+        return False  # the routing table does not exist
 
 
 def _remove(family: Family, kind: str, entry: str) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from functools import partial
 from ipaddress import ip_address
 
@@ -21,6 +22,7 @@ from mesh.proxies.types import ORIGINAL_SOURCE_MARK, PROBE_TTL
 INBOUND, OUTBOUND = "KUMA_MESH_INBOUND", "KUMA_MESH_OUTBOUND"
 TO_INBOUND, TO_OUTBOUND = f"{INBOUND}_REDIRECT", f"{OUTBOUND}_REDIRECT"
 REOPENED = "KUMA_MESH_REOPENED"
+BYPASSING = "KUMA_MESH_BYPASSING"
 DOCKER = "DOCKER_OUTPUT"
 LOOPBACK = {"ipv4": "127.0.0.1/32", "ipv6": "::1/128"}
 # Envoy connects to the local application from here.
@@ -38,6 +40,13 @@ FORWARDED_ONE_WAY = "CT --zone-orig 1"
 ORIGINAL_SOURCE_ZONE = "CT --zone-orig 3"
 
 
+class Protection(Enum):
+    """The connections that are dropped if they reach a declared port without passing the proxy (ADR 236)."""
+
+    NEW_CONNECTIONS = auto()
+    ALL_CONNECTIONS = auto()
+
+
 @dataclass(frozen=True, slots=True)
 class Host:
     """What the rules of one family depend on.
@@ -48,7 +57,7 @@ class Host:
     redirect them in mid-stream, the operator's SSH session among them. Other hosts reach only inbound listeners.
     Forwarded traffic is left alone (ADR 77). routes_loopback: whether some interface has `route_localnet`, without
     which a connection from the pass address cannot be forwarded to a container. matches_ttl: whether the packet filter
-    can match the TTL, by which it recognizes probes.
+    can match the TTL, by which it recognizes probes. protection: None unless a reconciler keeps the rules in place.
     """
 
     uid: int
@@ -58,6 +67,7 @@ class Host:
     hardened: bool = False
     routes_loopback: bool = False
     matches_ttl: bool = True
+    protection: Protection | None = None
 
 
 class Rules:
@@ -75,6 +85,15 @@ class Rules:
         """Those that have rules, in the order in which they are installed."""
         tables = [self._raw(), self._nat(), self._mangle()]
         return [table for table in tables if table.rules]
+
+    def fallback(self) -> list[Table]:
+        """Return the tables that protect the host while those of `tables` are lost."""
+        mangle = Table("mangle")
+        self._drop_bypassing(mangle, Protection.NEW_CONNECTIONS)
+        # Linux only translates packets while a NAT chain exists, and a rule uses connection tracking.
+        nat = Table("nat")
+        nat.add("OUTPUT", Rule("RETURN", "keeps redirected connections alive", state="NEW"))
+        return [nat, mangle]
 
     @property
     def redirects_dns(self) -> bool:
@@ -332,6 +351,8 @@ class Rules:
         if is_protected:
             table.add("PREROUTING", *self._reopened())
             table.add(REOPENED, *self._inbound("DROP"))
+        if self._host.protection is not None:
+            self._drop_bypassing(table, self._host.protection)
         if self._redirect.inbound.preserve_client_address:
             table.add("OUTPUT", *self._replies_to_envoy())
         if self._has_virtual_route:
@@ -342,6 +363,23 @@ class Rules:
             )
             table.add("POSTROUTING", rule)
         return table
+
+    def _drop_bypassing(self, table: Table, protection: Protection) -> None:
+        """Add the rules that drop packets which reach a declared port without having been redirected."""
+        inbound = self._redirect.inbound
+        table.own += (BYPASSING,)
+        for source in self._addresses(inbound.exclude_ports_for_ips):
+            table.add(BYPASSING, Rule("RETURN", "excluded sources", source=source))
+        table.add(BYPASSING, Rule("DROP", "connections that bypass the proxy"))
+        rule = partial(
+            Rule, BYPASSING, "declared ports", "tcp", not_arriving_at=self._host.loopback, at_top=True
+        )
+        for port in declared_ports(self._settings):
+            # In this chain, a redirected packet has Envoy's port already.
+            table.add("INPUT", rule(dport=port, is_opening=protection is Protection.NEW_CONNECTIONS))
+            if protection is Protection.ALL_CONNECTIONS:
+                # Packets that Docker forwards to a container never reach INPUT.
+                table.add("PREROUTING", rule(dport=port, is_local=True, not_translated_to=inbound.port))
 
     def _replies_to_envoy(self) -> Iterator[Rule]:
         """Copy the mark of Envoy's connection to the application's replies, so that routes.py can route them back."""
@@ -375,6 +413,16 @@ class Rules:
 
     def _log(self, prefix: str) -> str:
         return f"LOG --log-level {self._settings.log.level} --log-prefix {prefix}"
+
+
+def declared_ports(settings: Settings) -> list[int]:
+    """Return the ports that only the proxy may serve: the protected ones, unless they are not redirected."""
+    inbound = settings.redirect.inbound
+    if not inbound.enabled:
+        return []
+    if inbound.include_ports:
+        return [port for port in inbound.protect_ports if port in inbound.include_ports]
+    return [port for port in inbound.protect_ports if port not in inbound.exclude_ports]
 
 
 def precedes_others(settings: Settings) -> bool:

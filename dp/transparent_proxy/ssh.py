@@ -33,7 +33,8 @@ def ssh_ports(ssh_connection: str) -> list[int]:
     by_socket = {f"socket:[{each.inode}]": each.port for each in list_listening()}
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
-            if (process / "comm").read_text().strip() in DAEMONS:
+            # Any user can give a process such a name.
+            if process.stat().st_uid == 0 and (process / "comm").read_text().strip() in DAEMONS:
                 sockets = {os.readlink(each) for each in (process / "fd").iterdir()}
                 ports |= {by_socket[each] for each in sockets & by_socket.keys()}
     return sorted(ports)

@@ -67,6 +67,7 @@ dp run backend --port 8080  # a proxy for a process on the machine of a replica
 dp run web --outbound 10001=backend:8080 --join-token-file web.join  # a client on another machine
 dp run -d web-1.yaml --dataplane-token-file token --ca-cert-file ca.pem --cp-address https://cp-1:5678  # as kuma-dp
 dp install web --port 8080 --join-token-file web.join  # under systemd
+dp reconcile --config redirect.yaml --dataplane-file web-1.yaml  # under another supervisor, as root
 dp wait --timeout 1m  # before an application that needs its proxy
 dp drain --work-dir /run/web-proxy  # before the application stops
 dp version  # of the runner, without a control plane

@@ -353,6 +353,7 @@ def drain(work_dir: str) -> None:
 
 dp.add_command(dp_host.install)
 dp.add_command(dp_host.uninstall)
+dp.add_command(dp_host.reconcile)
 dp.add_command(dp_host.wait)
 
 

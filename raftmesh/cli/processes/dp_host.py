@@ -1,4 +1,4 @@
-"""`raftmesh dp install`, `uninstall` and `wait`: a proxy as a service of this host.
+"""`raftmesh dp install`, `uninstall`, `reconcile` and `wait`: a proxy as a service of this host.
 
 What they need is imported when they run: `raftmesh dp run` imports this module, and must start fast and stay small.
 """
@@ -6,6 +6,7 @@ What they need is imported when they run: `raftmesh dp run` imports this module,
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import sys
 import time
@@ -38,7 +39,13 @@ _AFTER_FAILED_HANDOVER = (
     "Correct that and restart the proxy again, or go back to the former version and settings. To replace Envoy "
     "anyway, stop the proxy and start it"
 )
+_LEGACY_UNITS = (
+    "warning: this host has the systemd units of raftmesh 0.3.0, which leave its service open to everybody at each "
+    "boot and after a reload of the firewall; run `raftmesh dp install` again to replace them"
+)
 ANSWER_S = 5.0
+SETTINGS_PATH = "/etc/raftmesh/dp/transparent-proxy.yaml"
+DATAPLANE_PATH = "/etc/raftmesh/dp/dataplane.yaml"
 # Discovery for Prometheus, proxies, diagnostics, the API (HTTP and HTTPS), other replicas, zones.
 CONTROL_PLANE_PORTS = (5676, 5678, 5680, 5681, 5682, 5683, 5685)
 
@@ -128,6 +135,7 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
     from dp.host.checks import check_control_plane, check_owned_by_root, check_program
     from dp.host.service import check_other, create_user, remove, start, systemctl_path, write_files
     from dp.transparent_proxy.installation import DEFAULT_USER, user_id
+    from dp.transparent_proxy.ssh import ssh_ports, with_open_ssh
 
     tokens = {
         "--token-file": flags.token_file,
@@ -151,9 +159,11 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
     check_control_plane(options_of(installation))
     create_user()
     check_program(installation.program, user_id(DEFAULT_USER))
-    write_files(installation)
+    # If systemd listens for an SSH daemon, no process shows its port after a boot.
+    ports = ssh_ports(os.environ.get("SSH_CONNECTION", ""))
+    write_files(replace(installation, redirection=with_open_ssh(installation.redirection, ports)))
     try:
-        start()
+        start(_wait_until_redirected, is_first=not is_there)
     except BaseException:
         if not is_there:
             remove()
@@ -168,9 +178,25 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
     )
 
 
+def _wait_until_redirected(pid: int) -> None:
+    """Wait for a proxy that needs longer than its unit waits, and for its rules. Raises CannotInstall."""
+    from dp.host.reconciler import Reconciler
+    from dp.host.service import START_S
+    from dp.host.units import BOOT_S
+    from dp.transparent_proxy.programs import CannotInstall
+
+    runner = Address(port=READINESS_PORT)
+    try:
+        _wait_until_ready(runner, "/ready", START_S - BOOT_S, pid=pid)
+    except CommandError as error:
+        raise CannotInstall(str(error)) from None
+    Reconciler(Path(SETTINGS_PATH), Path(DATAPLANE_PATH), runner).reconcile(reload=True)
+
+
 def installation_from(service: str, flags: InstallFlags) -> Installation:
     """Return what is to be installed. Raises BadInput."""
     from dp.host.checks import is_loopback, own_address, route_to, routes_to
+    from dp.host.desired import inbound_ports
     from dp.host.service import Installation
     from dp.transparent_proxy.settings import merge_settings
     from mesh.documents.codec import decode, to_document
@@ -207,7 +233,7 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         "dns": {"enabled": True, "tcp": True},
         "inbound": {
             "excludePorts": _ports(flags.exclude_inbound_ports, own),
-            "protectPorts": _protected_ports(networking["inbound"]),
+            "protectPorts": inbound_ports(networking),
             "preserveClientAddress": flags.preserve_client_address,
         },
         "outbound": {"excludePorts": _ports(flags.exclude_outbound_ports, own)},
@@ -235,10 +261,6 @@ def _networking(service: str, address: str, flags: InstallFlags) -> dict[str, An
     if called_by_address:
         networking["transparentProxying"] = {"directAccessServices": sorted(called_by_address)}
     return networking
-
-
-def _protected_ports(inbounds: Sequence[dict[str, Any]]) -> list[int]:
-    return [inbound[field] for inbound in inbounds for field in ("port", "servicePort") if field in inbound]
 
 
 def _ports(given: str, others: Iterable[int]) -> str:
@@ -299,6 +321,44 @@ def uninstall(output: str) -> None:
     show(output, {"removed": is_removed}, "the proxy was removed" if is_removed else "there is no proxy")
 
 
+@command()
+@click.option(
+    "--config",
+    "settings_path",
+    type=FILE,
+    default=SETTINGS_PATH,
+    show_default=True,
+    help="the settings of `raftmesh install transparent-proxy`",
+)
+@click.option(
+    "--dataplane-file",
+    type=FILE,
+    default=DATAPLANE_PATH,
+    show_default=True,
+    help="the Dataplane whose ports only the proxy may serve",
+)
+@click.option("--once", is_flag=True, help="make one pass, and exit")
+@click.option("--reload", is_flag=True, help="with --once: apply changed settings although the proxy serves")
+def reconcile(settings_path: str, dataplane_file: str, once: bool, reload: bool) -> None:
+    """Keep this host's redirection in place; close its ports without a proxy."""
+    from dp.host.reconciler import Reconciler
+
+    if reload and not once:
+        raise BadInput("--reload: only applies to a single pass; add --once")
+    require_root()
+    if not os.path.exists(settings_path) and not os.path.exists(dataplane_file):
+        raise BadInput(
+            f"--config: {settings_path} does not exist; name the file, or run `raftmesh dp install`"
+        )
+    logging.basicConfig(level=logging.INFO, format="%(message)s", stream=sys.stderr)
+    reconciler = Reconciler(Path(settings_path), Path(dataplane_file), Address(port=READINESS_PORT))
+    if not once:
+        reconciler.run()
+    reconciler.reconcile(reload=reload)
+    if reconciler.errors:
+        raise BadInput("; ".join(reconciler.errors))
+
+
 def _local(url: str) -> tuple[Address, str]:
     """The address and the path of a URL on this host. Raises BadInput."""
     host, _, rest = url.removeprefix("http://").partition(":")
@@ -340,12 +400,16 @@ def wait(
     url: str, timeout_s: float, pause_s: float, request_s: float, unix_socket: str, pid: int, upgraded: bool
 ) -> None:
     """Wait until the proxy of this host is ready."""
+    from dp.host.units import are_legacy
+
+    if are_legacy():
+        print(_LEGACY_UNITS, file=sys.stderr)
     address, path = (Address(path=unix_socket), "/ready") if unix_socket else _local(url)
     failure = _wait_until_ready(address, path, timeout_s, pause_s, request_s, pid)
     if failure and upgraded:
         raise CommandError(f"{failure}. {_AFTER_FAILED_HANDOVER}")
     if failure:
-        # Not an error by default: the unit runs this command, and systemd would stop the Envoy that serves.
+        # Not an error by default: the unit of 0.3.0 runs this command, and systemd would stop the Envoy that serves.
         print(f"warning: {failure}", file=sys.stderr)
 
 

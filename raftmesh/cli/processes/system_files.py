@@ -63,14 +63,18 @@ For more replicas and for proxies, see `raftmesh docs start/installation`."""
 def systemd(directory: str, given_program: str, overwrite: bool, output: str) -> None:
     """Write units for a replica, for proxies, and for daily backups."""
     from dp.host.checks import HIDDEN
-    from dp.host.units import quote_command
+    from dp.host.units import NETWORK_WAITERS, quote_command
 
     program = Path(given_program or sys.argv[0]).absolute()  # links stay: an upgrade changes where they lead
     is_hidden = any(path.is_relative_to(each) for each in HIDDEN for path in (program, program.resolve()))
     if is_hidden or not (given_program or os.access(program, os.X_OK)):
         remedy = "install raftmesh outside of home and temporary directories, e.g. in /opt/raftmesh, or set --program"
         raise CommandError(f"{program}: services cannot run this file; {remedy}")
-    values = {"program": quote_command([str(program)]), "sandbox": _SANDBOX}
+    values = {
+        "program": quote_command([str(program)]),
+        "sandbox": _SANDBOX,
+        "network_waiters": NETWORK_WAITERS,
+    }
     units = sorted(Path(__file__).with_name("units").iterdir())
     files = {f"systemd/system/{each.name}": each.read_text().format_map(values) for each in units}
     write_files(directory, files | {"sysusers.d/raftmesh.conf": _USER}, _NEXT, output, overwrite=overwrite)

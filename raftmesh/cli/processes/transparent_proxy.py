@@ -11,10 +11,11 @@ from typing import Any, Final, NamedTuple
 
 import click
 
-from dp.errors import BadInput, RunnerError
+from dp.errors import BadInput
+from dp.host import units
 from dp.options import read_limited
 from dp.transparent_proxy import firewalld
-from dp.transparent_proxy.checks import proxy_listens
+from dp.transparent_proxy.checks import is_proxy_listening, proxy_listens
 from dp.transparent_proxy.installation import (
     install,
     is_installed,
@@ -270,7 +271,7 @@ def run_install(
             print(f"### {family.replace('ip', 'IP')} ###\n\n{text}")
         return
     require_root()
-    if if_changed and is_installed(settings, uid):
+    if if_changed and is_installed(settings, uid, in_pod=in_pod):
         print("these rules are already installed")
         return
     tests: Sequence[Callable[[], None]] = [] if in_pod else list(ssh_tests(ports))
@@ -295,19 +296,16 @@ def uninstall_redirection(paths: Sequence[str], if_unused: bool, **given: Any) -
         print("dry run: the redirection would be removed; nothing was changed")
         return
     require_root()
-    if if_unused and _is_used(settings):
+    if if_unused and is_proxy_listening(settings, user_id(settings.kuma_dp_user)):
         print("the proxy accepts connections, so the redirection stays")
         return
+    if units.has_reconciler():
+        raise BadInput(
+            f"{units.RULES}.service keeps this host's rules in place; run `systemctl stop {units.PROXY}` to end the "
+            "redirection, or `raftmesh dp uninstall` to open the service's ports, too"
+        )
     removed = uninstall(settings)
     print("the redirection was removed" if removed else "there was no redirection")
-
-
-def _is_used(settings: Settings) -> bool:
-    try:
-        proxy_listens(settings, user_id(settings.kuma_dp_user))
-    except RunnerError:
-        return False
-    return True
 
 
 def _store_firewalld(settings: Settings, uid: int) -> None:

@@ -13,7 +13,7 @@ from tests.support.cli.arguments import parse
 # The commands without -o json, each with what it prints instead.
 WITHOUT_JSON = {
     "prints a page of the documentation": ("docs",),
-    "a log": ("up", "cp run", "dp run", "node-agent run", "node-agent wait"),
+    "a log": ("up", "cp run", "dp run", "dp reconcile", "node-agent run", "node-agent wait"),
     "nothing": ("dp drain", "dp wait"),
     "a script or rules": ("completion", "install transparent-proxy", "uninstall transparent-proxy"),
     "PEM, as kumactl does": ("generate signing-key", "generate public-key", "generate tls-certificate"),

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import json
 import os
+import select
 import shutil
 import socket
 import subprocess
@@ -26,7 +27,8 @@ from dp.dns.message import question_of, record, response
 from dp.dns.service import NAMES_FILE
 from dp.transparent_proxy import programs
 from dp.transparent_proxy import record as records
-from dp.transparent_proxy.installation import install, is_installed, uninstall
+from dp.transparent_proxy.installation import filters, install, is_installed, uninstall
+from dp.transparent_proxy.rules import Protection
 from dp.transparent_proxy.settings import Settings, merge_settings
 from raftmesh.demo.scenario import until
 from tests.support.dp.dns.queries import NAMES, addresses, query
@@ -235,6 +237,34 @@ async def test_containers_keep_their_traffic_and_dns(machine: Machine, docker: s
     assert reached(machine.switch, FAMILIES[0].host, PUBLISHED + 1) == "container"
     installed = records.read()
     assert installed is not None and installed.published_ports == [PUBLISHED, PUBLISHED + 1, PUBLISHED + 2]
+
+
+def test_open_connections_that_bypass_the_proxy_are_blocked(machine: Machine, docker: str) -> None:
+    of_host, of_container, undeclared = 7001, 7002, 7003
+    with contextlib.ExitStack() as stack:
+        connections = []
+        for family in FAMILIES:
+            rule = f"-p tcp --dport {of_container} -j DNAT --to-destination {family.container}"
+            run(f"{family.program}-{docker}", "-t", "nat", "-A", "PREROUTING", *rule.split())
+        for port in (of_host, of_container, undeclared):
+            with moved(machine.container if port == of_container else machine.host.name):
+                listening = socket.create_server(("::", port), family=socket.AF_INET6, dualstack_ipv6=True)
+            stack.enter_context(listening)
+            for family in FAMILIES:
+                client = stack.enter_context(made_in(machine.switch, family.host))
+                client.connect((family.host, port))
+                connections.append((client, stack.enter_context(listening.accept()[0])))
+        settings = merge_settings([{"redirect": {"inbound": {"protectPorts": [of_host, of_container]}}}])
+        rules = install(settings, PROXY_UID, [], protection=Protection.ALL_CONNECTIONS)
+        assert rules == programs.own_rules([*filters(settings, "ipv4"), *filters(settings, "ipv6")])
+        for client, _ in connections:
+            client.send(b"x")
+        for family in FAMILIES:
+            assert [reached(machine.switch, family.host, port) for port in (of_host, of_container)] == [
+                "inbound"
+            ] * 2
+        readable, _, _ = select.select([accepted for _, accepted in connections], [], [], 0)
+        assert [accepted.getsockname()[1] for accepted in readable] == [undeclared] * 2
 
 
 def test_the_proxy_reaches_a_protected_port(machine: Machine, docker: str) -> None:

@@ -34,9 +34,7 @@ def install(directory: Path, *flags: str) -> int:
 def test_systemd_accepts_all_units(tmp_path: Path) -> None:
     assert install(tmp_path / "etc") == 0
     folder = tmp_path / "etc/systemd/system"
-    (folder / "raftmesh-dp.service").write_text(
-        units.proxy(PROGRAM, ["dp", "run"], "/etc/a.yaml", "kuma-dp", 30)
-    )
+    (folder / "raftmesh-dp.service").write_text(units.proxy(PROGRAM, ["dp", "run"], "kuma-dp", 30))
     files = sorted(folder.iterdir())
     assert len(files) == 5
     output_of("systemd-analyze", "verify", "--man=no", "--recursive-errors=no", *files)

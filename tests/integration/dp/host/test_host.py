@@ -79,7 +79,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     program.chmod(0o755)
     units = sorted((tmp_path / "etc/systemd/system").iterdir())
     assert [unit.name for unit in units] == [
-        "raftmesh-dp-rules.path",
+        "raftmesh-dp-firewall.service",
         "raftmesh-dp-rules.service",
         "raftmesh-dp.service",
     ]

@@ -1,0 +1,255 @@
+"""Compares a host's rules and routes with the desired ones, and repairs them (ADR 236).
+
+One process does so every second. The proxy's unit adds a single pass when the proxy has started or stopped, so that
+`systemctl` returns with the right rules in place. They share a lock, and these files in /run/raftmesh:
+
+    installed-rules  our rules as the packet filters listed them right after their installation
+    joining          written by a first `dp install`, and deleted when rules are lost for the first time
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import logging
+import os
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NoReturn
+
+import msgspec
+from msgspec.structs import replace
+
+from dp.errors import BadInput, RunnerError
+from dp.host.connections import close_bypassing
+from dp.host.desired import inbound_ports, with_protected_ports, without_proxy
+from dp.host.notification import notify
+from dp.host.owned_table import OwnedTable
+from dp.http.client import Address, Failed, request
+from dp.transparent_proxy import installation, record, routes
+from dp.transparent_proxy.checks import is_proxy_listening, list_listening
+from dp.transparent_proxy.installation import FAMILIES, user_id
+from dp.transparent_proxy.programs import CannotInstall, Filter, own_rules
+from dp.transparent_proxy.rules import Host, Protection, Rules, declared_ports
+from dp.transparent_proxy.settings import PORT_MAX, Retry, Settings, merge_settings, read_file
+from dp.transparent_proxy.ssh import ssh_ports, ssh_tests, with_open_ssh
+from mesh.formats.yaml_loader import YamlError, load
+
+log = logging.getLogger("raftmesh.dp")
+
+INTERVAL_S: Final = 1.0
+ANSWER_S: Final = 1.0
+INSTALLED_RULES: Final = record.DIRECTORY / "installed-rules"
+JOINING: Final = record.DIRECTORY / "joining"
+LOCK: Final = record.DIRECTORY / "lock"
+_UNSUPPORTED: Final = (
+    "rules cannot be kept in place with comments.disabled, storeFirewalld or dryRun; remove these"
+)
+# With the default pauses, one failed attempt would leave the host without rules for seconds.
+_RETRY: Final = Retry(sleep_between_retries="100ms")
+
+
+class Reconciler:
+    """Keeps the redirection of one host in place.
+
+    Args:
+        settings_path: The settings of the redirection.
+        dataplane_path: The Dataplane, whose inbounds declare the ports.
+        runner: The address of the runner's readiness endpoint.
+
+    Attributes:
+        errors: The faults of these files that the last pass had to work around.
+    """
+
+    def __init__(self, settings_path: Path, dataplane_path: Path, runner: Address) -> None:
+        self._settings_path = settings_path
+        self._dataplane_path = dataplane_path
+        self._runner = runner
+        self._filters: list[Filter] = []
+        self._verified: object = None
+        self._listeners: object = None
+        self._ssh_ports: list[int] = []
+        self.errors: list[str] = []
+
+    def run(self) -> NoReturn:
+        """Reconcile until the process is ended. Errors go to the log, and to `systemctl status`."""
+        owned_table = OwnedTable()
+        reported = None
+        while True:
+            try:
+                self.reconcile()
+            except (RunnerError, OSError) as error:
+                self.errors.append(str(error))
+            _update_owned_table(owned_table)
+            status = " ".join("; ".join(self.errors).split())
+            if status != reported:
+                if status:
+                    log.error("%s", status)
+                # It is ready after an error, too: the boot waits for this message.
+                notify(f"READY=1\nSTATUS={status}".encode())
+                reported = status
+            time.sleep(INTERVAL_S)
+
+    def reconcile(self, *, reload: bool = False) -> None:
+        """Make one pass. Raises RunnerError if the desired rules cannot be installed.
+
+        Args:
+            reload: Whether to apply changed settings to a proxy that serves. Otherwise they wait for its next start,
+                because Envoy and the rules must agree.
+        """
+        self.errors = []
+        with _locked():
+            current = _recorded_settings()
+            is_redirected = current is not None and current != without_proxy(current)
+            keeps_settings = is_redirected and not reload
+            settings = self._complete(current if current and keeps_settings else self._read_settings())
+            if not self._proxy_serves(settings, is_redirected):
+                # A service that joins the mesh serves on until its proxy takes over.
+                if current is not None or not JOINING.exists():
+                    self._converge(without_proxy(settings))
+                return
+            try:
+                self._converge(settings, tests_ssh=not keeps_settings)
+            except RunnerError:
+                if not self._are_rules_intact(settings):
+                    self._converge(without_proxy(settings))
+                raise
+
+    # --- the desired state ----------------------------------------------------------------
+
+    def _read_settings(self) -> Settings:
+        path = self._settings_path
+        try:
+            settings = merge_settings([read_file(path.read_text(), str(path))])
+            if settings.comments.disabled or settings.store_firewalld or settings.dry_run:
+                raise BadInput(f"{path}: {_UNSUPPORTED}")
+            return installation.without_dns_loop(settings)
+        except (RunnerError, OSError, ValueError) as error:
+            # A mistake in one file must not open the ports that the other one declares.
+            self.errors.append(str(error))
+            return _recorded_settings() or Settings()
+
+    def _read_ports(self) -> list[int]:
+        try:
+            ports = inbound_ports(load(self._dataplane_path.read_text())["networking"])
+        except (OSError, YamlError, LookupError, AttributeError, TypeError, ValueError) as error:
+            self.errors.append(
+                f"{self._dataplane_path}: cannot read its inbounds ({error}); correct the file"
+            )
+            return []
+        return [port for port in ports if 0 < port <= PORT_MAX]
+
+    def _complete(self, settings: Settings) -> Settings:
+        """Add the Dataplane's ports, and those of SSH daemons, which may start after the proxy."""
+        listeners = list_listening()
+        if listeners != self._listeners:
+            self._listeners = listeners
+            self._ssh_ports = ssh_ports("")
+        settings = with_protected_ports(settings, self._read_ports())
+        return replace(with_open_ssh(settings, self._ssh_ports), retry=_RETRY)
+
+    def _proxy_serves(self, settings: Settings, is_redirected: bool) -> bool:
+        uid = user_id(settings.kuma_dp_user)
+        if is_redirected:
+            # While the runner restarts Envoy, the host's calls must fail rather than leave without mTLS.
+            return self._runner_status("/") is not None or is_proxy_listening(settings, uid)
+        return self._runner_status("/ready") == 200 and is_proxy_listening(settings, uid)
+
+    def _runner_status(self, path: str) -> int | None:
+        try:
+            return request(self._runner, "GET", path, timeout_s=ANSWER_S).status
+        except Failed:
+            return None
+
+    # --- the real state -------------------------------------------------------------------
+
+    def _observe(self, settings: Settings) -> object:
+        """Return a value that changes with anything that the full comparison reads. It runs far fewer programs."""
+        dns = settings.redirect.dns
+        recorded = record.read()
+        return (
+            settings,
+            recorded,
+            [packet_filter.list_rules() for packet_filter in self._filters],
+            recorded is not None and routes.are_installed(recorded),
+            installation.lacks_ipv6_sources(),
+            installation.name_servers(dns.resolv_config_path) if dns.enabled else None,
+        )
+
+    def _are_rules_intact(self, settings: Settings) -> bool:
+        self._filters = [
+            packet_filter
+            for family in FAMILIES["dualstack"]
+            for packet_filter in installation.filters(settings, family)
+            if packet_filter.has_ours
+        ]
+        if not self._filters or not INSTALLED_RULES.exists():
+            return False
+        return own_rules(self._filters) == INSTALLED_RULES.read_text().splitlines()
+
+    def _converge(self, settings: Settings, *, tests_ssh: bool = False) -> None:
+        observed = self._observe(settings)
+        if observed == self._verified:
+            return
+        self._verified = None
+        uid = user_id(settings.kuma_dp_user)
+        observed_filters = [packet_filter.command for packet_filter in self._filters]
+        is_intact = self._are_rules_intact(settings)
+        if is_intact and installation.is_installed(settings, uid):
+            if observed_filters == [packet_filter.command for packet_filter in self._filters]:
+                self._verified = observed
+            return
+        if not is_intact and INSTALLED_RULES.exists():
+            log.warning("another program has changed or removed the rules")
+            # From now on, a connection that is older than the proxy looks like one that got in meanwhile.
+            JOINING.unlink(missing_ok=True)
+        tests = list(ssh_tests(self._ssh_ports)) if tests_ssh else []
+        protection = Protection.NEW_CONNECTIONS if JOINING.exists() else Protection.ALL_CONNECTIONS
+        rules = installation.install(settings, uid, tests, protection=protection)
+        INSTALLED_RULES.write_text("\n".join(rules))
+        if settings == without_proxy(settings):
+            log.info("the proxy does not serve, so these ports are closed: %s", declared_ports(settings))
+        else:
+            log.info("traffic is redirected to the proxy")
+        if not is_intact and protection is Protection.ALL_CONNECTIONS:
+            _close_bypassing(settings)
+
+
+def _recorded_settings() -> Settings | None:
+    recorded = record.read()
+    return None if recorded is None else msgspec.convert(recorded.settings, Settings)
+
+
+def _close_bypassing(settings: Settings) -> None:
+    """Free the application's sockets. The rules drop their packets already, so a failure opens nothing."""
+    ports = declared_ports(settings)
+    excluded = list(settings.redirect.inbound.exclude_ports_for_ips)
+    if settings.ip_family_mode == "ipv4":
+        excluded.append("::/0")
+    try:
+        if ports and (count := close_bypassing(ports, excluded)):
+            log.warning("closed %d connections that had bypassed the proxy", count)
+    except CannotInstall as error:
+        log.warning("connections that bypassed the proxy are blocked, but not closed: %s", error)
+
+
+def _update_owned_table(owned_table: OwnedTable) -> None:
+    settings = _recorded_settings()
+    if settings is None:
+        return
+    host = Host(int(settings.kuma_dp_user), hardened=True)
+    families = FAMILIES[settings.ip_family_mode]
+    try:
+        owned_table.replace({family: Rules(settings, host, family).fallback() for family in families})
+    except CannotInstall as error:
+        log.warning("a reload of the firewall will open the declared ports for a moment: %s", error)
+
+
+@contextlib.contextmanager
+def _locked() -> Iterator[None]:
+    record.DIRECTORY.mkdir(mode=0o755, parents=True, exist_ok=True)
+    # A user who could open the file could hold the lock.
+    with open(os.open(LOCK, os.O_CREAT | os.O_WRONLY, 0o600), "w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield
