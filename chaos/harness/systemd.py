@@ -132,5 +132,13 @@ class SystemdMachine(Machine):
 
     async def kill(self) -> None:
         await super().kill()
-        removal = f"{_MOUNT_CGROUPS}; find {self._cgroup} -depth -type d -delete"
-        await run("unshare", "--mount", "sh", "-ec", removal, check=False)
+        # It stays busy until the kernel has torn down the machine's namespaces.
+        await until(f"the cgroup of {self.name} is removed", self._remove_cgroup, poll_s=0.1)
+
+    async def _remove_cgroup(self) -> bool:
+        removal = f"{_MOUNT_CGROUPS}; [ ! -d {self._cgroup} ] || find {self._cgroup} -depth -type d -delete"
+        try:
+            await run("unshare", "--mount", "sh", "-ec", removal)
+        except CommandFailed:
+            return False
+        return True

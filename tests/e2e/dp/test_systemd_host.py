@@ -304,7 +304,7 @@ async def test_the_rules_follow_the_host_and_its_files(site: Site) -> None:
         await database.shell("/usr/sbin/sshd -p 2223")
         (await site.connect_by_ssh(2223)).close()
         # iptables cannot list a table that has such a rule.
-        nat = "chain out { type nat hook postrouting priority 100; ct state new masquerade; }"
+        nat = "chain POSTROUTING { type nat hook postrouting priority 100; ct state new masquerade; }"
         database.write("/etc/nftables.conf", f"flush ruleset\ntable ip nat {{\n{nat}\n}}\n")
         for _ in range(2):
             await database.shell("systemctl reload nftables")
