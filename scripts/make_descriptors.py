@@ -222,7 +222,7 @@ def add_filter_discovery(files: dict[str, FileDescriptorProto]) -> None:
 
 
 def add_handshake_fields(files: dict[str, FileDescriptorProto]) -> None:
-    """Filter state that is set at the TLS handshake, and the options of the CEL formatter, as in Envoy 1.39."""
+    """Filter state that is set at the TLS handshake, and the options of the CEL formatter, as in Envoy 1.40."""
     field = FieldDescriptorProto
     state = files["envoy/extensions/filters/network/set_filter_state/v3/set_filter_state.proto"]
     state.message_type[0].field.add(

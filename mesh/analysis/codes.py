@@ -302,7 +302,7 @@ CODES: dict[str, Code] = {
     "weakens-binding": Code("warning", "remove that setting, or ask an administrator for an exception"),
     "limited-by-binding": Code("warning", "narrow this policy, or ask an administrator for an exception"),
     "late-authorization": Code(
-        "warning", "restart these proxies with Envoy 1.39 or newer, and leave filter discovery on"
+        "warning", "restart these proxies with Envoy 1.40 or newer, and leave filter discovery on"
     ),
     "opa-without-http": Code(
         "warning",
