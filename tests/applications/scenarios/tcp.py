@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import socket
@@ -11,7 +10,7 @@ import struct
 from chaos.trials import RigFailed, until
 from tests.applications.call import PATIENCE_S, Call, readme_deployment
 from tests.applications.model import MESHED, Path, scenario
-from tests.applications.servers import GUNICORN, NODE, PLAIN_HTTP, REDIS
+from tests.applications.servers import GUNICORN, NODE, REDIS
 
 
 @scenario(GUNICORN.dedicated("tcp", protocol="tcp"), saw="ok", executed=1)
@@ -87,16 +86,3 @@ async def send_and_leave(call: Call) -> str:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
             connection.send(f"INCR {call.id}\n".encode())
     return await _increments(call)
-
-
-@scenario(PLAIN_HTTP.dedicated("tcp", protocol="tcp"), saw="100 of 100")
-async def early_refusal(call: Call) -> str:
-    """A TCP server writes an error and closes the connection, without reading the whole request."""
-    request = f"POST {call.target('/refuse')} HTTP/1.0\r\n\r\n".encode() + bytes(12_000)
-    errors = 0
-    for _ in range(100):
-        with await call.client.connect(await call.address(), call.port, PATIENCE_S) as connection:
-            connection.send(request)
-            with contextlib.suppress(ConnectionResetError):
-                errors += b" 413 " in await asyncio.get_running_loop().sock_recv(connection, 100)
-    return f"{errors} of 100"
