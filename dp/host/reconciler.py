@@ -81,6 +81,8 @@ class Reconciler:
                 self.reconcile()
             except (RunnerError, OSError) as error:
                 self.errors.append(str(error))
+            except Exception as error:  # noqa: BLE001 - the owned table would end with this process
+                self.errors.append(f"unexpected {type(error).__name__}: {error}")
             _update_owned_table(owned_table)
             status = " ".join("; ".join(self.errors).split())
             if status != reported:
@@ -153,14 +155,8 @@ class Reconciler:
         uid = user_id(settings.kuma_dp_user)
         if is_redirected:
             # While the runner restarts Envoy, the host's calls must fail rather than leave without mTLS.
-            return self._runner_status("/") is not None or is_proxy_listening(settings, uid)
-        return self._runner_status("/ready") == 200 and is_proxy_listening(settings, uid)
-
-    def _runner_status(self, path: str) -> int | None:
-        try:
-            return request(self._runner, "GET", path, timeout_s=ANSWER_S).status
-        except Failed:
-            return None
+            return runner_status(self._runner, "/") is not None or is_proxy_listening(settings, uid)
+        return runner_status(self._runner, "/ready") == 200 and is_proxy_listening(settings, uid)
 
     # --- the real state -------------------------------------------------------------------
 
@@ -214,6 +210,15 @@ class Reconciler:
             log.info("traffic is redirected to the proxy")
         if not is_intact and protection is Protection.ALL_CONNECTIONS:
             _close_bypassing(settings)
+
+
+def runner_status(runner: Address, path: str) -> int | None:
+    """Return the HTTP status of the runner's response; None if that is not complete in time."""
+    try:
+        # While the runner is stopped, any user can listen on its port, and must not hold up the repairs.
+        return request(runner, "GET", path, timeout_s=ANSWER_S, is_total=True).status
+    except Failed:
+        return None
 
 
 def _recorded_settings() -> Settings | None:

@@ -92,7 +92,7 @@ def user_id(text: str) -> int:
 def name_servers(path: str) -> list[str]:
     """Return the name servers of a resolv.conf, in their order. Raises BadInput."""
     try:
-        text = Path(path).read_text()
+        text = Path(path).read_text(errors="replace")
     except OSError as error:
         raise BadInput(f"redirect.dns.resolvConfigPath: {path}: {error.strerror}") from None
     servers = []

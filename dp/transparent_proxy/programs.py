@@ -36,8 +36,9 @@ def find(program: str) -> str | None:
 def call(command: Sequence[str], text: str = "", timeout_s: float = TIMEOUT_S) -> str:
     """Return the output of a program. Raises CannotInstall with what it complained about."""
     try:
+        # The comments of other programs' rules may have any encoding.
         done = subprocess.run(
-            command, input=text, capture_output=True, text=True, timeout=timeout_s, check=False
+            command, input=text, capture_output=True, errors="replace", timeout=timeout_s, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CannotInstall(f"{command[0]}: {error}") from None

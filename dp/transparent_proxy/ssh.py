@@ -30,11 +30,14 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), float(sys.argv[3]
 def ssh_ports(ssh_connection: str) -> list[int]:
     """22, the port through which the operator is connected ($SSH_CONNECTION), and those at which daemons listen."""
     ports = {SSH_PORT, *(int(port) for port in ssh_connection.split()[3:4] if port.isdecimal())}
-    by_socket = {f"socket:[{each.inode}]": each.port for each in list_listening()}
+    # Any user can give a process a daemon's name, so only the sockets that root has opened count.
+    by_socket = {f"socket:[{each.inode}]": each.port for each in list_listening() if each.uid == 0}
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
-            # Any user can give a process such a name.
-            if process.stat().st_uid == 0 and (process / "comm").read_text().strip() in DAEMONS:
+            if (
+                process.stat().st_uid == 0
+                and (process / "comm").read_text(errors="replace").strip() in DAEMONS
+            ):
                 sockets = {os.readlink(each) for each in (process / "fd").iterdir()}
                 ports |= {by_socket[each] for each in sockets & by_socket.keys()}
     return sorted(ports)
