@@ -14,31 +14,14 @@ from mesh.records import CLUSTER_VERSION
 from mesh.resource import Resource
 
 # The oldest cluster version that this build runs at. A log has it until its first transaction sets one.
-OLDEST = 2
+OLDEST = 3
 
 
 class Feature(Enum):
-    """The cluster version that each feature needs, and the feature's name in messages."""
+    """The cluster version that each feature needs, and the feature's name in messages.
 
-    # An older replica would go on serving such an instance, and send servers no rule against it.
-    REVOKED_INSTANCES = 3, "revoking an instance"
-    # An older worker would decode every named query as a traffic query, and fail.
-    NAMED_QUERIES = 3, "a new query between workers"
-    # An older replica sends listeners whole, so each failover would drain all connections.
-    FILTER_DISCOVERY = 3, "changing filters without closing connections"
-    # An older replica ignores the label, and would let other policies override such a policy.
-    BINDING_POLICIES = 3, "a binding policy"
-    # An older replica ignores the group, and would show all meshes to the token's holder.
-    HIDDEN_MESHES = 3, "hiding other meshes"
-    # An older replica ignores the split, and would send traffic to a version that has failed.
-    VERSION_SPLITS = 3, "a canary to a version"
-    # An older leader would never write the next step.
-    ROLLOUTS = 3, "a CA rotation or an identity migration"
-    # An older replica would take all resources for those of another zone.
-    ZONE_NAMING = 3, "naming a running zone"
-    # An older replica cannot read these kinds.
-    SERVICE_PROFILES = 3, "a MeshServiceProfile"
-    SILENCES = 3, "a silence"
+    A member looks like `SILENCES = 4, "a silence"`. It is deleted, with its checks, when OLDEST reaches its version.
+    """
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version
@@ -58,11 +41,7 @@ class Feature(Enum):
         )
 
 
-FEATURE_OF_KIND = {
-    "MeshServiceProfile": Feature.SERVICE_PROFILES,
-    "MeshSilence": Feature.SILENCES,
-    "GlobalSilence": Feature.SILENCES,
-}
+FEATURE_OF_KIND: dict[str, Feature] = {}
 """The kinds that must not be stored before their feature is enabled."""
 
 
@@ -76,7 +55,7 @@ def cluster_version(reader: Reader) -> int:
     return CLUSTER_VERSION.get(reader) or OLDEST
 
 
-NEWEST = max(feature.version for feature in Feature)
+NEWEST = max((feature.version for feature in Feature), default=OLDEST)
 
 
 def version_record(version: int = NEWEST) -> Resource:

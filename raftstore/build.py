@@ -8,7 +8,7 @@ from raftstore.errors import WrongDataDir
 RELEASE = "0.3.0"
 # The newest and the oldest cluster version that this build supports (ADR 177).
 VERSION = 3
-OLDEST_VERSION = 2
+OLDEST_VERSION = 3
 
 
 class TooOld(WrongDataDir):
@@ -28,7 +28,7 @@ def check_not_obsolete(version: int, what: str) -> None:
     """Raise WrongDataDir if `what` has a cluster version that this build no longer supports."""
     if version < OLDEST_VERSION:
         raise WrongDataDir(
-            f"{what} is at cluster version {version}, and raftmesh {RELEASE} needs at least version "
-            f"{OLDEST_VERSION}: run that cluster with the build of commit d1564a98, run "
+            f"{what} is at cluster version {version}, and this build needs at least version "
+            f"{OLDEST_VERSION}: run that cluster with raftmesh 0.3.0, run "
             "`raftmesh cluster finish-upgrade`, and then upgrade to this release"
         )

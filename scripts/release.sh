@@ -58,6 +58,11 @@ git commit --quiet --all --message "Release $version"
 git tag --annotate "v$version" --message "raftmesh $version"
 # A clone may lack the tags, and tests must find the release in it.
 echo "$version $(git rev-parse HEAD)" >>scripts/releases.txt
+# From now on, stored schemas are compared with this release.
+schemas=tests/fixtures/stored-schemas
+git mv "$schemas"/[0-9]*.txt "$schemas/$version.txt"
+"$venv/bin/python" -m tests.support.stored_schemas >"$schemas/$version.txt"
+sed -i '2,$d' "$schemas/changes.txt"
 git commit --quiet --all --message "Record the commit of $version"
 echo "raftmesh $version is committed and tagged; publish the files in dist/:"
 ls dist

@@ -21,7 +21,6 @@ from chaos.processes.clocks import AHEAD_S, WallClock
 
 ROOT = Path(__file__).parents[2]
 DIRECTORY = Path(os.environ.get("OUTAGES_KIT", ROOT / "run" / "outages"))
-FORMER = "d1564a98"  # the oldest build from which an upgrade is supported (ADR 177)
 FORMER_ENVOY = "1.39.3"
 
 
@@ -73,12 +72,17 @@ def releases() -> dict[str, str]:
     return dict(line.split() for line in lines if not line.startswith("#"))
 
 
-async def former_build(name: str = FORMER) -> list[str]:
-    """The build of a commit or a release, such as "0.3.0", as a Machine's `program`. Raises Unavailable.
+def newest_release() -> str:
+    """Return the version from which upgrades and stored formats are tested (ADR 177)."""
+    return list(releases())[-1]
+
+
+async def former_build(name: str = "") -> list[str]:
+    """The build of a commit or a release, by default the newest, as a Machine's `program`. Raises Unavailable.
 
     It runs with the dependencies of this one.
     """
-    commit = releases().get(name, name)
+    commit = releases().get(name or newest_release(), name)
 
     async def extract(draft: Path) -> None:
         await run("git", "-C", str(ROOT), "archive", f"--prefix={commit}/", f"--output={draft}/tar", commit)

@@ -51,13 +51,13 @@ def plan_canary(
         warnings += _lost_policies(view, versions)
     elif (standby := _initial_standby(view, versions, routes)) is not None:
         for share, contents in zip((*shares, 0), (*steps, retreat), strict=True):
-            contents.append(split_content(split_at(versions, share, standby), control_plane))
+            contents.append(split_content(_split_at(versions, share, standby), control_plane))
     else:
         return CanaryPlan((), (), tuple(warnings))
     return CanaryPlan(tuple(map(tuple, steps)) if retreat else (), tuple(retreat), tuple(warnings))
 
 
-def split_at(versions: Versions, share: int, standby: Collection[tuple[str, str]]) -> VersionSplit:
+def _split_at(versions: Versions, share: int, standby: Collection[tuple[str, str]]) -> VersionSplit:
     """Return the split that gives the new version `share` percent, and none to the versions on `standby`."""
     if share == 100:
         standby = versions.other_than({versions.value})

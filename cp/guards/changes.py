@@ -20,7 +20,7 @@ from cp.write.plan import Plan
 from cp.write.planner import plan as plan_operations
 from mesh.documents.codec import decode, to_document
 from mesh.records import GUARD, GUARD_PLAN
-from mesh.records.guards import PREPARING, Author, Content, Guard, Guarded, GuardPlan
+from mesh.records.guards import Author, Content, Guard, Guarded, GuardPlan
 from mesh.records.values import digest_of
 from mesh.registry import Kind
 from mesh.resource import ResourceKey
@@ -52,9 +52,7 @@ def digest_resources(view: View, keys: Iterable[ResourceKey]) -> tuple[Guarded, 
 
 def undo_of(guard: Guard, plan: GuardPlan) -> tuple[Content, ...]:
     """Return the writes that end a guard's effect on calls."""
-    # A canary only has an undo if an earlier release has created MeshServices for it.
-    is_unrouted = guard.step == PREPARING and plan.undo
-    return plan.undo if guard.canary is None or is_unrouted else plan.retreat
+    return plan.undo if guard.canary is None else plan.retreat
 
 
 def plan_contents(view: View, contents: Sequence[Content], config: Config, allowed: Allowed) -> Plan:

@@ -116,10 +116,6 @@ class Guards:
         run = self._runs.get(guard_id)
         if run is None or run.written != guard.written:
             run = self._runs[guard_id] = _Run(guard.written, now - guard.elapsed_s, now, now, guard.watched_s)
-        if guard.step == PREPARING and watched.undo:
-            return self._give_up(
-                view, guard_id, guard, watched, "an earlier release began it; start it again"
-            )
         if guard.step == PREPARING:
             return self._advance(view, guard_id, guard, watched)
         if now < (due := run.checked_at + min(limits.CHECK_S, watched.interval_s)):

@@ -53,7 +53,6 @@ from cp.proxies.lifecycle.applied_steps import Progress
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.loading.learned_destinations import DestinationLearner
 from cp.proxies.server.server import Proxies
-from cp.runtime.legacy_queries import CompatibleWorkers
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.controller import Controller, Environment, Mode, Placement, discover
@@ -134,7 +133,7 @@ class Worker:
         """saves_calls, local_token: write the calls, and this token, to `raft.dataDir`; only if that is the directory
         of this store. watchdog: of this process."""
         self.config = config
-        workers = CompatibleWorkers(store, lambda: self.live.view) if isinstance(store, Workers) else None
+        workers = store if isinstance(store, Workers) else None
         self.traffic = Traffic(config, lambda: self.live.view, workers, number, saves=saves_calls)
         self.store = store = EncryptedStore(store, config.encryption)
         self.number = number

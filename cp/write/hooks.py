@@ -43,7 +43,7 @@ from mesh.policy.binding import BINDABLE_KINDS
 from mesh.policy.proxyless import mesh_refusal
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
-from mesh.registry import POLICY_KINDS
+from mesh.registry import KINDS, POLICY_KINDS
 from mesh.resource import PROXYLESS, Resource, is_proxyless
 from mesh.work import spend
 from mesh.write_hooks import Hooks
@@ -68,7 +68,8 @@ def _mesh_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldE
 
 def _feature_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
     """Refuse a kind that some replica cannot read yet."""
-    if refusal := FEATURE_OF_KIND[update.resource.kind].refusal(plan.view):
+    feature = FEATURE_OF_KIND.get(update.resource.kind)
+    if feature is not None and (refusal := feature.refusal(plan.view)):
         yield FieldError("type", refusal)
 
 
@@ -204,7 +205,7 @@ def _check_identities(plan: Plan) -> None:
 VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]] = Hooks(
     ("Mesh", _mesh_errors),
     ("Mesh", _mode_errors),
-    (FEATURE_OF_KIND, _feature_errors),
+    (KINDS, _feature_errors),
     (("Mesh", "Dataplane"), _proxyless_errors),
     ("MeshProxyPatch", _patch_errors),
     (POLICY_KINDS, _format_errors),

@@ -14,7 +14,6 @@ from cp.runtime.settings.federation import is_federated, zone_name
 from cp.runtime.settings.schema import Config
 from cp.zone_naming.transaction import own_resources
 from mesh.admission.zone_naming import client_entries, for_both_names, translate_spec
-from mesh.features import Feature
 from mesh.formats.go_templates import TemplateError
 from mesh.hostnames import SELECTORS, hostnames
 from mesh.proxies.identity import announced_ids
@@ -39,8 +38,6 @@ def cluster_blockers(config: Config, view: View) -> Iterator[str]:
         yield "on Kubernetes, the zone's name comes from the chart; set controlPlane.zone"
     elif is_federated(config, view):
         yield f"Global knows this cluster as the zone {UNNAMED_ZONE!r}; run `raftmesh zone leave` first"
-    if refusal := Feature.ZONE_NAMING.refusal(view):
-        yield refusal
     # Both compare resources with the copies that they have made.
     for guard in GUARD_PLAN.suffixes(view):
         yield f"the guard {guard} is watching a change; wait until it has ended"

@@ -155,9 +155,9 @@ class Claims:
 def is_holder(view: View, zone: str, claimant: Holder) -> bool:
     """Return whether a call is of the cluster of raftmesh that the name belongs to."""
     known = holder_of(view, zone)
-    # An earlier release names no log in its calls, and as Global it has recorded the log only in the position.
+    # A record from before 0.3.0 has no log, which is then only in the position.
     own_log = known.log or position.read(view, zone)[0].cluster
-    is_same_log = not claimant.log or own_log in ("", claimant.log)
+    is_same_log = own_log in ("", claimant.log)
     return bool(claimant.key_hash) and known.key_hash == claimant.key_hash and is_same_log
 
 

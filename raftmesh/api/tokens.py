@@ -84,7 +84,6 @@ class TokenPage(Model, frozen=True):
     next: str | None
 
 
-# Defaults are omitted, because a replica of cluster version 2 refuses the fields that it does not know.
 class TokenRevocation(Model, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The tokens to revoke: the one with an `id`, or all that were issued for a `name` or by a user so far.
 

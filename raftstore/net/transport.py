@@ -7,8 +7,6 @@ connects again, with back-off and jitter. Both sides begin with one hello frame:
      side only), "release": of the sender's build, "version": the newest cluster version that it supports,
      "process": a random ID of the sender's process, which 0.3.0 omits}
 
-It also has "queries": true, without which a build of cluster version 2 sends no worker queries to the sender.
-
 The certificate identifies a replica (raftstore/net/certificates.py), and the hello must match it. A connection is
 refused, with one log line that names the reason, if the certificate is not issued by the cluster's CA, if the
 node or cluster is not the expected one, if either side does not support the cluster version that the other knows, or if
@@ -313,7 +311,6 @@ class Transport:
             "cluster": self._me.cluster_id,
             "node": self._me.node_id,
             "to": to,
-            "queries": True,
             "release": build.RELEASE,
             "version": build.VERSION,
             "process": self._process,
@@ -393,7 +390,7 @@ class Transport:
         except build.TooOld as error:
             self.owner.fail(error)
             return str(error)
-        # An older build also announces version 1 while its log is empty. Only a replica that knows the
+        # Release 0.3.0 also announces version 2 while its log is empty. Only a replica that knows the
         # cluster's version can rule out that the peer would send it an obsolete log.
         if not self.is_version_logged:
             try:

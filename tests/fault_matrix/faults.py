@@ -17,7 +17,6 @@ from chaos.outages.promises import CredentialsAreKept, NeverBackwards, Unreachab
 from chaos.outages.scenarios.data_loss.restores import held, is_released, watch_until
 from chaos.outages.scenarios.unreachable import make_unreachable
 from chaos.workloads.dimensions import Credential, Workload
-from raftmesh.demo.launcher import THIS_BUILD
 from tests.fault_matrix.scene import DAY_S, Scene, state_disk
 
 Play = Callable[[Scene], Awaitable[None]]
@@ -118,11 +117,7 @@ async def restore_before_a_denial(scene: Scene) -> None:
     await watch_until(scene.rig, "the server is held", is_held)
     await scene.rig.watch(3)
     scene.rig.check(await is_held(), "the server was released without an operator")
-    if cluster.replicas[0].program == THIS_BUILD:
-        await cluster.raftmesh("confirm", "proxies", "--yes")
-    else:  # d1564a98
-        items = (await cluster.call("GET", "/cluster/held"))["items"]
-        await cluster.call("POST", "/cluster/held/confirm", {"tokens": [item["token"] for item in items]})
+    await cluster.raftmesh("confirm", "proxies", "--yes")
     await scene.start_traffic()
 
 

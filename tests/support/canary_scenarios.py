@@ -10,13 +10,11 @@ from pathlib import Path
 
 from chaos.builders import policy
 from chaos.harness.clusters import Cluster
-from chaos.harness.kit import former_build
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.proxies import FIRST_OUTBOUND_PORT, INBOUND_PORTS, Proxy
 from chaos.harness.traffic import request
 from chaos.processes.namespaces import Network
 from chaos.trials import until
-from raftmesh.demo.launcher import THIS_BUILD
 from tests.support.mesh.gateways import mesh_gateway
 
 HTTP, TCP = FIRST_OUTBOUND_PORT, FIRST_OUTBOUND_PORT + 1
@@ -157,30 +155,6 @@ async def other_zones(harness: MeshHarness) -> None:
     assert not traffic.failures()
 
 
-async def upgrade(harness: MeshHarness) -> None:
-    cluster = await harness.cluster(size=1, start=False)
-    (replica,) = cluster.replicas
-    replica.program = await former_build("d1564a98")
-    await cluster.start()
-    web = await exclusive_mesh(harness, cluster)
-    v1, v2 = await instances(harness, cluster, "v1", "v2")
-    traffic = await harness.traffic(web, "catalog", v1, v2, ports=[HTTP])
-    assert "kept:" in await canary(cluster, "v2", *PROMOTION)
-    assert await leftovers(cluster) == {"catalog-v1", "catalog-v2", "catalog-canary"}
-    since = traffic.requests[-1].sent_at
-    await replica.stop()
-    replica.program = THIS_BUILD
-    await replica.start()
-    await cluster.raftmesh("cluster", "finish-upgrade")
-
-    async def is_clean() -> bool:
-        return not await leftovers(cluster) and "catalog-v2_" not in await web.admin("/clusters")
-
-    await until("the leftovers are gone", is_clean, 60)
-    await shares_become(web, v2=100)
-    assert {sent.served_by for sent in traffic.since(since)} == {v2.name}
-
-
 async def gateway(harness: MeshHarness) -> None:
     cluster = await harness.cluster(size=1)
     await harness.mesh(cluster)
@@ -216,7 +190,7 @@ async def gateway(harness: MeshHarness) -> None:
 
 SCENARIOS = {
     scenario.__name__: scenario
-    for scenario in (health_checks_and_numbers, one_release_after_another, gateway, other_zones, upgrade)
+    for scenario in (health_checks_and_numbers, one_release_after_another, gateway, other_zones)
 }
 
 

@@ -31,7 +31,6 @@ from mesh.resource import ALLOW_UNENFORCED
 from raftmesh.demo.launcher import THIS_BUILD
 
 NEW_ENVOY = f"--binary-path={bundled_envoy()}"
-BEFORE_HANDOVERS = "d1564a98"
 REUSE_PORT = "KUMA_DATAPLANE_RUNTIME_REUSE_PORT_ENABLED"
 ADMIN_PORT = 9901
 DRAIN_S = 20
@@ -147,7 +146,7 @@ async def envoy_upgrade_with_redirection(rig: Rig) -> str:
 @scenario(UpgradesFailNoRequest)
 async def runner_upgrade_and_outage(rig: Rig) -> None:
     """Envoys of a former build are replaced. Then, while the control plane is away, they get a newer version."""
-    cluster, web, backend = await _caller_and_server(rig, await kit.former_build(BEFORE_HANDOVERS))
+    cluster, web, backend = await _caller_and_server(rig, await kit.former_build())
     await rig.traffic(web.proxy, "backend", backend.proxy)
     await asyncio.gather(_upgrade(rig, web), _upgrade(rig, backend))
     await rig.watch(6)  # until the caches have been written

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import shutil
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -19,7 +18,6 @@ from chaos.outages.promises import VersionsAgree
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
-from cp.auth.users import ONLY_MESH
 from cp.pki.encryption.master_keys import new_master_key
 from raftmesh.demo.launcher import THIS_BUILD
 from raftstore import build
@@ -72,7 +70,10 @@ SKIPS: dict[str, Patches] = {
     quick=True,
 )
 async def rolling_upgrade_and_back(rig: Rig) -> None:
-    """Three replicas of the former build are upgraded, go back, are upgraded again, and finish the upgrade."""
+    """Three replicas of the former build are upgraded, go back, are upgraded again, and finish the upgrade.
+
+    This build claims the next cluster version, so that there is an upgrade to finish even if it has added none.
+    """
     former = await kit.former_build()
     cluster = await rig.cluster(start=False)
     for replica in cluster.replicas:
@@ -81,6 +82,8 @@ async def rolling_upgrade_and_back(rig: Rig) -> None:
     await rig.mesh(cluster)
     await _traffic(rig, cluster, cluster.replicas, former)
     first, *others = cluster.replicas
+    next_version = build.VERSION + 1
+    _pretend(rig, cluster, next_version, changes_formats=False)
 
     await _replace(rig, cluster, first, THIS_BUILD)
     await cluster.raftmesh(
@@ -88,9 +91,6 @@ async def rolling_upgrade_and_back(rig: Rig) -> None:
     )
     refused = await first.ask("POST", "/cluster/finish-upgrade")
     rig.check(refused and refused.status == 409, "the upgrade was finished beside older replicas")
-    limited_user = {"name": "ann", "groups": [ONLY_MESH + MESH], "validFor": "1h"}
-    refused = await first.ask("POST", "/tokens/user", limited_user)
-    rig.check(refused and refused.status == 409, "a token has a limit that older replicas ignore")
     for replica in others:
         await _replace(rig, cluster, replica, THIS_BUILD)
     for replica in cluster.replicas:
@@ -100,16 +100,16 @@ async def rolling_upgrade_and_back(rig: Rig) -> None:
             await _replace(rig, cluster, replica, program)
     await cluster.raftmesh("cluster", "finish-upgrade")
     status = await cluster.raftmesh("cluster", "status")
-    rig.check(f"Cluster version: {build.VERSION}" in status, "the version did not rise")
-    said = f"is at cluster version {build.VERSION}"
+    rig.check(f"Cluster version: {next_version}" in status, "the version did not rise")
+    said = f"is at cluster version {next_version}"
     await _is_refused(rig, cluster, first, former, (said, said, "according to cp-"))
 
 
 @scenario(VersionsAgree)
 async def zones_upgrade_and_back(rig: Rig) -> None:
     """Two zones and then Global are upgraded; a zone, Global and the other zone go back; then Global is upgraded
-    first. After each step, changes must cross in both directions. UPGRADE_FROM may name a release to start from."""
-    former = await kit.former_build(os.environ.get("UPGRADE_FROM", kit.FORMER))
+    first. After each step, changes must cross in both directions."""
+    former = await kit.former_build()
     global_ = await rig.cluster("global", 1, {"mode": "global"}, start=False)
     global_.replicas[0].program = former
     await global_.start()
@@ -120,7 +120,6 @@ async def zones_upgrade_and_back(rig: Rig) -> None:
     web = await rig.proxy(east, "web-1", calls=["stock"], start=False)
     stock, ingress = [await rig.proxy(west, name, start=False) for name in ("stock-1", "ingress-1")]
     web.program = stock.program = ingress.program = former
-    await _keep_queued_connections(web, stock, ingress)
     await asyncio.gather(web.start(), stock.start(), ingress.start())
     traffic = await rig.traffic(web, "stock", stock)
 
@@ -207,17 +206,9 @@ async def _traffic(
     web = await rig.proxy(cluster, "web-1", calls=["backend"], via=via[::-1], start=False)
     backend = await rig.proxy(cluster, "backend-1", via=via, start=False)
     web.program = backend.program = program
-    await _keep_queued_connections(web, backend)
     await asyncio.gather(web.start(), backend.start())
     await rig.traffic(web, "backend", backend)
     return backend
-
-
-async def _keep_queued_connections(*proxies: Proxy) -> None:
-    """Prepare hosts as docs/howto/upgrade.md says: listeners get new sockets when the build changes their options."""
-    for proxy in proxies:
-        # An old kernel or a container may not allow it; the scenario then rarely loses a request.
-        await proxy.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/tcp_migrate_req", check=False)
 
 
 async def _replace(rig: Rig, cluster: Cluster, replica: Replica, program: Sequence[str]) -> None:
@@ -279,12 +270,20 @@ async def _starts_in_vain(rig: Rig, replica: Replica, says: str) -> None:
     await until(f"{replica.name} logs {says!r}", has_said, START_S, POLL_S)
 
 
-def _pretend(rig: Rig, cluster: Cluster, version: int) -> dict[str, str]:
-    """Make the replicas NEWER, with support for that cluster version. Returns the first one's former variables."""
+def _pretend(rig: Rig, cluster: Cluster, version: int, *, changes_formats: bool = True) -> dict[str, str]:
+    """Let the replicas support a cluster version whenever they run this build.
+
+    Args:
+        changes_formats: Whether they also store records as NEWER does.
+
+    Returns:
+        The former variables of the first replica.
+    """
     directory, broken = rig.directory / "newer", rig.directory / "sitecustomize.py"
     directory.mkdir()
-    hook = f"import {__name__} as upgrades, chaos.trials, raftstore.build\n"
-    hook += f"chaos.trials.apply(upgrades.NEWER)\nraftstore.build.VERSION = {version}\n"
+    hook = f"import raftstore.build\nraftstore.build.VERSION = {version}\n"
+    if changes_formats:
+        hook += f"import {__name__} as upgrades, chaos.trials\nchaos.trials.apply(upgrades.NEWER)\n"
     (directory / broken.name).write_text(hook + (broken.read_text() if broken.exists() else ""))
     before = cluster.replicas[0].environ
     for replica in cluster.replicas:

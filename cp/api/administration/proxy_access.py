@@ -29,7 +29,6 @@ from cp.runtime.provenance import request_id
 from cp.runtime.settings.external_services import external_backends
 from cp.runtime.settings.federation import is_federated
 from mesh.documents.codec import rfc3339
-from mesh.features import Feature
 from mesh.formats.durations import parse_lifetime_s
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
@@ -81,8 +80,6 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
     asked = await read_body(request, REVOKE_INSTANCE, TITLE)
     _authorize_list(request, context, mesh, TITLE)
     view = await view_for(request, context)
-    if refusal := Feature.REVOKED_INSTANCES.refusal(view):
-        raise Problem(409, TITLE, refusal)
     instance, dataplane = _resolve(context, view, mesh, asked)
     is_by_owner = not context.access.is_administrator(user_of(request, context))
     entry = RevokedInstance(instance, asked.keep_connections, is_by_owner)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from itertools import islice
 
 from aiohttp import web
@@ -14,13 +13,8 @@ from cp.api.routing import route
 from cp.auth.rights import Right
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
-from cp.runtime.settings.federation import is_federated
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers, upgrade_txn
-from mesh.features import Feature, cluster_version
-from mesh.policy.binding import BINDABLE_KINDS
-from mesh.resource import BINDING, is_binding
-from mesh.view import View
-from mesh.wording import some_of
+from mesh.features import cluster_version
 from raftmesh.api.cluster import DISCARD_UNREADABLE, FINISH_UPGRADE, DiscardedRecords, FinishedUpgrade
 from raftstore.limits import TXN_PRECONDITIONS_MAX, TXN_WRITES_MAX
 from raftstore.types import Delete, Key, Txn, VersionIs
@@ -36,30 +30,10 @@ async def finish_upgrade(request: web.Request, context: Context) -> FinishedUpgr
     view, status = context.live.view, await context.store.status()
     before, target = cluster_version(view), target_of(status)
     if target > before:
-        if blockers := [*upgrade_blockers(status), *_unchecked_bindings(context, view)]:
+        if blockers := upgrade_blockers(status):
             raise Problem(409, "Could not finish the upgrade", "; ".join(blockers))
         await _commit(context, upgrade_txn(view, target, actor, "the upgrade is finished"))
     return FinishedUpgrade(previous_version=before, version=max(before, target))
-
-
-def _unchecked_bindings(context: Context, view: View) -> Iterator[str]:
-    """Yield a blocker if policies were made binding under an earlier release, which let any author set the label.
-
-    A team could otherwise prepare its own exception from the binding policies that the platform writes later.
-    """
-    if Feature.BINDING_POLICIES.is_enabled(view):
-        return
-    policies = [policy for kind in BINDABLE_KINDS for policy in view.list(kind) if is_binding(policy.labels)]
-    # Copies are checked by the cluster that wrote them.
-    if context.config.mode == "global":
-        policies = [policy for policy in policies if policy.origin != "zone"]
-    elif is_federated(context.config, view):
-        policies = [policy for policy in policies if policy.origin != "global"]
-    if names := [f"{policy.kind} {policy.mesh}/{policy.name}" for policy in policies]:
-        yield (
-            f"an earlier release accepted the label {BINDING} on {some_of(names)} without checking the author; "
-            "remove it, and add it again after the upgrade if you want it"
-        )
 
 
 @route(DISCARD_UNREADABLE, right=Right.OPERATE, tag="cluster")

@@ -8,16 +8,14 @@ from typing import Any
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.issued_tokens.recording import TITLE, issuers_claim, record_issue
+from cp.api.issued_tokens.recording import issuers_claim, record_issue
 from cp.api.requests.consistency import synced_view
 from cp.auth.issued.records import record_of, with_signing_key
 from cp.auth.revocations import ISSUERS
 from cp.auth.tokens import USER, Keys, NoSigningKey, issue, unverified_claims
-from cp.auth.users import User, own_meshes
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
 from cp.runtime.settings.federation import is_federated
-from mesh.features import Feature
 from mesh.view import View
 
 
@@ -32,15 +30,9 @@ async def recorded_token(
 
 
 async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], valid_s: float) -> str:
-    """Return a new token, which the caller must record. Raises Problem (404) without a signing key.
-
-    Raises Problem (409) for a token whose limits an older replica would ignore.
-    """
-    hides_meshes = own_meshes(User("", tuple(claims.get("Groups", ())))) is not None
+    """Return a new token, which the caller must record. Raises Problem (404) without a signing key."""
 
     def issued(view: View) -> str:
-        if hides_meshes and (refusal := Feature.HIDDEN_MESHES.refusal(view)):
-            raise Problem(409, TITLE, f"groups: {refusal}")
         try:
             return issue(view, keys, claims, int(context.live.clock.now()), valid_s)
         except NoSigningKey as error:

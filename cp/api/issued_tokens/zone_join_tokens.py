@@ -18,7 +18,6 @@ from cp.http_errors import Problem, not_valid
 from cp.zones.admission import is_zone_name
 from kds.channel import CannotConnect, GlobalAddress
 from mesh.errors import FieldError
-from mesh.features import Feature
 from mesh.formats.durations import parse_lifetime_s
 from mesh.resource import UNNAMED_ZONE
 from raftmesh.api.zones import CREATE_INGRESS_JOIN_TOKEN, CREATE_ZONE_JOIN_TOKEN, ZoneJoinToken
@@ -37,7 +36,6 @@ async def create_zone_join_token(request: web.Request, context: Context) -> Repl
         raise Problem(
             409, TITLE, "multizone.global.kds: tlsEnabled and auth.zoneToken.enableIssuer must be true"
         )
-    _require_finished_upgrade(context)
     body = await read_body(request, CREATE_ZONE_JOIN_TOKEN, TITLE)
     _check_name(body.zone)
     urls = body.addresses or await replica_urls(context.config, context.store, context.live.view, "kds")
@@ -66,21 +64,11 @@ async def create_ingress_join_token(request: web.Request, context: Context) -> R
         raise Problem(405, TITLE, "a zone counts the uses of a join token; generate it in the ingress's zone")
     if not context.config.dp_server.authn.zone_proxy.zone_token.enable_issuer:
         raise Problem(409, TITLE, "dpServer.authn.zoneProxy.zoneToken.enableIssuer: must be true")
-    _require_finished_upgrade(context)
     body = await read_body(request, CREATE_INGRESS_JOIN_TOKEN, TITLE)
     join = ZoneJoin("ingress", _lifetime_s("tokenValidFor", body.token_valid_for, TEN_YEARS_S), body.uses)
     valid_s = _lifetime_s("validFor", body.valid_for, VALID_S_MAX)
     token = await issue_join_token(request, context, "proxy", ZONE, join.claims(context.zone), valid_s)
     return Reply(ZoneJoinToken(context.zone, token), with_keys=True)
-
-
-def _require_finished_upgrade(context: Context) -> None:
-    # These tokens came with zone naming. An older replica would revoke them in the list of user tokens.
-    if not Feature.ZONE_NAMING.is_enabled(context.live.view):
-        remedy = "upgrade all replicas, then run `raftmesh cluster finish-upgrade`"
-        raise Problem(
-            409, TITLE, f"this join token needs cluster version {Feature.ZONE_NAMING.version}; {remedy}"
-        )
 
 
 def _check_name(zone: str) -> None:

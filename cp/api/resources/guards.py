@@ -48,7 +48,6 @@ from cp.net.request_body import read_documents
 from cp.write.checks import control_plane_of
 from cp.write.plan import Plan
 from mesh.errors import FieldError
-from mesh.features import Feature
 from mesh.records import GUARD_PLAN
 from mesh.records.guards import Call, Guard, GuardPlan
 from mesh.registry import KINDS
@@ -111,8 +110,6 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
     def planned(view: View) -> tuple[View, GuardPlan, CanaryPlan]:
         control_plane = control_plane_of(context.config, view)
         versions = Versions(view, asked.mesh, asked.service, asked.to, control_plane)
-        if versions.key and (refusal := Feature.VERSION_SPLITS.refusal(view)):
-            raise Problem(409, CANARY_TITLE, refusal)
         made = plan_canary(view, versions, asked.steps, control_plane)
         if not made.steps:
             why = "; ".join(made.warnings) or f"all of it already goes to {asked.to}"

@@ -35,7 +35,6 @@ from cp.write.operations import PutOp
 from cp.write.plan import Plan
 from cp.write.planner import plan
 from cp.write.writer import run_check
-from mesh.features import Feature
 from mesh.kinds.security.rollout import Rollout, rollout_of
 from mesh.records.rollouts import RolloutRun
 from mesh.registry import KINDS
@@ -212,8 +211,6 @@ def _check_accepted(context: Context, state: MeshState, rollout: Rollout) -> Non
     """Check that this control plane can drive a rollout. Raises Problem."""
     actions.check_control_plane(state, rollout)
     check_writable(KINDS["Secret"], context.config, state.view)
-    if refusal := Feature.ROLLOUTS.refusal(state.view):
-        raise Problem(409, TITLE, refusal)
 
 
 async def _prepare(

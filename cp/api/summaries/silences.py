@@ -23,7 +23,6 @@ from cp.http_errors import Problem, not_valid
 from cp.write.plan import Plan
 from mesh.analysis.diagnostic import problem_id
 from mesh.errors import FieldError
-from mesh.features import Feature
 from mesh.kinds.observability.meshserviceprofile import MESH_SERVICE_PROFILE, MeshServiceProfile
 from mesh.kinds.observability.silences import GLOBAL_SILENCE, MESH_SILENCE, SilenceSpec
 from mesh.registry import KINDS
@@ -71,8 +70,6 @@ async def create_silence(request: web.Request, context: Context) -> Reply[Silenc
     asked = await read_body(request, CREATE_SILENCE, _CREATE)
     _validate(asked)
     origin = origin_of(request, context)
-    if refusal := Feature.SILENCES.refusal(context.live.view):
-        raise Problem(409, _CREATE, refusal)
     listed = await visible_problems(request, context)
     problems = [problem for problem in listed if problem_id(problem) == asked.problem]
     if not problems or not mesh_in_scope(request, problems[0].mesh):

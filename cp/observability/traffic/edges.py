@@ -392,7 +392,7 @@ class Part(msgspec.Struct):
     reporting: the proxies that were heard lately; only if the query asks for rates.
     degraded: if the query asks for them, the names of the destinations and inbounds of which some recent calls
     failed, were retried or were slow. seen: when each edge was last seen, by position in `targets`.
-    revisions, aliases, coverage: come with `degraded`, except from earlier builds; see `Survey`.
+    revisions, aliases, coverage: come with `degraded`; see `Survey`.
     """
 
     workers: int = 1

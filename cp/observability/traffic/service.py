@@ -164,9 +164,9 @@ class Traffic:
         """Return the degraded destinations of all workers that respond, which costs little."""
         query = replace(query, finds_degraded=True)
         try:
-            return survey_of(await self._ask_all(query), self.clock())
+            return survey_of(await self._ask_all(query))
         except StoreError:
-            return survey_of(await self._ask_own(query), self.clock())._replace(is_complete=False)
+            return survey_of(await self._ask_own(query))._replace(is_complete=False)
 
     def respond(self, query: Query) -> bytes:
         """Return this worker's response to WORKER_TRAFFIC."""

@@ -218,7 +218,7 @@ class Survey(NamedTuple):
     is_complete: bool
 
 
-def survey_of(answers: Mapping[str, Sequence[bytes]], now: float) -> Survey:
+def survey_of(answers: Mapping[str, Sequence[bytes]]) -> Survey:
     """Combine the encoded responses of each replica to a query with `finds_degraded`."""
     by_replica: dict[str, list[Part]] = {}
     is_complete = True
@@ -234,14 +234,13 @@ def survey_of(answers: Mapping[str, Sequence[bytes]], now: float) -> Survey:
     parts = list(chain(*by_replica.values()))
     revisions = {}
     for name in {name for part in parts for name in part.degraded or ()}:
-        revisions[name] = {replica: _revision(own, name, now) for replica, own in by_replica.items()}
+        revisions[name] = {replica: _revision(own, name) for replica, own in by_replica.items()}
     aliases = {pair for part in parts for pair in part.aliases}
     return Survey(revisions, aliases, sum(part.coverage for part in parts), is_complete)
 
 
-def _revision(parts: Sequence[Part], name: str, now: float) -> float:
-    # An earlier build does not tell shifts, so its destinations always count as changed.
-    return math.fsum(now if part.revisions is None else part.revisions.get(name, 0) for part in parts)
+def _revision(parts: Sequence[Part], name: str) -> float:
+    return math.fsum(part.revisions.get(name, 0) for part in parts if part.revisions)
 
 
 def _last_seen(edges: Mapping[Edge, Values]) -> dict[Target, dict[Source, float]]:

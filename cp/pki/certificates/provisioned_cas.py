@@ -73,7 +73,7 @@ def _generated(
 
 
 def admin_ca(reader: Reader) -> Iterator[Need]:
-    """Yield the CA for the admin interfaces of proxies, and the certificate that they present, if absent.
+    """Yield the CA for the admin interfaces of proxies, if absent.
 
     It is created with the first proxy: a control plane without proxies needs none.
     """
@@ -86,18 +86,15 @@ def _admin(reader: Reader, now_s: float) -> list[dict[str, str]]:
 
 
 def admin_bundle(now_s: float) -> bytes:
-    """Return the contents of `envoy-admin-ca`: PEM of the CA, then of a certificate for all proxies.
-
-    Only replicas of earlier releases use that certificate, during an upgrade; this one does not accept it.
-    """
+    """Return the contents of `envoy-admin-ca`: the certificate and the key of a new CA, as PEM."""
     ca = new_ca("envoy-admin-ca", now_s, TEN_YEARS_S, key_type="ecdsa")
-    shown = Ca(ca).issue(now_s, TEN_YEARS_S, dns="envoy-admin").pair
-    return ca.certificate + ca.key + shown.certificate + shown.key
+    return ca.certificate + ca.key
 
 
 def admin_client(bundle: bytes, now_s: float) -> Pair:
     """Return a certificate with which the control plane connects to admin interfaces. Raises InvalidCa."""
     certificate, _, rest = bundle.partition(_END_OF_CERTIFICATE)
+    # A bundle that 0.3.0 has created ends with another certificate and key.
     key, _, _ = rest.partition(_BEGIN_OF_CERTIFICATE)
     ca = Ca(Pair(certificate + _END_OF_CERTIFICATE, key))
     return ca.issue(now_s, TEN_YEARS_S, dns=CONTROL_PLANE_NAME).pair

@@ -122,7 +122,7 @@ class Settings:
     traffic: bool = False
     stats_interval_s: Callable[[], float] = lambda: 0.0
     lean_stats: bool = False
-    filter_discovery: Callable[[], bool] = lambda: False
+    filter_discovery: bool = False
     dp_token_required: bool = True
     zone_token_required: bool = True
     reloadable_tokens: bool = False
@@ -241,7 +241,7 @@ class Bootstrap:
             raise BootstrapError(422, f"--proxyless: {refusal}")
 
     def _discovery_features(self, request: BootstrapRequest, resource: Resource) -> list[str]:
-        if is_proxyless(resource.labels) or not self._settings.filter_discovery():
+        if is_proxyless(resource.labels) or not self._settings.filter_discovery:
             return []
         return [name for name, since in _DISCOVERY_SINCE.items() if request.envoy >= since]
 

@@ -36,7 +36,6 @@ from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
-from mesh.features import Feature
 from mesh.resource import Resource
 from raftstore.port import Store
 from xds.config_source import WatchToken
@@ -180,9 +179,7 @@ class Proxies:
             hds=server.hds.enabled,
             traffic=self._config.traffic.enabled,
             stats_interval_s=self._stats_interval_s,
-            filter_discovery=lambda: (
-                params.filter_discovery and Feature.FILTER_DISCOVERY.is_enabled(self._live.view)
-            ),
+            filter_discovery=params.filter_discovery,
             lean_stats=params.lean_stats,
             dp_token_required=server.authn.dp_proxy.type != "none",
             zone_token_required=server.authn.zone_proxy.type != "none",

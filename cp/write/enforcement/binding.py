@@ -20,7 +20,6 @@ from mesh.analysis.registry import Category, Needs, analyzer, verbatim
 from mesh.analysis.status.binding import assumed_bindings, compare, conflicts_at
 from mesh.analysis.status.population import Population
 from mesh.errors import FieldError
-from mesh.features import Feature
 from mesh.indexes import target_term
 from mesh.kinds.base import required
 from mesh.limits import STATUS_FINDINGS_MAX
@@ -102,8 +101,6 @@ def label_errors(context: WriteContext, update: RequestedUpdate) -> Iterator[Fie
         yield FieldError(_FIELD, f"only these kinds can be binding: {', '.join(BINDABLE_KINDS)}; remove it")
     elif not is_binding(resource.labels):
         yield FieldError(_FIELD, 'must be "true" or "false", on a policy with the role system')
-    elif refusal := Feature.BINDING_POLICIES.refusal(context.view):
-        yield FieldError(_FIELD, refusal)
 
 
 def check_mtls(plan: Plan) -> None:

@@ -161,7 +161,6 @@ def _bound_request(flags: DataplaneFlags) -> tuple[dict[str, Any], dict[str, Any
     claims = bound_claims(dataplane, any_name=flags.any_name)
     if len(json.dumps(claims)) > CLAIMS_BYTES_MAX:
         raise CommandError(f"-f {flags.dataplane_file}: its labels and tags exceed {CLAIMS_BYTES_MAX} bytes")
-    # Without `mesh`, so that an earlier release refuses the request, and does not issue an unbound token.
     return {"dataplane": outline(dataplane), "anyName": flags.any_name}, claims
 
 

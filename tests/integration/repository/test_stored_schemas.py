@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-import hashlib
 import tomllib
 
-from mesh.features import OLDEST, Feature
+import pytest
+
+from chaos.commands import run
+from chaos.harness import kit
+from mesh.features import NEWEST, OLDEST, Feature
 from raftstore import build
 from tests.support.paths import FIXTURES
 from tests.support.stored_schemas import ROOT, stored_schema
 
 SCHEMAS = FIXTURES / "stored-schemas"
+RELEASED = SCHEMAS / f"{kit.newest_release()}.txt"
 HELP = """The schema of the log has changed. Decide what a replica of the former release does with the new records:
 
 - it cannot decode them, or ignoring or dropping the change is unsafe: add a row to `Feature` in mesh/features.py, and
@@ -33,7 +37,7 @@ def decisions() -> dict[str, str]:
 
 
 def test_each_change_of_a_stored_schema_has_a_decision() -> None:
-    first, now = set((SCHEMAS / "version-2.txt").read_text().splitlines()), stored_schema()
+    first, now = set(RELEASED.read_text().splitlines()), stored_schema()
     changes = {f"+ {line}" for line in now - first} | {f"- {line}" for line in first - now}
     undecided, obsolete = changes - decisions().keys(), decisions().keys() - changes
     assert not undecided, "\n".join((HELP, *sorted(undecided)))
@@ -47,10 +51,15 @@ def test_a_decision_names_a_feature_or_a_reason() -> None:
         assert kind == "feature" or not line.startswith("+ kind "), f"{line}: a new kind is never harmless"
 
 
-def test_the_schema_of_the_oldest_version_is_never_edited() -> None:
-    assert hashlib.sha256((SCHEMAS / "version-2.txt").read_bytes()).hexdigest().startswith("c17a1fdf712b8e6e")
+@pytest.mark.slow
+async def test_the_recorded_schema_is_that_of_the_newest_release() -> None:
+    try:
+        *python, _ = await kit.former_build()
+    except kit.Unavailable as error:
+        pytest.skip(str(error))
+    assert await run(*python, "tests.support.stored_schemas") == RELEASED.read_text()
 
 
 def test_the_build_states_its_release_and_supports_all_features() -> None:
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == build.RELEASE
-    assert (OLDEST, max(feature.version for feature in Feature)) == (build.OLDEST_VERSION, build.VERSION)
+    assert (OLDEST, NEWEST) == (build.OLDEST_VERSION, build.VERSION)

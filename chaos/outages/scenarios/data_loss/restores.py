@@ -18,7 +18,6 @@ from chaos.outages.promises import NeverBackwards
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 from chaos.trials import until
-from raftmesh.demo.launcher import THIS_BUILD
 
 RELEASE_S = 150.0
 NARROWED = permission("allow-all", {"*": "Allow", "backend": "Deny"})
@@ -29,11 +28,6 @@ NOTHING_IS_WITHHELD = {
 
 async def held(cluster: Cluster) -> dict[str, str]:
     """The reason for which each held proxy is held."""
-    if cluster.replicas[0].program != THIS_BUILD:
-        # The fault matrix also runs against d1564a98, which has another route.
-        return {
-            item["name"]: item["reason"] for item in (await cluster.call("GET", "/cluster/held"))["items"]
-        }
     changes = (await cluster.call("GET", "/confirmations?id=proxies"))["items"]
     return {proxy.partition("/")[2]: change["reason"] for change in changes for proxy in change["proxies"]}
 

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import pytest
+
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from raftstore.build import RELEASE
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import ApiFactory
+from tests.support.next_version import NEXT, support_next_version
 
 
 async def test_status_and_doctor_remind_of_an_upgrade_until_it_is_finished(
-    make_api: ApiFactory, cli: Cli
+    make_api: ApiFactory, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    support_next_version(monkeypatch)
     store = MemoryStore(node_id="cp-1")
     await store.submit(transaction_of({"type": "GlobalSecret", "name": "earlier"}))
     api = await make_api(store)
@@ -22,13 +26,13 @@ async def test_status_and_doctor_remind_of_an_upgrade_until_it_is_finished(
         return ["cluster finish-upgrade" in each.out for each in ran]
 
     assert await reminders() == [True, True]
-    assert "is now at version 3" in (await cli("cluster", "finish-upgrade", api=api)).out
-    assert "is already at version 3" in (await cli("cluster", "finish-upgrade", api=api)).out
+    assert f"is now at version {NEXT}" in (await cli("cluster", "finish-upgrade", api=api)).out
+    assert f"is already at version {NEXT}" in (await cli("cluster", "finish-upgrade", api=api)).out
     assert await reminders() == [False, False]
     assert [line.split() for line in (await cli("cluster", "status", api=api)).out.splitlines()] == [
-        ["Cluster", "version:", "3"],
+        ["Cluster", "version:", str(NEXT)],
         ["Leader:", "cp-1"],
         ["ID", "ROLE", "RELEASE", "NEWEST", "VERSION"],
-        ["cp-1", "leader", RELEASE, "3"],
+        ["cp-1", "leader", RELEASE, str(NEXT)],
     ]
     assert (await cli("cluster", "discard-unreadable", api=api)).out == "all records can be read\n"

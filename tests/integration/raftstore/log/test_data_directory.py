@@ -107,10 +107,10 @@ def content_of(path: Path) -> dict[Path, bytes | None]:
     return {entry: entry.read_bytes() if entry.is_file() else None for entry in path.rglob("*")}
 
 
-def test_a_directory_of_cluster_version_1_is_refused_and_left_untouched(tmp_path: Path) -> None:
-    path = shutil.copytree(FIXTURES / "datadir-v1", tmp_path / "data")
+def test_a_directory_of_cluster_version_2_is_refused_and_left_untouched(tmp_path: Path) -> None:
+    path = shutil.copytree(FIXTURES / "datadir-v2", tmp_path / "data")
     before = content_of(path)
-    with pytest.raises(WrongDataDir, match=r"cluster version 1\b.*d1564a98.*finish-upgrade"):
+    with pytest.raises(WrongDataDir, match=r"cluster version 2\b.*0\.3\.0.*finish-upgrade"):
         open_dir(path, "fixture", "n1")
     assert content_of(path) == before
 
@@ -118,7 +118,7 @@ def test_a_directory_of_cluster_version_1_is_refused_and_left_untouched(tmp_path
 @pytest.mark.slow
 @pytest.mark.process
 def test_a_control_plane_writes_nothing_to_a_directory_that_it_refuses(tmp_path: Path) -> None:
-    path = shutil.copytree(FIXTURES / "datadir-v1", tmp_path / "data")
+    path = shutil.copytree(FIXTURES / "datadir-v2", tmp_path / "data")
     before = content_of(path)
     command = replica_command()
     environ = {**os.environ, "RAFTMESH_RAFT_DATA_DIR": str(path)}
@@ -128,7 +128,7 @@ def test_a_control_plane_writes_nothing_to_a_directory_that_it_refuses(tmp_path:
 
 
 @pytest.mark.parametrize("has_entry", [False, True])
-def test_a_directory_of_format_1_opens_only_if_it_never_received_a_log(
+def test_a_directory_of_format_2_opens_only_if_it_never_received_a_log(
     tmp_path: Path, has_entry: bool
 ) -> None:
     with open_dir(tmp_path) as directory:
@@ -139,26 +139,27 @@ def test_a_directory_of_format_1_opens_only_if_it_never_received_a_log(
             wal.add(b"\x01", 2, 3)
         wal.close()
     meta_path = tmp_path / "meta.json"
-    meta_path.write_text(json.dumps(json.loads(meta_path.read_text()) | {"format": 1, "recovering": True}))
+    meta_path.write_text(json.dumps(json.loads(meta_path.read_text()) | {"format": 2, "recovering": True}))
     if has_entry:
-        with pytest.raises(WrongDataDir, match="cluster version 1"):
+        with pytest.raises(WrongDataDir, match="cluster version 2"):
             open_dir(tmp_path)
     else:
         open_dir(tmp_path).close()
-        assert read_meta(tmp_path) == Meta("c1", "n1", format=2, recovering=True)
+        assert read_meta(tmp_path) == Meta("c1", "n1", format=3, recovering=True)
         assert verify(tmp_path / "wal").vote == "n2"
 
 
-def test_a_backup_of_cluster_version_1_is_refused(tmp_path: Path) -> None:
-    (file,) = (FIXTURES / "datadir-v1" / "snapshots").iterdir()
-    with pytest.raises(WrongDataDir, match=r"cluster version 1\b.*finish-upgrade"):
+def test_a_backup_of_cluster_version_2_is_refused(tmp_path: Path) -> None:
+    # The snapshot of this directory is from before its upgrade was finished.
+    (file,) = (FIXTURES / "datadir-v3" / "snapshots").iterdir()
+    with pytest.raises(WrongDataDir, match=r"cluster version 2\b.*finish-upgrade"):
         restore(file, tmp_path / "data", cluster_id="new", node_id="n1", voters=["n1"])
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.parametrize("version", [2])
+@pytest.mark.parametrize("version", [3])
 def test_a_data_directory_of_every_format_opens(tmp_path: Path, version: int) -> None:
-    """Each fixture was written once, by tests/fixtures/make_datadir.py: version 2 with commit d1564a98."""
+    """Each fixture was written once, by tests/fixtures/make_datadir.py: version 3 with release 0.3.0."""
     path = tmp_path / "data"
     shutil.copytree(FIXTURES / f"datadir-v{version}", path)
     report = verify(path / "wal")

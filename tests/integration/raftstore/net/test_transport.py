@@ -157,7 +157,7 @@ async def stranger(net: Net, tls_of: str | None, first: bytes, root: Path | None
 def hello(net: Net, node_id: str, **changed: object) -> bytes:
     cluster = load_tls(net.root, "a").identity.cluster_id
     return encode(
-        {"protocol": 2, "version": 2, "release": "former", "cluster": cluster, "node": node_id, "to": "a"}
+        {"protocol": 3, "version": 3, "release": "former", "cluster": cluster, "node": node_id, "to": "a"}
         | changed,
         1 << 20,
     )
@@ -300,8 +300,8 @@ async def test_with_a_certificate_of_another_authority(
     [
         ({"node": "c"}, "it claims to be 'c', but its certificate names 'b'"),
         ({"cluster": "0" * 32}, "it belongs to cluster '000"),
-        ({"protocol": 99}, "it uses protocol 99, but supports cluster versions up to 2"),
-        ({"protocol": 1}, "its log is at cluster version 1"),
+        ({"protocol": 99}, "it uses protocol 99, but supports cluster versions up to 3"),
+        ({"protocol": 2}, "its log is at cluster version 2"),
         ({"version": "2"}, "supports cluster versions up to '2'"),
         ({"to": "z"}, "it expects 'z', and this is 'a'"),
     ],
@@ -327,12 +327,12 @@ async def test_a_peer_that_does_not_support_the_cluster_version_is_disconnected_
     _, writer = await asyncio.open_connection("127.0.0.1", a.port, ssl=load_tls(net.root, "b").client)
     writer.write(hello(net, "b"))
     await eventually(lambda: a.connected("b"), "the older peer connects")
-    assert a.build_of("b") == ("former", 2)
-    a.require(3)
-    await refused(caplog, "it runs raftmesh former, which supports cluster versions up to 2")
+    assert a.build_of("b") == ("former", 3)
+    a.require(4)
+    await refused(caplog, "it runs raftmesh former, which supports cluster versions up to 3")
     await eventually(lambda: net.owners["a"].down == ["b"], "the older peer is disconnected")
     await stranger(net, "b", hello(net, "b"))
-    assert (net.owners["a"].up, a.build_of("b"), a.hello("b")["protocol"]) == (["b"], ("", 0), 3)
+    assert (net.owners["a"].up, a.build_of("b"), a.hello("b")["protocol"]) == (["b"], ("", 0), 4)
     writer.close()
 
 
@@ -343,7 +343,7 @@ async def test_an_empty_replica_of_the_former_build_is_admitted_by_one_that_has_
     transport.is_version_logged = True
     transport.set_peers({"b": ("127.0.0.1", 1)})
     _, writer = await asyncio.open_connection("127.0.0.1", transport.port, ssl=load_tls(net.root, "b").client)
-    writer.write(hello(net, "b", protocol=1))
+    writer.write(hello(net, "b", protocol=2))
     await eventually(lambda: transport.connected("b"), "the empty peer connects")
     writer.close()
 

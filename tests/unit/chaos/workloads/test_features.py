@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from chaos.outages.trial import declared
 from chaos.workloads.dimensions import Workload
-from chaos.workloads.features import BINDING_POLICY, FEATURES, POLICIES, REVOKED_INSTANCE
+from chaos.workloads.features import FEATURES, POLICIES
 from mesh.features import FEATURE_OF_KIND, Feature
 from mesh.registry import KINDS, POLICY_KINDS
 from tests.fault_matrix.operations import OPERATIONS
@@ -42,14 +42,6 @@ COVERED_BY: dict[str | Feature, str] = {
     "ZoneIngressInsight": "zone-proxies-stop",
     "ZoneInsight": "zone-is-restored",
     "ZoneServices": "many-sets-of-tags",
-    Feature.BINDING_POLICIES: BINDING_POLICY,
-    Feature.FILTER_DISCOVERY: EVERY_CASE,
-    Feature.HIDDEN_MESHES: "rolling-upgrade-and-back",
-    Feature.NAMED_QUERIES: "rolling-upgrade-and-back",
-    Feature.REVOKED_INSTANCES: REVOKED_INSTANCE,
-    Feature.ROLLOUTS: "rotation-outlives-command-and-leader",
-    Feature.VERSION_SPLITS: "standby-outlives-a-restart",
-    Feature.ZONE_NAMING: "zone-is-named",
 }
 REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
 

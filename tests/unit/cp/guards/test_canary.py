@@ -8,13 +8,12 @@ from collections.abc import Sequence
 
 import pytest
 
-from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, policy
 from chaos.workloads.features import policies
 from cp.guards import limits
 from cp.guards.canary import plan_canary
 from cp.guards.changes import plan_contents
 from cp.guards.splits import Expiry
-from cp.guards.upgrade import plan_upgrade
 from cp.guards.versions import Versions
 from cp.http_errors import Problem
 from cp.observability.traffic.names import Names
@@ -30,7 +29,6 @@ from mesh.records import GLOBAL_VERSION_SPLIT, ZONE_PERMISSIONS
 from mesh.records.permissions import Permissions
 from mesh.records.version_splits import VersionSplit
 from mesh.registry import POLICY_KINDS, ROUTE_KINDS
-from mesh.resource import CANARY
 from mesh.view import View
 from tests.support.cp.canaries import (
     BACKEND,
@@ -321,30 +319,6 @@ def test_a_split_outlasts_a_restart_and_expires_after_the_last_instance_on_stand
         for number, state in enumerate((failed, failed, gone, failed, gone, gone))
     ]
     assert [isinstance(result, Writes) for result in results] == [False] * 5 + [True]
-
-
-@dialects
-@pytest.mark.parametrize("weights", [{"v2": 100}, {"v1": 100}, {"v1": 75, "v2": 25}])
-def test_the_leftovers_of_an_earlier_release_are_removed_and_the_shares_stay(
-    by_tags: bool, weights: dict[str, int]
-) -> None:
-    own = {"labels": {CANARY: "backend"}}
-    refs, services = [], []
-    for version in ("v1", "v2"):
-        ref: Json = {"kind": "MeshServiceSubset", "name": "backend", "tags": {"version": version}}
-        if not by_tags:
-            selector = {"dataplaneTags": {"kuma.io/service": "backend", "version": version}}
-            services.append(mesh_service(f"backend-{version}", selector=selector) | own)
-            ref = {"kind": "MeshService", "name": f"backend-{version}", "port": 80}
-        if version in weights:
-            refs.append(ref | {"weight": weights[version]})
-    view = world(by_tags, *services, route(({}, {"backendRefs": refs}), name="backend-canary") | own)
-    upgraded = plan_upgrade(view, "default", "backend", Config()).view
-    assert shares(upgraded)[0] == shares(view)[0]
-    assert not [
-        resource for resource in upgraded if resource.name.startswith(("backend-v", "backend-canary"))
-    ]
-    assert not plan_upgrade(upgraded, "default", "backend", Config()).writes
 
 
 def test_a_split_of_global_only_reaches_zones_that_may_know_its_mesh() -> None:

@@ -19,6 +19,7 @@ from mesh.features import version_record
 from mesh.resource import ResourceKey
 from raftstore.types import Txn
 from tests.support.kds.events.clusters import MESH, TestCluster, cluster, dataplane, timeout
+from tests.support.next_version import CURRENT, NEXT, support_next_version
 
 HELLO = Hello(1, "global", "east", window_bytes=WINDOW_BYTES)
 POLICY = Change("MeshTimeout", "default", "t1", b"{}")
@@ -265,17 +266,21 @@ def test_a_peer_that_ignores_the_window_is_disconnected(counted: bool, reason: s
     receiving(floods)
 
 
-def test_new_kinds_are_only_subscribed_to_once_the_upgrade_is_finished() -> None:
+def test_new_kinds_are_only_subscribed_to_once_the_upgrade_is_finished(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    support_next_version(monkeypatch)
+
     async def set_version(zone: TestCluster, version: int) -> None:
         outcome = await zone.store.submit(transaction_of(version_record(version)))
         await zone.live.wait_for(outcome.index, 5)
 
     async def work() -> None:
         async with cluster("zone") as zone:
-            await set_version(zone, 2)
+            await set_version(zone, CURRENT)
             upgrading = session(zone)
             assert "MeshSilence" not in str(said(upgrading))
-            await set_version(zone, 3)
+            await set_version(zone, NEXT)
             with pytest.raises(Superseded, match="upgrade"):
                 said(upgrading)
             assert "MeshSilence" in str(said(session(zone)))

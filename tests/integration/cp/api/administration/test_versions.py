@@ -2,29 +2,23 @@
 
 from __future__ import annotations
 
-import base64
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from chaos.builders import mesh, policy
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.auth.tokens import new_key
-from cp.auth.users import ONLY_MESH
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.security_profile import is_strict
-from mesh.documents.codec import to_document
-from mesh.features import Feature, cluster_version, version_record
-from mesh.resource import BINDING
+from mesh.features import cluster_version
 from raftstore import build
 from raftstore.port import Member, Status
 from raftstore.state.cluster_version import version_of
 from raftstore.types import Key, Put, Txn
-from tests.support.cp.auth.token_life import ISSUER
 from tests.support.cp.worker import ENVIRON, Api, ApiFactory
+from tests.support.next_version import CURRENT, NEXT, support_next_version
 
 FINISH = "/cluster/finish-upgrade"
 
@@ -74,11 +68,12 @@ async def test_only_a_new_cluster_is_strict_by_default(is_new: bool, profile: st
 
 
 async def test_finishing_is_refused_while_a_voter_or_observer_is_older_or_unknown(
-    make_api: ApiFactory,
+    make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    support_next_version(monkeypatch)
     api, store = await upgraded(make_api)
     older, away = (
-        Member("cp-2", "", "follower", True, None, "", "former", 2),
+        Member("cp-2", "", "follower", True, None, "", "former", CURRENT),
         Member("cp-3", "", "observer", False),
     )
     store.others = (older, away)
@@ -86,38 +81,20 @@ async def test_finishing_is_refused_while_a_voter_or_observer_is_older_or_unknow
     assert refused.status == 409
     assert "cp-2 runs raftmesh former" in refused.text and "cp-3 is not connected" in refused.text
     status = (await api.get("/cluster")).json
-    assert [status["version"], *(each["version"] for each in status["members"])] == [2, 3, 2, None]
+    assert [status["version"], *(each["version"] for each in status["members"])] == [
+        CURRENT,
+        NEXT,
+        CURRENT,
+        None,
+    ]
     ((level, reminder),) = await checks(api, "upgrade")
     assert level == "warning" and "cp-2 runs" in reminder and "cluster finish-upgrade" in reminder
 
     store.others = ()
-    assert (await api.call("POST", FINISH)).json == {"previousVersion": 2, "version": 3}
-    assert (version_of(store.state), await checks(api, "upgrade")) == (3, [])
+    assert (await api.call("POST", FINISH)).json == {"previousVersion": CURRENT, "version": NEXT}
+    assert (version_of(store.state), await checks(api, "upgrade")) == (NEXT, [])
     store.others = (away,)
-    assert (await api.call("POST", FINISH)).json == {"previousVersion": 3, "version": 3}
-
-
-async def test_a_feature_that_the_former_build_lacks_waits_for_the_end_of_the_upgrade(
-    make_api: ApiFactory,
-) -> None:
-    api, _ = await upgraded(make_api, to_document(version_record(2)))
-    for feature in Feature:
-        assert "then run `raftmesh cluster finish-upgrade`" in feature.refusal(api.worker.live.view)
-    await api.call("POST", FINISH)
-    assert all(feature.is_enabled(api.worker.live.view) for feature in Feature)
-
-
-async def test_no_token_hides_meshes_while_an_older_replica_may_show_them(make_api: ApiFactory) -> None:
-    key = base64.b64encode(new_key()).decode()
-    api, _ = await upgraded(
-        make_api, {"type": "GlobalSecret", "name": "user-token-signing-key-1", "data": key}, **ISSUER
-    )
-    user = {"name": "ann", "groups": [ONLY_MESH + "shop"], "validFor": "1h"}
-    refused = await api.call("POST", "/tokens/user", user)
-    assert refused.status == 409 and "finish-upgrade" in refused.text
-    assert (await api.call("POST", "/tokens/user", user | {"groups": ["team"]})).status == 200
-    await api.call("POST", FINISH)
-    assert (await api.call("POST", "/tokens/user", user)).status == 200
+    assert (await api.call("POST", FINISH)).json == {"previousVersion": NEXT, "version": NEXT}
 
 
 @pytest.mark.parametrize("revocation", [{"issuedBy": "eve"}, {"type": "user", "name": "eve"}])
@@ -126,15 +103,6 @@ async def test_revoking_an_issuer_warns_of_the_tokens_from_before_the_upgrade(
 ) -> None:
     api, _ = await upgraded(make_api)
     assert "an earlier release stay valid" in (await api.call("POST", "/tokens/revocations", revocation)).text
-
-
-async def test_a_binding_label_from_before_the_upgrade_must_be_removed(make_api: ApiFactory) -> None:
-    exception = policy("MeshTLS", "plain", rules=[{"default": {"mode": "Permissive"}}])
-    api, _ = await upgraded(make_api, mesh(), exception | {"labels": {BINDING: "true"}})
-    refused = await api.call("POST", FINISH)
-    assert refused.status == 409 and "MeshTLS default/plain" in refused.text
-    assert (await api.call("PUT", "/meshes/default/meshtlses/plain", exception)).status == 200
-    assert (await api.call("POST", FINISH)).status == 200
 
 
 async def test_a_record_that_no_replica_can_read_is_reported_and_can_be_discarded(api: Api) -> None:

@@ -7,12 +7,11 @@ from typing import Any
 import pytest
 
 from chaos.builders import dataplane
-from chaos.stored_resources import transaction_of
 from cp.api.summaries import silences
 from cp.auth.users import ONLY_MESH
-from mesh.features import version_record
 from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
 from tests.support.cp.worker import Answer, Api, ApiFactory
+from tests.support.next_version import support_next_version
 
 ROLE = "mesh-system:role:"
 
@@ -88,9 +87,10 @@ async def test_inputs_are_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> 
     assert api.worker.live.view.count("MeshSilence") == 1
 
 
-async def test_nothing_is_stored_during_an_upgrade(api: Api) -> None:
+async def test_a_new_kind_is_not_stored_during_an_upgrade(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     problem = await offline_backend(api)
-    outcome = await api.store.submit(transaction_of(version_record(2)))
-    await api.worker.live.wait_for(outcome.index, 60)
+    support_next_version(monkeypatch)
     assert "finish-upgrade" in (await silence(api, problem)).text
-    assert "finish-upgrade" in (await apply(api, profile("backend"))).text
+    await api.call("POST", "/cluster/finish-upgrade")
+    await silence(api, problem)
+    assert api.worker.live.view.count("MeshSilence") == 1

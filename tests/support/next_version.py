@@ -1,0 +1,21 @@
+"""A cluster version that does not exist yet, for the tests of upgrades."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesh.features import FEATURE_OF_KIND, Feature
+from raftstore import build
+
+CURRENT = build.VERSION
+NEXT = CURRENT + 1
+
+
+class NextFeature(Feature):
+    SILENCES = NEXT, "a silence"
+
+
+def support_next_version(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Turn this process into a later release, in which the kind MeshSilence is new."""
+    monkeypatch.setattr(build, "VERSION", NEXT)
+    monkeypatch.setitem(FEATURE_OF_KIND, "MeshSilence", NextFeature.SILENCES)
