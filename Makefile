@@ -16,7 +16,6 @@ JOBS ?= 0
 MINUTES ?= 30
 PROXY_MINUTES ?= $(MINUTES)
 SOAK_SEED = $(if $(filter command line,$(origin FIRST_SEED)),$(FIRST_SEED),$$(date +%s))
-CHAOS_IN_TEST ?= kill-leader deaf-leader power-loss
 COMPOSE_IN_TEST ?= kill-leader disconnect-leader full-volume
 ARGS ?=
 # Images for CI often set it; each of the many processes of the tests would then compile all modules anew.
@@ -57,15 +56,10 @@ test-newest: ## run `make test` with the versions that `pip install` installs to
 demo: $(VENV)/.run ## run three replicas, two services behind Envoys, and traffic between them
 	@$(BIN)/raftmesh up $(ARGS)
 
-.PHONY: demo-script
-demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits with 0 if every step succeeds
-	$(BIN)/raftmesh up --script $(ARGS)
-	$(BIN)/raftmesh up --script --zones 2 $(ARGS)
-
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := docs conformance test-compute test-slow test-catalogue test-some-applications test-side-by-side test-some-pairwise test-kubernetes
+REST := docs conformance test-compute test-slow test-catalogue test-deployments test-side-by-side test-kubernetes
 
 # $(call run_stages,stages)
 define run_stages
@@ -106,29 +100,38 @@ test-more-sim:
 .PHONY: test-side-by-side test-faults
 test-side-by-side: setup
 	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-compose test-faults
-test-faults:
-	$(call run_stages,test-wheel-newest test-chaos test-outages)
+# The scenarios mostly wait, so more of them than cores run at a time.
+test-faults: opa test-wheel-newest
+	$(BIN)/python -m pytest tests/faults tests/fault_matrix -m 'not long' -rfEs -n 3 --dist worksteal $(ARGS)
 
+.PHONY: test-deployments
+test-deployments: setup opa
+	$(BIN)/python -m pytest tests/applications tests/pairwise -m 'not long' -rfEs $(ARGS)
+
+# The scripts that set up Docker or other versions of Python only run without a time limit.
+TIME_LIMIT = $(if $(filter command line,$(origin MINUTES)),--minutes $(MINUTES))
 .PHONY: test-long
-test-long: setup opa ## run the part of test-all that CI leaves to the night (ADR 134)
-	$(call pytest,3,long,$(TIERS))
-	@$(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-overlay test-pairwise applications fault-matrix mutation-checks
+test-long: setup opa ## run the long tests, the most overdue first, and record them in tests/ledger.jsonl: [MINUTES=40]
+	@$(ON_KUBERNETES) tmp=$$(mktemp -d /tmp/test-XXXX); \
+	$(BIN)/python -m pytest -m long --ledger $(TIME_LIMIT) --basetemp $$tmp $(ARGS) && rm -rf $$tmp
+	$(if $(TIME_LIMIT)$(ARGS),,@PYTEST_ADDOPTS=--ledger $(MAKE) --no-print-directory test-wheel test-compose HOWTO=yes test-overlay)
 
 # Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other. In the usual folders
 # of xdist, the paths of sockets would be too long. The files stay if a test fails. $(call pytest,workers,markers,folders)
 pytest = tmp=$$(mktemp -d /tmp/test-XXXX); $(BIN)/python -m pytest $(3) \
 	--dist loadfile -n $(1) --basetemp $$tmp -m '$(2)' $(ARGS) && rm -rf $$tmp
 
+# Run the integration tests, with real sockets, replicas and Envoys
 .PHONY: integration
-integration: setup ## run the integration tests, with real sockets, replicas and Envoys
+integration: setup
 	$(call pytest,3,not slow,tests/integration)
 
 # The real OPA, for the tests of MeshOPA (docs/security/opa.md). If it cannot be installed, they are skipped.
 export OPA_TOOLS ?= $(abspath .venv-opa)
-WITH_OPA = PATH=$(OPA_TOOLS)/bin:$$PATH
 
+# Install OPA for the tests from conda-forge; needs micromamba
 .PHONY: opa
-opa: ## install OPA for the tests from conda-forge; needs micromamba
+opa:
 	@[ -x $(OPA_TOOLS)/bin/opa ] || micromamba create --quiet --yes --prefix $(OPA_TOOLS) --channel conda-forge 'opa>=1' || \
 	    echo "*** THE TESTS WITH OPA ARE SKIPPED: it cannot be installed, see the reason above ***"
 
@@ -136,13 +139,15 @@ VAULT_TOOLS ?= $(abspath .venv-vault)
 $(VAULT_TOOLS)/bin/vault:
 	micromamba create --quiet --yes --prefix $(VAULT_TOOLS) --channel conda-forge vault=2.0.1
 
+# Follow the guide for Vault with a real one, from conda-forge or [VAULT_BINARY=path]
 .PHONY: test-vault
 test-vault: export VAULT_BINARY ?= $(VAULT_TOOLS)/bin/vault
-test-vault: setup $(if $(VAULT_BINARY),,$(VAULT_TOOLS)/bin/vault) ## follow the guide for Vault with a real one, from conda-forge or [VAULT_BINARY=path]
+test-vault: setup $(if $(VAULT_BINARY),,$(VAULT_TOOLS)/bin/vault)
 	$(BIN)/python -m pytest tests/integration/cp/pki -rs -k 'vault or guide' $(ARGS)
 
+# Test proxyless gRPC with grpc-java from Maven Central; as root on Debian, it installs a missing JDK and Maven
 .PHONY: test-java
-test-java: setup ## test proxyless gRPC with grpc-java from Maven Central; as root on Debian, it installs a missing JDK and Maven
+test-java: setup
 	@command -v javac >/dev/null && command -v mvn >/dev/null || \
 	    { apt-get update -qq && apt-get install -y -qq --no-install-recommends default-jdk-headless maven; }
 	$(BIN)/python -m pytest tests/integration/proxyless -rs -k java $(ARGS)
@@ -166,23 +171,21 @@ test-demo: setup
 test-sim:
 	@$(MAKE) --no-print-directory sim SEEDS=20 LINK_SEEDS=2 LINK_ARGS=--only-seeds PROXY_SEEDS=1
 
+# Build the wheel, and run the demo from fresh environments of the oldest and the newest Python
 .PHONY: test-wheel test-wheel-newest
 test-wheel-newest:
 	@$(MAKE) --no-print-directory test-wheel ONLY_NEWEST=yes
-test-wheel: setup ## build the wheel, and run the demo from fresh environments of the oldest and the newest Python
+test-wheel: setup
 	@dist=$$(mktemp -d); trap 'rm -rf $$dist' EXIT; \
 	PYTHON=$(BIN)/python scripts/wheel.sh $$dist && scripts/test_wheel.sh $$dist/*.whl
-
-.PHONY: journey
-journey: setup ## as root, follow the guides from one replica to two zones, from the wheel and under traffic: [WHEEL=path]
-	$(BIN)/python -m pytest tests/e2e/howto/test_journey.py -s -rs $(ARGS)
 
 .PHONY: release
 release: setup ## as root, make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/development/releasing.md)
 	@$(ON_KUBERNETES) VENV=$(VENV) scripts/release.sh $(VERSION)
 
+# Run Kuma's conformance cases in the folder RAFTMESH_CONFORMANCE: [SUITE=name]
 .PHONY: conformance
-conformance: setup ## run Kuma's conformance cases in the folder RAFTMESH_CONFORMANCE: [SUITE=name]
+conformance: setup
 	$(BIN)/python -m pytest tests/conformance -s $(if $(SUITE),-k $(SUITE)) $(ARGS)
 
 .PHONY: sim
@@ -196,17 +199,15 @@ soak: setup ## simulate replicas, then proxies, for MINUTES=n each, with new see
 	$(BIN)/python -m chaos.sim --minutes $(MINUTES) --jobs $(JOBS) --stats --first-seed $(SOAK_SEED)
 	$(BIN)/python -m chaos.proxies --minutes $(PROXY_MINUTES) --jobs $(JOBS) --first-seed $(SOAK_SEED)
 
+# Check that a replica's memory levels off while services come and go under new names
 .PHONY: churn
-churn: setup ## check that a replica's memory levels off while services come and go under new names
+churn: setup
 	$(BIN)/python -m chaos.proxies.churn $(ARGS)
 
+# Compare inspection, configurations and peers in SEEDS=n random worlds, new ones or from FIRST_SEED=k on
 .PHONY: agreement
-agreement: setup ## compare inspection, configurations and peers in SEEDS=n random worlds, new ones or from FIRST_SEED=k on
+agreement: setup
 	$(BIN)/python -m tests.agreement.check --seeds $(SEEDS) --first-seed $(SOAK_SEED) $(ARGS)
-
-.PHONY: mutation-checks
-mutation-checks: setup ## verify that the tests detect deliberately broken builds and servers
-	$(BIN)/python -m chaos.mutation_checks
 
 $(VENV)/.mutation: $(VENV)/.ready requirements/mutation.txt
 	$(BIN)/pip install --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r requirements/mutation.txt
@@ -217,87 +218,18 @@ mutation-testing: $(VENV)/.mutation ## mutate the safety-critical modules, and l
 	$(BIN)/mutmut run $(ARGS)
 	$(BIN)/mutmut results
 
-.PHONY: renewal
-renewal: setup ## run a mesh with tokens of one minute for ten lifetimes, under load and with restarts
-	TOKEN_LIFETIME_S=60 TOKEN_LIFETIMES=10 $(BIN)/python -m pytest -s tests/integration/process/test_renewal.py
-
-.PHONY: guards
-guards: setup ## test guards and canaries under traffic: each kind of harm, two guards at once, both kinds of services
-	RAFTMESH_ALL_GUARDS=1 $(BIN)/python -m pytest tests/integration/process/test_guards.py tests/integration/zones/test_guards.py $(ARGS)
-
-.PHONY: hostile
-hostile: setup ## attack real replicas with hostile proxies, zones and users: [ARGS="proxy --seed 7 --effort 5"]
-	$(BIN)/python -m chaos.hostile $(or $(ARGS),--seed $$(date +%s))
-
-.PHONY: largest
-largest: setup ## serve the largest valid resources of every kind, in all shapes, within counted budgets
-	ALL_SHAPES=1 $(BIN)/pytest tests/integration/isolation/test_largest.py $(ARGS)
-
-.PHONY: outages
-outages: setup ## cause outages of a live control plane under traffic: [ARGS="load-balancer-away --keep"]
-	$(WITH_OPA) $(BIN)/python -m chaos.outages $(ARGS)
-
-.PHONY: fault-matrix
-fault-matrix: setup opa ## as root, cross outages with workloads, credentials and features: [ARGS="proxyless disk-is-full"]
-	@$(call where_possible,$@,$(BIN)/python -m tests.fault_matrix $(ARGS))
-
-.PHONY: generated-outages
-generated-outages: setup ## as root, grade the diagnosis of outages drawn from a seed: [ARGS="--seed 7 network/"]
-	$(BIN)/python -m tests.generated_outages $(ARGS)
-
-.PHONY: guarded-changes
-guarded-changes: setup ## as root, grade the verdicts on 20 harmful and 20 harmless changes: [ARGS="--seed 7 canary"]
-	$(BIN)/python -m tests.guarded_changes $(ARGS)
-
-.PHONY: noise
-noise: setup ## as root, check that a healthy public site raises no error and no alert: [MINUTES=30] [ARGS="--seed 7"]
-	$(BIN)/python -m tests.generated_outages --noise $(MINUTES) $(ARGS)
-
-.PHONY: pairwise
-pairwise: setup opa ## as root, test all triples of destination, identity and policy, then broken builds: [ARGS=--verbose]
-	$(WITH_OPA) $(BIN)/python -m tests.pairwise --triples $(ARGS)
-	$(BIN)/python -m tests.pairwise --broken-builds
-
-.PHONY: chaos
-chaos: setup ## inject faults into real replicas, as root: [FAULT="name ..."] [ARGS="--replicas 5"]
-	$(BIN)/python -m chaos.processes $(FAULT:%=--fault %) $(ARGS)
-
 # If the machine does not support a stage (exit status 2), print a message and continue, unless STRICT_CI is set:
 # $(call where_possible,stage,command)
 where_possible = status=0; $(2) || status=$$?; if [[ $$status = 2 && -z "$(STRICT_CI)" ]]; then \
 	echo "*** $(1) IS SKIPPED: this machine does not support it, see the reason above ***"; exit 0; fi; exit $$status
 
-.PHONY: test-chaos
-test-chaos: setup
-	@$(call where_possible,$@,$(BIN)/python -m chaos.processes --seconds 3 $(CHAOS_IN_TEST:%=--fault %))
-
-# The scenarios mostly wait, so more of them than cores run at a time.
-.PHONY: test-outages
-test-outages: setup
-	@$(call where_possible,$@,$(BIN)/python -m chaos.outages --quick --jobs 3)
-
-.PHONY: test-diagnosis
-test-diagnosis: setup ## as root, stage the catalogue of outages with the default intervals; each must be named within 45 s
-	OUTAGES_IN_REAL_TIME=yes $(BIN)/python -m pytest $(CATALOGUE) -s $(ARGS)
-
-.PHONY: test-pairwise test-some-pairwise
-test-some-pairwise:
-	@$(MAKE) --no-print-directory test-pairwise ARGS=--sample
-test-pairwise: setup opa ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]
-	@$(call where_possible,$@,$(WITH_OPA) $(BIN)/python -m tests.pairwise $(ARGS))
-
-.PHONY: applications test-some-applications
-test-some-applications:
-	@$(MAKE) --no-print-directory applications ARGS="--path transparent --path gateway"
-applications: setup opa ## as root, compare real software with and without the mesh: [ARGS="websocket --path zones"]
-	@$(call where_possible,$@,$(BIN)/python -m tests.applications $(ARGS))
-
 # The programs of Kubernetes (docs/development/kubernetes-rig.md). If they cannot be installed, the tests are skipped.
 KUBE_TOOLS ?= $(abspath .venv-kubernetes)
 ON_KUBERNETES = export KUBE_TOOLS=$(KUBE_TOOLS); [ $$(id -u) != 0 ] || tests/support/kubernetes/cluster.sh tools /tmp;
 
+# As root, install OPA and Kubernetes, and fail if any program that the tests need is missing
 .PHONY: require-programs
-require-programs: setup opa ## as root, install OPA and Kubernetes, and fail if any program that the tests need is missing
+require-programs: setup opa
 	@$(ON_KUBERNETES) $(BIN)/python -m tests.support.programs
 
 .PHONY: test-kubernetes
@@ -307,7 +239,7 @@ test-kubernetes: setup opa
 .PHONY: kubernetes
 kubernetes: setup opa ## as root, run all tests on a real Kubernetes cluster, also the long ones: [ARGS="-k rolling"]
 	@$(ON_KUBERNETES) $(BIN)/python -m pytest tests/kubernetes -rs $(ARGS)
-	@$(ON_KUBERNETES) [ -n '$(ARGS)' ] || $(BIN)/python -m tests.pairwise --only other_zone=PODS --worlds 2
+	@$(ON_KUBERNETES) [ -n '$(ARGS)' ] || $(BIN)/python -m pytest tests/pairwise/test_pairs.py -k PODS
 
 .PHONY: gateway-api
 gateway-api: setup ## as root and with Go, run the Gateway API's conformance suite on a real cluster: [ARGS=--sidecars]
@@ -321,8 +253,9 @@ demo-kubernetes: setup ## as root, follow the guides for Kubernetes on a real cl
 test-compose: setup
 	@$(call where_possible,$@,PYTHON=$(BIN)/python TOPOLOGY=mesh FAULT="$(COMPOSE_IN_TEST)" compose/test.sh)
 
+# Test `raftmesh compose` on real Docker; installs Compose 2 from conda-forge if necessary
 .PHONY: test-overlay
-test-overlay: setup ## test `raftmesh compose` on real Docker; installs Compose 2 from conda-forge if necessary
+test-overlay: setup
 	@$(call where_possible,$@,PYTHON=$(BIN)/python compose/test-overlay.sh $(ARGS))
 
 .PHONY: compose-test

@@ -1,23 +1,17 @@
-"""What the trials with real replicas share: each runs in a process of its own, perhaps against a broken build."""
+"""What the trials with real replicas share: waiting for a condition, and the patches of broken builds."""
 
 from __future__ import annotations
 
 import asyncio
 import importlib
 import os
-import shutil
-import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-from chaos.guarantees import Violation
 from mesh.registry import KINDS
 
 T = TypeVar("T")
@@ -26,20 +20,10 @@ Patches = Mapping[str, Callable[[Any], Any]]
 
 DEADLINE_S = 60.0
 POLL_S = 0.02
-_VIOLATED = 3  # exit status
 
 
 class RigFailed(Exception):
     """The trial could not be carried out: that is no violation, and no success."""
-
-
-@dataclass(frozen=True, slots=True)
-class Outcome:
-    """violated: the name of the guarantee, or "". report: the evidence, what was tried, or why the trial failed."""
-
-    is_complete: bool
-    violated: str
-    report: str
 
 
 async def until(
@@ -102,50 +86,3 @@ def at_start(directory: Path, function: Callable[..., object], *arguments: str) 
     hook = f"from {function.__module__} import {function.__name__}\n{function.__name__}(*{arguments!r})\n"
     (directory / "sitecustomize.py").write_text(hook)
     return {"PYTHONPATH": f"{directory}{os.pathsep}{Path(__file__).parents[1]}"}
-
-
-def why_not(command: Sequence[str]) -> str:
-    """Why this machine cannot run the command, or ""."""
-    try:
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-    except OSError as error:
-        return f"{command[0]}: {error.strerror}"
-    return done.stderr.strip() if done.returncode else ""
-
-
-def outcomes_of(commands: Sequence[Sequence[str]], jobs: int = 0) -> Iterator[Outcome]:
-    """The outcome of each command that calls `conduct`, in order. jobs: how many run at once; 0: one for each core."""
-
-    def outcome(command: Sequence[str]) -> Outcome:
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        if done.returncode == _VIOLATED:
-            return Outcome(True, done.stdout.partition(":")[0], done.stdout.strip())
-        return Outcome(done.returncode == 0, "", (done.stderr if done.returncode else done.stdout).strip())
-
-    with ThreadPoolExecutor(jobs or len(os.sched_getaffinity(0))) as pool:
-        yield from pool.map(outcome, commands)
-
-
-def conduct(trial: Callable[[Path], Awaitable[str]], within_s: float, *, keep: bool = False) -> int:
-    """Run a trial in a temporary directory, print its report or its Violation, and return the exit status.
-
-    The directory stays after any other error, and with `keep`.
-    """
-    directory = Path(tempfile.mkdtemp(prefix="trial-"))
-    where = f"the logs are in {directory}"
-
-    async def limited() -> str:
-        async with asyncio.timeout(within_s):
-            return await trial(directory)
-
-    try:
-        report, status = asyncio.run(limited()), 0
-    except Violation as violation:
-        report, status = f"{type(violation).__name__}: {violation}", _VIOLATED
-    except Exception as error:
-        error.add_note(where)
-        raise
-    if not keep:
-        shutil.rmtree(directory)
-    print(f"{report}\n{where}" if keep else report)
-    return status

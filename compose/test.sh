@@ -80,10 +80,10 @@ end() {
 }
 trap end EXIT
 if [[ $topology == outages ]]; then
-    "$python" -m chaos.outages --prepare
-    read -ra scenarios <<<"${FAULT:-}"
+    "$python" -c "from chaos.harness import kit; kit.prepare()"
+    scenarios=${FAULT:-}
     "${compose[@]}" build >"$log" 2>&1 || { tail -20 "$log" >&2; exit 1; }
-    "${compose[@]}" run --rm -T outages "${scenarios[@]}"
+    "${compose[@]}" run --rm -T outages -k "${scenarios:+test_scenario and (${scenarios// / or })}"
     exit
 fi
 "${compose[@]}" up -d >"$log" 2>&1 || { "${compose[@]}" logs --no-color --tail 20; tail -20 "$log"; exit 1; }

@@ -13,6 +13,7 @@ printf '%s\n' "$current" "$version" | sort --version-sort --check=quiet || fail 
 [[ -z $(git status --porcelain) ]] || fail "the checkout has uncommitted changes; commit or stash them"
 helm=$(PATH=${KUBE_TOOLS:-}/bin:$PATH command -v helm) || fail "helm is missing; put it on the PATH, or into \$KUBE_TOOLS/bin"
 [[ $EUID == 0 ]] || fail "the journey test needs root, to create network namespaces"
+"$venv/bin/python" -m pytest -m long --ledger-check || fail "run \`make test-long\` until all have passed, and commit the ledger"
 
 source compose/daemon.sh
 tools=$(mktemp -d)

@@ -57,9 +57,12 @@ sys.addaudithook(_audit)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Run only the unit tests if pytest is called without paths and markers."""
-    if config.args_source is not pytest.Config.ArgsSource.ARGS and not config.option.markexpr:
-        config.option.markexpr = "unit"
+    """Run only the unit tests if pytest is called without a selection. `--collect-only` lists all tests."""
+    options = config.option
+    has_paths = config.args_source is pytest.Config.ArgsSource.ARGS
+    if not (has_paths or options.markexpr or options.keyword or options.collectonly):
+        config.args = [str(ROOT / "tests/unit")]
+        options.markexpr = "unit"
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -35,7 +35,7 @@ jobs:
   test-all:
     name: .ci/run, as root on Debian
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.event_name == 'schedule' && 180 || 90 }}
+    timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
     container:
       image: debian:12
       # The tests create network namespaces and file systems, and start a Docker daemon.
@@ -59,7 +59,7 @@ jobs:
         with:
           go-version-file: tests/support/proxyless/go/go.mod
           cache: false
-      - run: .ci/run ${{ github.event_name == 'schedule' && 'test-long' || '' }}
+      - run: .ci/run ${{ github.event_name == 'schedule' && 'test-long MINUTES=240' || '' }}
         env:
           # Fail, instead of skipping tests, if a program is missing or a stage cannot run.
           STRICT_CI: "yes"

@@ -1,26 +1,28 @@
 """What some scenarios need beside this build: a clock that can be set, a former build and a former Envoy.
 
-They are made when they are first needed, in run/outages. A container has neither a compiler nor the history, so
-`python -m chaos.outages --prepare` makes them beforehand.
+They are made when they are first needed, in run/outages. An isolated test has no package index, and a container
+has neither a compiler nor git, so `prepare` makes them beforehand.
 """
 
 from __future__ import annotations
 
-import os
+import asyncio
+import contextlib
 import shutil
 import sys
 import tempfile
 import tomllib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from chaos.commands import CommandFailed, cli_module, run
 from chaos.harness.machines import Machine
 from chaos.processes import preload
 from chaos.processes.clocks import AHEAD_S, WallClock
+from raftmesh.demo.launcher import THIS_BUILD
 
 ROOT = Path(__file__).parents[2]
-DIRECTORY = Path(os.environ.get("OUTAGES_KIT", ROOT / "run" / "outages"))
+DIRECTORY = ROOT / "run" / "outages"
 FORMER_ENVOY = "1.39.3"
 
 
@@ -95,3 +97,15 @@ async def former_build(name: str = "") -> list[str]:
 
     tree = await _made(commit, extract)
     return ["env", f"--chdir={tree}", f"PYTHONPATH={tree}", sys.executable, "-m", cli_module(tree)]
+
+
+def build_named(name: str) -> Sequence[str]:
+    """Return the command of a commit or a release; that of this checkout for "". Raises Unavailable."""
+    return asyncio.run(former_build(name)) if name else THIS_BUILD
+
+
+def prepare() -> None:
+    """Make all that this machine can make. A scenario that needs the rest is skipped, with the reason."""
+    for make in (clock_library, former_build, former_envoy):
+        with contextlib.suppress(Unavailable):
+            asyncio.run(make())

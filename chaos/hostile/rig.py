@@ -7,9 +7,8 @@ from SIDE_DOOR_PEER, so that a peer is on another machine as far as a replica ca
 from __future__ import annotations
 
 import contextlib
-import shlex
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -33,14 +32,12 @@ WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
 PORTS = ("http", "https", "proxies", "zones", "diagnostics", "monitoring")
 
 
-def isolated(command: Sequence[str]) -> list[str]:
-    """The command that runs `command` in a new network namespace. It needs no root where user namespaces exist."""
-    steps = ["ip link set lo up"]
+async def add_addresses() -> None:
+    """Give an isolated test the addresses of the replicas and of their peers."""
     for address, source in ((HOST, PEER), (SIDE_DOOR, SIDE_DOOR_PEER)):
-        steps += [f"ip address add {each}/32 dev lo" for each in (address, source)]
-        steps += [f"ip route replace local {address} dev lo src {source} table local"]
-    script = " && ".join(["PATH=$PATH:/usr/sbin:/sbin", *steps, f"exec {shlex.join(command)}"])
-    return ["unshare", "--map-root-user", "--net", "sh", "-c", script]
+        for own in (address, source):
+            await run("ip", "address", "add", f"{own}/32", "dev", "lo")
+        await run("ip", "route", "replace", "local", address, "dev", "lo", "src", source, "table", "local")
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,32 +1,27 @@
-"""Declares scenarios, and runs one against one build, in namespaces of its own that end with it."""
+"""Declares scenarios, and runs one against one build. tests/faults/test_outages.py runs them all."""
 
 from __future__ import annotations
 
 import importlib
-import os
 import pkgutil
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from chaos.guarantees import Violation
-from chaos.harness.isolation import isolated
-from chaos.harness.kit import Unavailable
-from chaos.harness.machines import PROXY_UID
 from chaos.outages import scenarios
 from chaos.outages.rig import Rig
 from chaos.processes.namespaces import Network
-from chaos.trials import Outcome, Patches, RigFailed, apply, at_start, outcomes_of, why_not
-from raftmesh.demo.processes import python
+from chaos.trials import Patches, RigFailed, apply, at_start
+from raftmesh.demo.launcher import THIS_BUILD
 
 # Returns what it has measured, if anything.
 Play = Callable[[Rig], Awaitable[str | None]]
-SKIPPED = "skipped"
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """broken: by name, builds that must violate the promise in it. is_quick: whether `make test-all` runs it.
+    """broken: by name, builds that must violate the promise in it. is_quick: whether CI runs it for each change.
 
     needs_root: whether its proxies run as their own user, as transparent proxying requires.
     """
@@ -66,49 +61,30 @@ def declared() -> dict[str, Scenario]:
     return _DECLARED
 
 
-def unsupported() -> str:
-    """Why this machine cannot run scenarios, or ""."""
-    return why_not(
-        isolated(["sh", "-ec", "ip netns add test; ip link add test type bridge; iptables -L >/dev/null"])
-    )
-
-
-def outcomes(
-    trials: Sequence[tuple[str, str]], jobs: int = 0, options: Sequence[str] = ()
-) -> Iterator[Outcome]:
-    """The outcome of each (scenario, build), in order; "" is the correct build."""
-    commands = []
-    for name, build in trials:
-        command = python("chaos.outages", name, f"--build={build}", "--inside", *options)
-        commands.append(isolated(command, all_users=declared()[name].needs_root and os.geteuid() == 0))
-    return outcomes_of(commands, jobs)
-
-
 def break_build(name: str, build: str) -> None:
     """Make this process one of a scenario's broken builds."""
     apply(declared()[name].broken[build])
 
 
-def _open_to_proxy_user(directory: Path) -> None:
-    try:
-        os.chown(directory, -1, PROXY_UID)
-    except OSError:
-        raise Unavailable("it needs root") from None
-    directory.chmod(0o750)
+async def play(
+    chosen: Scenario, directory: Path, *, build: Sequence[str] = THIS_BUILD, broken: str = ""
+) -> str:
+    """Run a scenario in this process, which must be isolated, and return its report.
 
+    Args:
+        broken: The name of one of the scenario's broken builds.
 
-async def play(chosen: Scenario, build: str, directory: Path) -> str:
-    """Run a scenario in this process, and return its report. Raises its promise, and RigFailed."""
-    environ = at_start(directory, break_build, chosen.name, build) if build else {}
+    Raises:
+        Violation: The scenario's promise.
+        RigFailed: The scenario could not be staged.
+        kit.Unavailable: This machine lacks something that it needs.
+    """
+    environ = at_start(directory, break_build, chosen.name, broken) if broken else {}
     async with Network(0) as network:
-        rig = Rig(directory, network, chosen.promise, environ)
+        rig = Rig(directory, network, chosen.promise, environ, build)
         try:
-            if chosen.needs_root:
-                _open_to_proxy_user(directory)
             measured = await chosen.play(rig)
             return "; ".join(filter(None, (await rig.verdict(), measured)))
-        except Unavailable as error:
-            return f"{SKIPPED}: {error}"
         except RigFailed:
             await rig.verdict()  # failed requests are the better evidence
             raise

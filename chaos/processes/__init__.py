@@ -1,1 +1,1 @@
-"""Real replicas in network namespaces, with injected faults: `python -m chaos.processes`."""
+"""Real replicas in network namespaces, with injected faults: tests/faults/test_replicas.py."""

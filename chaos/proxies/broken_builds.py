@@ -1,4 +1,4 @@
-"""Control planes that lack one rule. `make mutation-checks` must catch each of them in a random schedule."""
+"""Control planes that lack one rule. `pytest -k broken_build` must catch each of them in a random schedule."""
 
 from __future__ import annotations
 

@@ -7,5 +7,5 @@ from one seed, so each run can be repeated exactly.
     python -m chaos.sim --minutes 30                  run random schedules for 30 minutes
     python -m chaos.sim --seed 7 --trace              run one schedule and print each event; shrink it if it fails
     python -m chaos.sim --script FILE                 run a shrunk schedule or a golden scenario
-    python -m chaos.mutation_checks                     verify that broken builds and servers are detected
+    pytest tests/faults/test_simulations.py             verify that broken builds are detected
 """

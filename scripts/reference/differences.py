@@ -12,7 +12,7 @@ from tests.support.kubernetes.differences import CASES
 _INTRODUCTION = """\
 # Known differences from no mesh
 
-An application should [behave in the mesh as it does without it](../concepts/transparency.md). `make applications` runs
+An application should [behave in the mesh as it does without it](../concepts/transparency.md). A test suite runs
 real software both ways, in a new mesh with strict mTLS and the default policies, and compares what the client saw and
 what the server executed. This page lists every difference that the suite finds, on these paths:"""
 _WHILE_SENDING = """\

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import subprocess
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
@@ -15,7 +14,7 @@ import msgspec
 
 from chaos import builders
 from chaos.harness.clusters import START_S, Cluster
-from chaos.harness.isolation import isolated, use_absent_resolver
+from chaos.harness.isolation import use_absent_resolver
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MESH, MeshHarness, permission
 from chaos.processes.namespaces import Network
@@ -94,20 +93,11 @@ async def until_exists(cluster: Cluster, path: str) -> None:
     await until(f"{cluster.name} has {path}", exists, START_S, 0.5)
 
 
-def run_isolated(command: Sequence[str]) -> int:
-    """Run a command that uses `running` in its own namespaces and session, and return its exit status."""
-    with subprocess.Popen(isolated(command, all_users=True), start_new_session=True) as process:
-        try:
-            _prioritize_session(process.pid)
-            return process.wait()
-        finally:
-            process.kill()
-
-
-def _prioritize_session(leader_pid: int) -> None:
-    """Raise a session's share of the CPU. With Linux's autogroups, `nice` only counts within a session."""
+def _prioritize_session() -> None:
+    """Start a session with a larger share of the CPU. With Linux's autogroups, `nice` only counts within a session."""
     with contextlib.suppress(OSError):
-        Path(f"/proc/{leader_pid}/autogroup").write_text(str(-_PRIORITY))
+        os.setsid()
+        Path("/proc/self/autogroup").write_text(str(-_PRIORITY))
 
 
 @contextlib.asynccontextmanager
@@ -124,6 +114,7 @@ async def running(
     # This process runs all clients and applications. It and the shared control planes take precedence over the proxies,
     # because a busy machine would otherwise give each of them no more CPU than one proxy of a hundred.
     lowered = build
+    _prioritize_session()
     with contextlib.suppress(PermissionError):
         os.nice(-_PRIORITY)
         lowered = ["nice", f"--adjustment={_PRIORITY}", *build]

@@ -14,7 +14,7 @@ from chaos.trials import Patches, apply, returns
 class Broken:
     """A fault that was mended, put back.
 
-    caught_by: values of the cases that are tried, as for `--only`; "" for the stops of zone proxies. evidence: a part
+    caught_by: values of the cases to try, as DIMENSION=VALUE; "" for the stops of zone proxies. evidence: a part
     of the report, so that no other failure counts. zones: those that run it; another zone stands for a correct peer.
     """
 

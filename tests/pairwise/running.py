@@ -5,9 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import sys
-import time
-import traceback
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -33,6 +30,7 @@ from tests.pairwise.world import SIDECARS, World
 from tests.support.protocols import clients
 from tests.support.protocols.protocol import Protocol
 
+WORLDS_AT_ONCE = 6
 IN_A_ROW = 4  # calls to each service that must succeed before a case begins
 CALLS_AROUND_A_STOP = 20
 CALLS_FOR_RECOVERY = 30
@@ -52,18 +50,30 @@ class Plan:
     examples: Sequence[Rule] = ()
     stops: Sequence[Case] = ()
     build: str = ""
-    worlds_at_once: int = 6
     within_s: float = 60.0
-    is_verbose: bool = False
 
 
 class Run:
-    """failures: by what failed, why."""
+    """One plan on one site, and its results."""
 
     def __init__(self, site: Site, plan: Plan) -> None:
         self.site, self.plan = site, plan
-        self.failures: dict[str, Exception] = {}
-        self._places = asyncio.Semaphore(plan.worlds_at_once)
+        self._errors: dict[Case | str, list[Exception]] = {}
+        # Kubernetes needs much of the machine for itself.
+        has_pods = any(case.other_zone.is_on_kubernetes for case in plan.cases)
+        self._places = asyncio.Semaphore(2 if has_pods else WORLDS_AT_ONCE)
+
+    @property
+    def failures(self) -> list[Exception]:
+        return [error for errors in self._errors.values() for error in errors]
+
+    def check(self, subject: Case | str) -> None:
+        """Raise the first error of a case, or of the example of the rule with this reason.
+
+        The checks of a whole world count for its last case.
+        """
+        for error in self._errors[subject]:
+            raise error
 
     async def all(self) -> None:
         plan, by_world = self.plan, dict[object, list[Case]]()
@@ -75,7 +85,9 @@ class Run:
         await asyncio.gather(*(world.create() for world in (*worlds, *stopping)))
         await asyncio.gather(*(self._in(world, self._behave) for world in worlds))
         for number, rule in enumerate(plan.examples):
-            await self._attempt(rule.reason, partial(self._write_example, rule, f"example-{number}"))
+            await self._attempt(
+                rule.reason, f"example-{number}", partial(self._write_example, rule, f"example-{number}")
+            )
         await asyncio.gather(*(self._in(world, _stop_zone_proxies) for world in stopping))
 
     async def _in(self, world: World, behave: Callable[[Scene], Awaitable[None]]) -> None:
@@ -95,23 +107,20 @@ class Run:
             for case in world.cases:
                 rule = self.plan.declined.get(case)
                 scene = Scene(world, case, self.plan.within_s, rule.says if rule else "")
-                await self._attempt(f"{world.mesh} {scene.target.name}: {case}", partial(play, scene))
+                await self._attempt(case, f"{world.mesh} {scene.target.name}", partial(play, scene))
                 scenes += [scene] * (rule is None)
             if scenes and not self.plan.build and not self.failures and behave is not _stop_zone_proxies:
-                await self._attempt(f"{world.mesh}: no warning", partial(_has_no_warning, scenes))
+                await self._attempt(case, f"{world.mesh}: no warning", partial(_has_no_warning, scenes))
             if scene.case.other_zone.is_on_kubernetes:
-                await self._attempt(f"{world.mesh}: calls from a pod", partial(_call_from_pod, scene))
+                await self._attempt(case, f"{world.mesh}: calls from a pod", partial(_call_from_pod, scene))
 
-    async def _attempt(self, name: str, play: Callable[[], Awaitable[None]]) -> None:
-        began, verdict = time.monotonic(), "ok"
+    async def _attempt(self, subject: Case | str, where: str, play: Callable[[], Awaitable[None]]) -> None:
+        errors = self._errors.setdefault(subject, [])
         try:
             await play()
         except Exception as error:  # the other cases go on
-            if not isinstance(error, Violated | Declined | RigFailed):
-                traceback.print_exc()
-            self.failures[name], verdict = error, f"FAILED\n    {type(error).__name__}: {error}"
-        if self.plan.is_verbose:
-            print(f"{time.monotonic() - began:5.1f} s {name}: {verdict}", file=sys.stderr, flush=True)
+            error.add_note(f"in the mesh {where}; the logs are in {self.site.rig.directory}")
+            errors.append(error)
 
     async def _behave(self, scene: Scene) -> None:
         rule = self.plan.declined.get(scene.case)
@@ -279,9 +288,8 @@ async def _stop_zone_proxies(scene: Scene) -> None:
             raise Violated(f"calls failed when {party.name} stopped: {dict(outcomes)}")
 
 
-async def play(plan: Plan, directory: Path) -> str:
-    """Carry a plan out in this process, and return its report. Raises Violated, and RigFailed."""
-    began = time.monotonic()
+async def play(plan: Plan, directory: Path) -> Run:
+    """Carry a plan out in this process, and return its results. Raises RigFailed."""
     async with Network(0) as network:
         rig = MeshHarness(directory, network)
         run = Run(Site(rig, plan.build), plan)
@@ -291,11 +299,4 @@ async def play(plan: Plan, directory: Path) -> str:
                 await run.all()
         finally:
             await rig.close()
-    if run.failures:
-        report = "".join(f"\n{name}\n    {error}" for name, error in run.failures.items())
-        is_violated = any(isinstance(each, Violated) for each in run.failures.values())
-        raise (Violated if is_violated else RigFailed)(f"{len(run.failures)} cases failed:{report}")
-    return (
-        f"{len(plan.cases)} cases, {len(plan.declined) + len(plan.examples)} unsupported ones and "
-        f"{len(plan.stops)} stops passed on {network.size} machines in {time.monotonic() - began:.0f} s"
-    )
+    return run

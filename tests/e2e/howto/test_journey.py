@@ -1,4 +1,4 @@
-"""One mesh's life, from a single replica to two zones, from the wheel and under traffic: `make journey`.
+"""One mesh's life, from a single replica to two zones, from the wheel and under traffic.
 
 The commands come from the documentation. Tokens and versions are substituted, and the proxies of the federation guides
 get the two flags of docs/start/services.md. No request may fail, and `doctor` must become clean after each step.

@@ -1,13 +1,10 @@
-"""The tests of the cluster detect each broken server and build, and pass with the correct ones.
-
-`make mutation-checks` runs them all; here are those that take no time.
-"""
+"""The tests of the cluster detect each broken server, and pass with the correct one."""
 
 from __future__ import annotations
 
 import pytest
 
-from chaos.mutation_checks import WRITES_ENOUGH, main, of_server
+from chaos.mutation_checks import WRITES_ENOUGH, of_server
 from chaos.sim.broken_builds import BROKEN
 from chaos.wrong_servers import RIGHT, WRONG, Wrong
 
@@ -37,23 +34,10 @@ async def test_a_right_control_plane_is_found_right() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("wrong", WRONG, ids=lambda wrong: wrong.name)
 @pytest.mark.long
-async def test_a_wrong_one_is_caught_by_the_promise_that_it_breaks(wrong: Wrong) -> None:
+async def test_a_broken_build_is_caught_by_the_promise_that_it_breaks(wrong: Wrong) -> None:
     _, violations = await of_server(wrong)
     assert wrong.breaks in {type(violation).__name__ for violation in violations}
 
 
 def test_all_that_were_asked_for_are_there() -> None:
     assert {build.name for build in BROKEN} >= NAMED
-
-
-@pytest.mark.slow
-@pytest.mark.long
-def test_the_last_line_counts_the_caught_builds(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--seeds", "0", "vote-not-durable", "resume-by-head-only", "watch-skips-on-overload"]) == 0
-    assert capsys.readouterr().out.strip().splitlines()[-1] == "mutation checks: caught 3 of 3"
-
-
-def test_a_judge_that_finds_nothing_is_no_success(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--seeds", "0", "no-such-build"]) == 2
-    error = capsys.readouterr().err
-    assert "'no-such-build'" in error and "message-filter-off, " in error

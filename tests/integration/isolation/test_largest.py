@@ -1,11 +1,10 @@
 """Valid resources of every kind, up to the documented limits, never block the event loop beyond a counted budget.
 
-Here each kind is tried in one shape. `make largest` tries all shapes, which takes ten minutes.
+CI tries each kind in one shape. The long tests try all shapes, which takes ten minutes.
 """
 
 from __future__ import annotations
 
-import os
 import threading
 from collections.abc import Iterator
 from functools import cache
@@ -42,7 +41,6 @@ from tests.support.isolation.steps import Loop, serve, written
 from tests.support.xds.envoy.worlds import view_of
 
 Json = dict[str, Any]
-ALL_SHAPES = bool(os.environ.get("ALL_SHAPES"))
 # Calls in one step. A unit of the product's own count stands for a few.
 CALLS_MAX = 4 * WORK_MAX
 # A transparent sidecar, one with outbounds, a gateway, and a zone proxy.
@@ -58,13 +56,14 @@ def world() -> View:
 
 def chosen(kind: str) -> list[Shape]:
     together = [shape for shape in shapes(kind) if shape.name.startswith("all lists")]
-    return shapes(kind) if ALL_SHAPES else (together or shapes(kind))[:1]
+    return (together or shapes(kind))[:1]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS_WRITTEN)
-def test_the_largest_resource_is_served_within_the_budget(kind: str) -> None:
-    for shape in chosen(kind):
+@pytest.mark.parametrize("tried", ["one-shape", pytest.param("all-shapes", marks=pytest.mark.long)])
+def test_the_largest_resource_is_served_within_the_budget(kind: str, tried: str) -> None:
+    for shape in chosen(kind) if tried == "one-shape" else shapes(kind):
         loop = Loop()
         breakers = serve(loop, written(loop, world(), largest(shape)), PROXIES)
         assert max(loop.calls.values()) <= CALLS_MAX, (shape.name, loop.calls)
@@ -161,7 +160,9 @@ PRODUCTS = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("documents", PRODUCTS if ALL_SHAPES else PRODUCTS[:1])
+@pytest.mark.parametrize(
+    "documents", [PRODUCTS[0], *(pytest.param(product, marks=pytest.mark.long) for product in PRODUCTS[1:])]
+)
 def test_a_product_of_resources_is_sliced_or_ends_at_the_budget(documents: Any) -> None:
     added = view_of(documents(), ZONE)
     loop = Loop()

@@ -1,11 +1,10 @@
-"""Guards and canaries with real replicas, Envoys and traffic. `make guards` also runs the longer tests."""
+"""Guards and canaries with real replicas, Envoys and traffic."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import json
-import os
 import re
 from collections import deque
 from collections.abc import AsyncIterator
@@ -32,7 +31,6 @@ from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.slow]
-longer = pytest.mark.skipif(not os.environ.get("RAFTMESH_ALL_GUARDS"), reason="run by `make guards`")
 
 Json = dict[str, Any]
 STEP_S = 90.0
@@ -209,7 +207,7 @@ async def test_a_script_that_loses_all_permissions_is_refused_or_rescued(tmp_pat
         assert 'create MeshTrafficPermission "all"' in await world.cli("undo")
 
 
-@longer
+@pytest.mark.long
 async def test_a_good_change_is_kept_without_its_leader_and_beside_an_unrelated_outage(
     tmp_path: Path,
 ) -> None:
@@ -220,7 +218,7 @@ async def test_a_good_change_is_kept_without_its_leader_and_beside_an_unrelated_
         await world.cli("guard", "wait", guard["id"])
 
 
-@longer
+@pytest.mark.long
 @pytest.mark.parametrize("by_tags", [True, False], ids=["tags", "services"])
 async def test_canaries(tmp_path: Path, by_tags: bool) -> None:
     async with running(tmp_path, 1, by_tags=by_tags) as world:
@@ -234,7 +232,7 @@ async def test_canaries(tmp_path: Path, by_tags: bool) -> None:
         assert "kept" in await world.cli("canary", "backend", "--status")
 
 
-@longer
+@pytest.mark.long
 async def test_harm_of_each_kind_is_undone(tmp_path: Path) -> None:
     removal = {"listener": {"operation": "Remove", "match": {"origin": "outbound"}}}
     changes = {
@@ -251,7 +249,7 @@ async def test_harm_of_each_kind_is_undone(tmp_path: Path) -> None:
             await world.responders_become("v1", "v2")
 
 
-@longer
+@pytest.mark.long
 async def test_a_stranger_undoes_nothing_and_a_denial_is_not_undone_unasked(tmp_path: Path) -> None:
     async def scan(networking: Json) -> None:
         async with aiohttp.ClientSession() as session:
@@ -274,7 +272,7 @@ async def test_a_stranger_undoes_nothing_and_a_denial_is_not_undone_unasked(tmp_
         await world.responders_become(FAILED)
 
 
-@longer
+@pytest.mark.long
 async def test_only_the_change_that_is_to_blame_is_undone(tmp_path: Path) -> None:
     async with running(tmp_path, 1, by_tags=False) as world:
         older = await world.guarded(timeout("z", "9s"), "--no-wait", duration="12s")
@@ -289,7 +287,7 @@ async def test_only_the_change_that_is_to_blame_is_undone(tmp_path: Path) -> Non
         await world.guarded(timeout("z", "7s"))
 
 
-@longer
+@pytest.mark.long
 async def test_no_calls_are_no_success_and_a_revoked_user_undoes_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

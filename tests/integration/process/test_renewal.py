@@ -1,7 +1,4 @@
-"""Tokens that last seconds, real replicas and Envoys, mTLS, load without retries: no request fails.
-
-`make renewal` runs the long form: ten lifetimes of a minute.
-"""
+"""Tokens that last seconds, real replicas and Envoys, mTLS, load without retries: no request fails."""
 
 from __future__ import annotations
 
@@ -28,9 +25,6 @@ from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.changes_under_load import ALLOWED, MESH, Changes
 from tests.support.process.fixtures import add_probe
-
-LIFETIME_S = int(os.environ.get("TOKEN_LIFETIME_S", "8"))
-LIFETIMES = int(os.environ.get("TOKEN_LIFETIMES", "2"))
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
@@ -62,7 +56,7 @@ class Runners:
     async def post(self, path: str, body: dict[str, Any]) -> Any:
         return await self.api.post(self.mesh.running_replicas()[0].api, path, body)
 
-    async def give_token(self, service: Service, valid_s: int = LIFETIME_S) -> None:
+    async def give_token(self, service: Service, valid_s: int) -> None:
         body = {"dataplane": self.document(service), "validFor": f"{valid_s}s"}
         service.token_path.touch(mode=0o600)
         service.token_path.write_text(await self.post("/tokens/dataplane", body))
@@ -114,7 +108,10 @@ async def refusals_are_reported_and_heal(runners: Runners, changes: Changes) -> 
 
 
 @pytest.mark.long
-async def test_tokens_renew_themselves_while_everything_restarts(cluster: LocalMesh, api: Api) -> None:
+@pytest.mark.parametrize(("lifetime_s", "lifetimes"), [(8, 2), (60, 10)])
+async def test_tokens_renew_themselves_while_everything_restarts(
+    cluster: LocalMesh, api: Api, lifetime_s: int, lifetimes: int
+) -> None:
     first, runners = cluster.replicas[0].api, Runners(cluster, api)
     mtls = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
     await api.put(first, f"{MESH}/meshtrafficpermissions/everybody", ALLOWED)
@@ -123,10 +120,10 @@ async def test_tokens_renew_themselves_while_everything_restarts(cluster: LocalM
         await api.delete(first, f"{MESH}/meshretries/{retry['name']}")
     for service in cluster.services:
         await service.process.start()
-        await runners.give_token(service)
+        await runners.give_token(service, lifetime_s)
         await service.proxy.start()
         await runners.readiness(service, 200)
-    expired_s = time.monotonic() + LIFETIME_S + SKEW_S + 1
+    expired_s = time.monotonic() + lifetime_s + SKEW_S + 1
     outbound = f"http://{HOST}:{runners.document(runners.direct)['networking']['outbound'][0]['port']}/"
     async with Traffic(outbound, workers=1) as probe:
         await Changes(cluster, api, probe).served_by("v1", "v2")
@@ -140,9 +137,9 @@ async def test_tokens_renew_themselves_while_everything_restarts(cluster: LocalM
 
     async with Traffic(outbound, workers=2, reuse=False) as traffic:
         changes, began_s, rounds = Changes(cluster, api, traffic), time.monotonic(), 0
-        await until("the first tokens have expired", first_tokens_expired, LIFETIME_S + 30)
+        await until("the first tokens have expired", first_tokens_expired, lifetime_s + 30)
         await until("the renewals are known, although no stream was opened again", renewals_are_known)
-        while not rounds or time.monotonic() < began_s + LIFETIMES * LIFETIME_S:
+        while not rounds or time.monotonic() < began_s + lifetimes * lifetime_s:
             await runners.restart()
             await changes.replicas()  # every stream is opened again
             await changes.route()
@@ -153,7 +150,7 @@ async def test_tokens_renew_themselves_while_everything_restarts(cluster: LocalM
         print(
             f"{took_s:.0f} s, {traffic.tally.ok} requests, {renewals} renewals, {rounds} rounds of restarts"
         )
-        assert renewals >= 3 * (took_s // LIFETIME_S) and " ERROR " not in logs
+        assert renewals >= 3 * (took_s // lifetime_s) and " ERROR " not in logs
         for service in (runners.direct, runners.drained):  # also HDS and LRS
             assert "closed: 16" not in (runners.work_dir(service) / "envoy.log").read_text()
         kept = list(cluster.directory.rglob("*.credential"))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -19,7 +18,7 @@ pytestmark = [
     pytest.mark.process,
     pytest.mark.envoy,
     pytest.mark.slow,
-    pytest.mark.skipif(not os.environ.get("RAFTMESH_ALL_GUARDS"), reason="run by `make guards`"),
+    pytest.mark.long,
 ]
 
 

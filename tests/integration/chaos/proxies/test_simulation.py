@@ -1,4 +1,4 @@
-"""Callers are told the truth under faults. `make sim` runs more schedules; `make mutation-checks`, broken builds."""
+"""Callers are told the truth under faults. `make sim` runs more schedules; `pytest -k broken_build`, broken builds."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Links between simulated clusters keep their guarantees under faults, and broken builds are detected.
 
-`make sim` runs more random schedules, `make mutation-checks` all broken builds.
+`make sim` runs more random schedules, `pytest -k broken_build` all broken builds.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
-"""Follows four problems through time and through the loss of replicas. It must run inside `isolated`, as root."""
+"""Follows four problems through time and through the loss of replicas."""
 
 from __future__ import annotations
 
 import asyncio
-import tempfile
 import time
 from datetime import datetime
 from pathlib import Path
+
+import pytest
 
 from chaos.builders import Json
 from chaos.trials import until
@@ -113,11 +114,8 @@ async def run(shop: site.Site) -> None:
     await asyncio.gather(late.stop(), slow.client.stop(), login.client.stop())
 
 
-async def main() -> None:
-    with tempfile.TemporaryDirectory() as directory:
-        async with site.running(Path(directory), replicas=3) as shop:
-            await run(shop)
-
-
-if __name__ == "__main__":
-    asyncio.run(main())
+@pytest.mark.long
+@pytest.mark.isolated(root=True)
+async def test_problems_outlast_their_window_and_each_replica(machines_directory: Path) -> None:
+    async with site.running(machines_directory, replicas=3) as shop:
+        await run(shop)

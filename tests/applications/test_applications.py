@@ -1,0 +1,111 @@
+"""Each scenario gives the expected result without a mesh, and on each of its paths through one."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pathlib
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import pytest
+import pytest_asyncio
+
+from chaos.harness.isolation import use_absent_resolver
+from chaos.harness.mesh import MeshHarness
+from chaos.processes.namespaces import Network
+from dp.control_plane import can_cap_rto
+from tests.applications.call import Call
+from tests.applications.deployment import Deployment
+from tests.applications.model import Observation, Path, Scenario, declared
+from tests.applications.servers import install
+from tests.support.plugins.isolation import selected
+from tests.support.policies.opa import OPA
+
+SCENARIO_S = 600.0
+PATHS_AT_ONCE = 2
+PATHS_IN_CI = (Path.DIRECT, Path.TRANSPARENT, Path.GATEWAY)
+CASES = [
+    pytest.param(
+        path, scenario, id=f"{path}-{scenario.name}", marks=() if path in PATHS_IN_CI else pytest.mark.long
+    )
+    for path in Path
+    for scenario in declared()
+    if path is Path.DIRECT or path in scenario.paths
+]
+
+pytestmark = pytest.mark.isolated(root=True, shared=True, prepare=install, timeout_s=3600)
+
+
+class PathResult(NamedTuple):
+    """The scenarios of one path.
+
+    Attributes:
+        observations: By the name of the scenario.
+        evidence: The place of the logs and, if a scenario has failed, the error counters of the proxies.
+    """
+
+    observations: dict[str, Observation]
+    evidence: list[str]
+
+
+async def observe(scenario: Scenario, deployment: Deployment) -> Observation:
+    """Play a scenario. An error is a result like any other."""
+    call = Call(deployment, scenario.server)
+    try:
+        saw = await asyncio.wait_for(scenario.play(call), SCENARIO_S)
+    except Exception as error:
+        saw = repr(error)[-400:]
+    return Observation(saw, None if scenario.reference.executed is None else call.logged())
+
+
+async def run_path(harness: MeshHarness, path: Path, scenarios: Sequence[Scenario]) -> PathResult:
+    """Deploy a path, and play its scenarios at the same time."""
+    servers = dict.fromkeys(scenario.server for scenario in scenarios if scenario.server is not None)
+    deployment = Deployment(harness, path, list(servers))
+    await deployment.start()
+    observed = await asyncio.gather(*(observe(scenario, deployment) for scenario in scenarios))
+    evidence = [f"the logs are in {harness.directory}"]
+    if observed != [scenario.expected(path) for scenario in scenarios]:
+        # A status alone does not tell which proxy lost the request, or why.
+        evidence += await deployment.error_counters()
+    await deployment.close()
+    return PathResult(dict(zip((scenario.name for scenario in scenarios), observed, strict=True)), evidence)
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def results(
+    request: pytest.FixtureRequest, machines_directory: pathlib.Path, build: Sequence[str]
+) -> dict[Path, PathResult]:
+    by_path: dict[Path, list[Scenario]] = {}
+    for chosen in selected(request, test_scenario):
+        by_path.setdefault(chosen["path"], []).append(chosen["scenario"])
+    slots = asyncio.Semaphore(PATHS_AT_ONCE)
+
+    async def in_turn(path: Path) -> tuple[Path, PathResult]:
+        async with slots:
+            return path, await run_path(harness, path, by_path[path])
+
+    async with Network(0) as network:
+        await use_absent_resolver(machines_directory, network)
+        harness = MeshHarness(machines_directory, network, build=build)
+        try:
+            return dict(await asyncio.gather(*map(in_turn, by_path)))
+        finally:
+            await harness.close()
+
+
+@pytest.mark.parametrize(("path", "scenario"), CASES)
+def test_scenario(results: dict[Path, PathResult], path: Path, scenario: Scenario) -> None:
+    observations, evidence = results[path]
+    print(*evidence, sep="\n")
+    observed = observations[scenario.name]
+    expected = scenario.expected(path)
+    assert observed == expected, f"[{observed}], expected [{expected}]"
+
+
+@pytest.mark.parametrize("needed", ["OPA", "KUMA_DP", "Linux 6.15"])
+def test_no_scenario_is_left_out(needed: str) -> None:
+    """MeshOPA, changes under kuma-dp, and data that is sent to a dead peer are only tried where that is possible."""
+    if not {"OPA": OPA, "KUMA_DP": os.environ.get("KUMA_DP"), "Linux 6.15": can_cap_rto()}[needed]:
+        pytest.skip(f"the scenarios that need {needed} are left out")

@@ -1,0 +1,68 @@
+"""Stages the outages of a seed on one site, beside the noise."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from raftmesh.demo.launcher import THIS_BUILD
+from tests.generated_outages import noise, site
+from tests.generated_outages.alarms import Alarms
+from tests.generated_outages.faults import FAULTS
+from tests.generated_outages.grading import concerning
+from tests.generated_outages.outage import Outage, draw
+from tests.generated_outages.results import Result, table
+from tests.generated_outages.trial import Trial
+from tests.support.paths import ROOT
+
+OUTAGES_AT_ONCE = 50
+
+
+def drawn(seed: int) -> dict[str, Outage]:
+    """Return one outage for each fault, by name."""
+    scopes = {name: fault.scope for name, fault in FAULTS.items()}
+    return {f"o{number:02}": outage for number, outage in enumerate(draw(scopes, seed, len(FAULTS)), 1)}
+
+
+def records_directory() -> Path:
+    """Create the directory for the records of misses and alarms. It also stays if the run passes."""
+    directory = ROOT / "run" / "generated-outages" / time.strftime("%Y%m%d-%H%M%S")
+    directory.mkdir(parents=True, exist_ok=True)
+    print(f"the records of misses and alarms go to {directory}", flush=True)
+    return directory
+
+
+async def stage_all(
+    directory: Path,
+    seed: int,
+    names: Sequence[str],
+    *,
+    build: Sequence[str] = THIS_BUILD,
+    environ: Mapping[str, str] | None = None,
+) -> list[Result]:
+    """Stage and grade these outages of a seed. Raises AssertionError if the noise has raised an alarm meanwhile."""
+    outages = drawn(seed)
+    records = records_directory()
+    jobs = asyncio.Semaphore(OUTAGES_AT_ONCE)
+
+    async def stage(name: str) -> Result:
+        async with jobs:
+            result = await Trial(shop, name, outages[name]).run(records)
+        print(result, flush=True)
+        return result
+
+    async with (
+        site.running(directory, is_federated=True, environ=environ, build=build) as shop,
+        noise.running(shop, seed) as background,
+    ):
+        alarms = Alarms(shop, background, records)
+        # Those with rare calls take longest, so they begin first.
+        results = asyncio.gather(*map(stage, sorted(names, key=lambda name: outages[name].calls_per_minute)))
+        while not results.done():
+            await alarms.check(concerning(noise.NAME, await shop.problems(shop.home)))
+            await asyncio.sleep(site.POLL_S)
+    print(table(results.result()))
+    assert not alarms.raised, f"the noise has raised {len(alarms.raised)} errors and alerts"
+    return results.result()

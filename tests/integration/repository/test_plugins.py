@@ -1,0 +1,91 @@
+"""The plugins that isolate tests and keep the ledger, each tried by a real pytest in a small repository."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.packet_filters import needs_redirection
+from tests.support.paths import ROOT
+from tests.support.plugins import ledger
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+ISOLATED = """
+import os, socket, pytest
+pytestmark = pytest.mark.isolated(shared=True)
+def test_has_its_own_processes(): assert os.getppid() == 1
+def test_fails(): assert 1 + 1 == 3
+def test_skips(): pytest.skip("for a reason")
+def test_dies(): os._exit(0)
+def test_never_begins(): pass
+"""
+LONG = """
+import os, pytest
+@pytest.mark.long
+def test_it():
+    if os.environ.get("RESULT"):
+        getattr(pytest, os.environ["RESULT"])("as asked")
+"""
+
+
+def repository(directory: Path, **modules: str) -> None:
+    """Commit a release, and then these modules of tests."""
+    (directory / "tests").mkdir()
+    for name, text in modules.items():
+        (directory / "tests" / f"{name}.py").write_text(text)
+    plugins = "-p tests.support.plugins.isolation -p tests.support.plugins.ledger -p no:cacheprovider"
+    (directory / "pytest.ini").write_text(f"[pytest]\naddopts = {plugins}\n")
+    commit = "git -c user.name=test -c user.email=test@example.com commit --allow-empty -m test"
+    script = f"""git init; {commit}; mkdir scripts; echo "1.0.0 $(git rev-parse HEAD)" > scripts/releases.txt
+        echo __pycache__ > .gitignore; touch {ledger.LEDGER}; git add .; {commit}"""
+    subprocess.run(["sh", "-ec", script], cwd=directory, check=True, capture_output=True)
+
+
+def run(directory: Path, *arguments: str, result: str = "") -> subprocess.CompletedProcess[str]:
+    environ = {
+        "PATH": os.environ["PATH"],
+        "PYTHONPATH": str(ROOT),
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+        "RESULT": result,
+    }
+    command = [sys.executable, "-m", "pytest", *arguments]
+    return subprocess.run(command, cwd=directory, env=environ, capture_output=True, text=True, check=False)
+
+
+def results(directory: Path) -> list[str]:
+    return [entry.result for entry in ledger.read(directory / ledger.LEDGER).values()]
+
+
+@needs_redirection
+def test_an_isolated_test_only_passes_if_it_reports_so(tmp_path: Path) -> None:
+    repository(tmp_path, test_isolated=ISOLATED)
+    done = run(tmp_path, "-rs")
+    assert "3 failed, 1 passed, 1 skipped" in done.stdout
+    assert "(1 + 1) == 3" in done.stdout and "for a reason" in done.stdout
+
+
+def test_the_next_run_continues_and_a_release_waits_for_all(tmp_path: Path) -> None:
+    repository(tmp_path, test_a=LONG, test_b=LONG)
+    run(tmp_path, "--ledger", result="skip")
+    run(tmp_path, "--ledger", "--minutes=0")
+    assert results(tmp_path) == ["passed", "skipped"]
+    assert run(tmp_path, "--ledger-check").returncode == 1
+    run(tmp_path, "--ledger", "--minutes=0")
+    assert run(tmp_path, "--ledger-check").returncode == 0
+
+
+def test_a_test_that_has_failed_is_flaky_until_the_cause_is_named(tmp_path: Path) -> None:
+    repository(tmp_path, test_a=LONG)
+    for result in ("fail", "skip", "", ""):
+        run(tmp_path, "--ledger", result=result)
+    assert results(tmp_path) == ["flaky"]
+    run(tmp_path, "--ledger", "--cause=a race, which is mended")
+    assert results(tmp_path) == ["passed"]
+
+    (tmp_path / "tests" / "test_a.py").write_text("")
+    assert "commit your changes" in run(tmp_path, "--ledger").stderr

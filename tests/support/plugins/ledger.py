@@ -1,0 +1,187 @@
+"""The ledger, tests/ledger.jsonl: the last result of each long test, and when it last passed.
+
+    pytest -m long --ledger --minutes 40     run those that passed longest ago, and record the results
+    pytest -m long --ledger-check            fail unless each has passed since the newest release
+
+Only this plugin writes the file. A test that passes after a failure is `flaky`, until a run with `--cause` says why it
+had failed. A skipped test has not passed.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import subprocess
+import time
+from collections.abc import Collection, Generator
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from tests.support.plugins.isolation import isolation_of, name_of, pass_over
+
+LEDGER = "tests/ledger.jsonl"
+Result = Literal["passed", "flaky", "failed", "skipped"]
+
+
+class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One line of the ledger.
+
+    Attributes:
+        test: The node ID.
+        commit: The commit on which the test got this result.
+        seconds: The duration. The first test of a module includes the fixtures that all of them share.
+        passed_at: When the test last passed, in UTC; "" if it never has.
+        cause: Why it last failed.
+    """
+
+    test: str
+    result: Result
+    commit: str
+    seconds: int = 0
+    passed_at: str = ""
+    cause: str = ""
+
+
+def updated(before: Entry | None, run: Entry) -> Entry:
+    """Return a test's entry after another run."""
+    if before is None or before.result == "skipped":
+        return replace(run, cause="")
+    if run.result == "skipped":
+        # This machine cannot run the test, which changes nothing about its last run elsewhere.
+        return before
+    if run.result == "failed":
+        return replace(run, passed_at=before.passed_at, cause="")
+    if before.result == "passed":
+        return replace(run, cause=before.cause)
+    return run if run.cause else replace(run, result="flaky")
+
+
+def has_passed(entry: Entry | None, commits: Collection[str]) -> bool:
+    """Return whether a test's last run was a success on one of these commits."""
+    return entry is not None and entry.result == "passed" and entry.commit in commits
+
+
+def read(path: Path) -> dict[str, Entry]:
+    """Return the entries by test."""
+    entries = msgspec.json.Decoder(Entry).decode_lines(path.read_bytes())
+    return {entry.test: entry for entry in entries}
+
+
+def _record(path: Path, run: Entry) -> None:
+    with path.open() as locked:
+        # The workers of xdist write the same file.
+        fcntl.flock(locked, fcntl.LOCK_EX)
+        entries = read(path)
+        entries[run.test] = updated(entries.get(run.test), run)
+        path.write_bytes(msgspec.json.Encoder().encode_lines(entries[test] for test in sorted(entries)))
+
+
+def _git(config: pytest.Config, *arguments: str) -> list[str]:
+    return subprocess.check_output(["git", *arguments], cwd=config.rootpath, text=True).splitlines()
+
+
+def _commits(config: pytest.Config, *revisions: str) -> list[str]:
+    return [commit[:10] for commit in _git(config, "rev-list", *revisions)]
+
+
+def _unit_of(item: pytest.Item) -> str:
+    """Return the name of the tests that run together with this one, because they may share fixtures."""
+    isolation = isolation_of(item)
+    return str(item.path) if isolation is None or isolation.shared else name_of(item)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("raftmesh")
+    group.addoption(
+        "--ledger", action="store_true", help="run the most overdue tests first, and record long ones"
+    )
+    group.addoption("--minutes", type=float, help="with --ledger: begin no further module after this time")
+    group.addoption("--cause", default="", help="with --ledger: why the selected tests had failed")
+    group.addoption(
+        "--ledger-check", action="store_true", help="fail unless the tests passed since the last release"
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if not config.option.ledger:
+        if config.option.minutes is not None or config.option.cause:
+            raise pytest.UsageError("--minutes and --cause need --ledger")
+        return
+    if config.option.build or _git(config, "status", "--porcelain", "--", ".", f":!{LEDGER}"):
+        raise pytest.UsageError(
+            "--ledger records the current commit; commit your changes, and leave out --build"
+        )
+    config.pluginmanager.register(_Recorder(config))
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    config = session.config
+    if not config.option.ledger_check or session.testsfailed:
+        return
+    release, commit = (config.rootpath / "scripts/releases.txt").read_text().split()[-2:]
+    commits = set(_commits(config, f"{commit}..HEAD"))
+    entries = read(config.rootpath / LEDGER)
+    overdue = [name for name in map(name_of, session.items) if not has_passed(entries.get(name), commits)]
+    for name in overdue:
+        print(name)
+    summary = f"{len(overdue)} of {len(session.items)} tests have not passed since {release}"
+    pytest.exit(summary, returncode=1 if overdue else 0)
+
+
+class _Recorder:
+    def __init__(self, config: pytest.Config) -> None:
+        self._path = config.rootpath / LEDGER
+        (self._commit,) = _commits(config, "--max-count=1", "HEAD")
+        self._cause = config.option.cause
+        minutes = config.option.minutes
+        self._deadline = None if minutes is None else time.monotonic() + 60 * minutes
+        self._unit = ""
+        self._reports: list[pytest.TestReport] = []
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        entries = read(self._path)
+        passed_at: dict[str, list[str]] = {}
+        for item in items:
+            entry = entries.get(name_of(item))
+            times = passed_at.setdefault(_unit_of(item), [])
+            # A test that is always skipped must not keep its module at the front.
+            if entry is None or entry.result != "skipped":
+                times.append(entry.passed_at if entry else "")
+        oldest = {unit: min(times, default="") for unit, times in passed_at.items()}
+        items.sort(key=lambda item: oldest[_unit_of(item)])
+
+    @pytest.hookimpl(specname="pytest_runtest_protocol", tryfirst=True)
+    def pytest_stop_at_the_deadline(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
+        is_late = self._deadline is not None and time.monotonic() > self._deadline
+        if is_late and self._unit not in ("", _unit_of(item)):
+            pass_over(item, nextitem)
+            return True
+        self._unit = _unit_of(item)
+        return None
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self._reports.append(report)
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
+        self._reports = []
+        handled = yield
+        if self._reports and item.get_closest_marker("long"):
+            outcomes = {report.outcome for report in self._reports}
+            result: Result = (
+                "failed" if "failed" in outcomes else "skipped" if "skipped" in outcomes else "passed"
+            )
+            run = Entry(
+                test=name_of(item),
+                result=result,
+                commit=self._commit,
+                seconds=round(sum(report.duration for report in self._reports)),
+                passed_at=time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime()) if result == "passed" else "",
+                cause=self._cause,
+            )
+            _record(self._path, run)
+        return handled
