@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from enum import Enum, auto
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 from chaos.harness.clusters import KDS_PORT, POLL_S, PROXY_PORT, START_S, Cluster, Replica
 from chaos.harness.machines import LoadBalancer, Machine
-from chaos.harness.proxies import Proxy, border, dataplane
+from chaos.harness.proxies import Proxy, border, dataplane, refer_to_mesh_services
 from chaos.harness.traffic import Sender, Traffic, request
 from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, merged, until
@@ -25,8 +26,17 @@ HIDING_KINDS = ["MeshRetry", "MeshCircuitBreaker"]  # their default policies wou
 IN_A_ROW = 8  # requests that must succeed before traffic counts
 
 
+class Style(Enum):
+    """The forms in which a mesh declares its services, identities and permissions."""
+
+    README = auto()
+    """As `raftmesh mesh init` creates it: MeshServices, a MeshIdentity, and permissions with `rules`."""
+    KUMA_2 = auto()
+    """Services by tags, `Mesh.mtls`, and permissions with `from`."""
+
+
 def permission(name: str, actions: Mapping[str, str], mesh: str = MESH) -> dict[str, Any]:
-    """A MeshTrafficPermission for all services. actions: by the calling service, or "*" for all."""
+    """A permission with `from` for all services. actions: by the calling service, or "*" for all."""
     entries = [
         {
             "targetRef": {"kind": "Mesh"}
@@ -48,6 +58,9 @@ class MeshHarness:
         network: The network to which machines are added.
         environ: Variables for `raftmesh` on all machines, for example to run a deliberately broken build.
         build: The command that runs `raftmesh` on the machines that are added from now on.
+
+    Attributes:
+        style: The style of the meshes that `mesh` creates from now on.
     """
 
     def __init__(
@@ -61,6 +74,8 @@ class MeshHarness:
         self.network = network
         self.environ = environ or {}
         self.build = build
+        self.style = Style.README
+        self._trust_domains: dict[str, str] = {}  # of the meshes in the README's style
         self._traffic: list[Traffic] = []
         self._exits = contextlib.AsyncExitStack()
         create_ca(directory / "ca")
@@ -116,15 +131,43 @@ class MeshHarness:
 
     async def mesh(self, cluster: Cluster, name: str = MESH, **fields: Any) -> None:
         """Create a mesh with strict mTLS, the permission "allow-all", and no HIDING_KINDS. fields: of the Mesh."""
-        mesh = {
-            "type": "Mesh",
-            "name": name,
-            "mtls": STRICT_MTLS,
-            "skipCreatingInitialPolicies": HIDING_KINDS,
-        }
-        await cluster.put({**mesh, **fields}, permission("allow-all", {"*": "Allow"}, name))
-        if await cluster.names(f"/meshes/{name}/meshretries"):
+        mesh = {"type": "Mesh", "name": name, "skipCreatingInitialPolicies": HIDING_KINDS}
+        if self.style is Style.KUMA_2:
+            await cluster.put(
+                {**mesh, "mtls": STRICT_MTLS, **fields}, permission("allow-all", {"*": "Allow"}, name)
+            )
+        else:
+            await cluster.put({**mesh, "meshServices": {"mode": "Exclusive"}, **fields})
+            await cluster.raftmesh("mesh", "init", f"--mesh={name}", "--allow-all", "--wait=1m")
+            identity = await cluster.call(
+                "GET", f"/meshes/{name}/meshidentities/main?consistency=linearizable"
+            )
+            self._trust_domains[name] = identity["status"]["trustDomain"]
+        if "skipCreatingInitialPolicies" not in fields and await cluster.names(f"/meshes/{name}/meshretries"):
             raise RigFailed(f"the mesh {name} has a MeshRetry, which would hide failures")
+
+    def permission(self, name: str, actions: Mapping[str, str], mesh: str = MESH) -> dict[str, Any]:
+        """Return a MeshTrafficPermission for all services, in the style of its mesh.
+
+        Args:
+            actions: "Allow" or "Deny", by the calling service, or by "*" for all.
+        """
+        if mesh not in self._trust_domains:
+            return permission(name, actions, mesh)
+        prefix = f"spiffe://{self._trust_domains[mesh]}/"
+        lists: dict[str, list[Any]] = {}
+        for service, action in actions.items():
+            if service == "*":
+                match = {"type": "Prefix", "value": prefix}
+            else:
+                match = {"type": "Exact", "value": f"{prefix}service/{service}"}
+            lists.setdefault(action.lower(), []).append({"spiffeID": match})
+        return {
+            "type": "MeshTrafficPermission",
+            "mesh": mesh,
+            "name": name,
+            "spec": {"rules": [{"default": lists}]},
+        }
 
     async def load_balancer(self, cluster: Cluster) -> LoadBalancer:
         """A load balancer before the cluster's port for proxies; there can be one."""
@@ -170,6 +213,8 @@ class MeshHarness:
             proxy.token = await _token(cluster.issuer, "zone", zone=zone, scope=[service])
         else:
             proxy.document = dataplane(name, proxy.address, mesh, service, calls, tags or {})
+            if mesh in self._trust_domains:
+                refer_to_mesh_services(proxy.document)
             proxy.token = await self.token_for(cluster, proxy.document)
         if start:
             await proxy.start()

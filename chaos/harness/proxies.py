@@ -57,6 +57,22 @@ def dataplane(
     return {"type": "Dataplane", "mesh": mesh, "name": name, "networking": networking}
 
 
+def refer_to_mesh_services(document: dict[str, Any]) -> None:
+    """Let the outbounds of a Dataplane name MeshServices instead of tags."""
+    http_port, tcp_port = INBOUND_PORTS
+    for outbound in document["networking"]["outbound"]:
+        service = outbound.pop("tags")["kuma.io/service"]
+        port = tcp_port if service.endswith(TCP) else http_port
+        outbound["backendRef"] = {"kind": "MeshService", "name": service, "port": port}
+
+
+def service_of(outbound: Mapping[str, Any]) -> str:
+    """Return the name of an outbound's destination; "" if it selects one by labels."""
+    if "backendRef" in outbound:
+        return str(outbound["backendRef"].get("name", ""))
+    return str(outbound["tags"]["kuma.io/service"])
+
+
 def border(kind: str, name: str, address: str) -> dict[str, Any]:
     """The document of a zone proxy. kind: "ingress" or "egress"."""
     networking: dict[str, Any] = {"address": address, "port": BORDER_PORT}
@@ -171,7 +187,7 @@ class Proxy(Machine):
         """The ports of its outbounds for the service: for HTTP, and for TCP."""
         outbounds = self.document["networking"]["outbound"]
         names = (service, service + TCP)
-        return [each["port"] for each in outbounds if each.get("tags", {}).get("kuma.io/service") in names]
+        return [outbound["port"] for outbound in outbounds if service_of(outbound) in names]
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):

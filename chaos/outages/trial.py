@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from chaos.guarantees import Violation
+from chaos.harness.mesh import Style
 from chaos.outages import scenarios
 from chaos.outages.rig import Rig
 from chaos.processes.namespaces import Network
@@ -32,6 +33,7 @@ class Scenario:
     broken: Mapping[str, Patches]
     is_quick: bool
     needs_root: bool = False
+    style: Style = Style.README
 
 
 _DECLARED: dict[str, Scenario] = {}
@@ -43,12 +45,13 @@ def scenario(
     broken: Mapping[str, Patches] | None = None,
     quick: bool = False,
     needs_root: bool = False,
+    style: Style = Style.README,
 ) -> Callable[[Play], Play]:
     """Declare a function as a scenario; `load_balancer_away` is called load-balancer-away."""
 
     def declare(play: Play) -> Play:
         name = play.__name__.replace("_", "-")
-        _DECLARED[name] = Scenario(name, promise, play, broken or {}, quick, needs_root)
+        _DECLARED[name] = Scenario(name, promise, play, broken or {}, quick, needs_root, style)
         return play
 
     return declare
@@ -82,6 +85,7 @@ async def play(
     environ = at_start(directory, break_build, chosen.name, broken) if broken else {}
     async with Network(0) as network:
         rig = Rig(directory, network, chosen.promise, environ, build)
+        rig.style = chosen.style
         try:
             measured = await chosen.play(rig)
             return "; ".join(filter(None, (await rig.verdict(), measured)))

@@ -10,7 +10,7 @@ from functools import partial
 
 from chaos.harness.clusters import Cluster
 from chaos.harness.machines import Machine
-from chaos.harness.mesh import MeshHarness
+from chaos.harness.mesh import MeshHarness, Style
 from chaos.harness.proxies import Proxy
 from chaos.hostile import shop
 from chaos.hostile.tenants import scenario
@@ -49,6 +49,7 @@ class Zone:
     async def start(self, *, has_other_mesh: bool) -> None:
         """Start all processes; the proxy of the other mesh only if asked. Raises RigFailed and ApiFailure."""
         await self._start_replica()
+        self._harness.style = Style.KUMA_2
         for mesh in (MESH, OTHER_MESH):
             await self._harness.mesh(
                 self.cluster, mesh, meshServices={"mode": "Exclusive"}, routing={"zoneEgress": True}

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+from chaos.harness.mesh import Style
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 
 
-@scenario(UnreachableIsNotDead)
+@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
 async def all_control_planes_die(rig: Rig) -> None:
     """Global and two zones lose power for 40 s, and return one after the other, under calls between the zones."""
     global_ = await rig.cluster("global", 1, {"mode": "global"})

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from chaos.harness.clusters import POLL_S, START_S, Cluster
-from chaos.harness.mesh import MESH, STRICT_MTLS, permission
+from chaos.harness.mesh import Style
 from chaos.harness.proxies import Proxy, get
 from chaos.outages.promises import BadInstancesAreAvoided
 from chaos.outages.rig import Rig
@@ -32,16 +32,10 @@ EJECTS_INGRESSES: Patches = {
 }
 
 
-async def _default_mesh(cluster: Cluster) -> None:
-    await cluster.put(
-        {"type": "Mesh", "name": MESH, "mtls": STRICT_MTLS}, permission("allow-all", {"*": "Allow"})
-    )
-
-
 async def _start(rig: Rig, instances: int) -> tuple[Cluster, Proxy, list[Proxy]]:
     """Return a control plane, a caller, and the instances that it reaches."""
     cluster = await rig.cluster(size=1)
-    await _default_mesh(cluster)
+    await rig.mesh(cluster, skipCreatingInitialPolicies=[])
     starting = (rig.proxy(cluster, f"backend-{number + 1}") for number in range(instances))
     backends = await asyncio.gather(*starting)
     # A caller that starts first takes the service for TCP, and may still do so when the control plane is killed.
@@ -146,11 +140,11 @@ async def doctor_names_an_ejected_instance(rig: Rig) -> None:
     await _until_named(cluster, backends[0], "application-errors")
 
 
-@scenario(BadInstancesAreAvoided, broken={"ejecting-ingresses": EJECTS_INGRESSES})
+@scenario(BadInstancesAreAvoided, broken={"ejecting-ingresses": EJECTS_INGRESSES}, style=Style.KUMA_2)
 async def bad_instance_behind_an_ingress(rig: Rig) -> None:
     """A service has instances in two zones, and the remote one responds with 500. Its ingress keeps its share."""
     global_ = await rig.cluster("global", 1, {"mode": "global"})
-    await _default_mesh(global_)
+    await rig.mesh(global_, skipCreatingInitialPolicies=[])
     east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
     web, local, remote, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["backend"]),

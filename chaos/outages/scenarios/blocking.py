@@ -17,8 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from chaos.harness.clusters import POLL_S, Cluster, Replica
-from chaos.harness.mesh import permission
-from chaos.harness.proxies import Proxy, get
+from chaos.harness.proxies import Proxy, get, service_of
 from chaos.outages.promises import TenantsAreApart
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
@@ -97,7 +96,7 @@ async def _takes_change(rig: Rig, cluster: Cluster, caller: Proxy, path: str) ->
         "matches": [{"path": {"type": "Exact", "value": path}}],
         "default": {"filters": [{"type": "RequestRedirect", "requestRedirect": {"hostname": "example.com"}}]},
     }
-    to = {"targetRef": {"kind": "MeshService", "name": outbound["tags"]["kuma.io/service"]}, "rules": [rule]}
+    to = {"targetRef": {"kind": "MeshService", "name": service_of(outbound)}, "rules": [rule]}
     route = {"type": "MeshHTTPRoute", "mesh": caller.document["mesh"], "name": "change", "spec": {"to": [to]}}
     pids = [pid for each in cluster.replicas for pid in each.pids("child worker") or each.pids("cp run")]
     before = {pid: _cpu_s(pid) for pid in pids}
@@ -204,7 +203,7 @@ async def workers_stuck_and_crashing(rig: Rig) -> str:
     await cluster.put(_timeout())
     await _all_report(rig, cluster)
 
-    denial = permission("a-denial", {"shop": "Deny", "shop-tcp": "Deny"}, TENANT) | {
+    denial = rig.permission("a-denial", {"shop": "Deny", "shop-tcp": "Deny"}, TENANT) | {
         "labels": {MARKER: "crash"}
     }
     calls.excused.append((denied_at := time.monotonic(), float("inf")))

@@ -12,7 +12,7 @@ from typing import Any
 
 from chaos.harness.clusters import Cluster
 from chaos.harness.kit import Unavailable
-from chaos.harness.mesh import MESH
+from chaos.harness.mesh import MESH, Style
 from chaos.harness.proxies import BORDER_PORT, INBOUND_PORTS, READINESS_PORT, Proxy, get
 from chaos.harness.traffic import Traffic
 from chaos.outages.promises import UnreachableIsNotDead
@@ -110,7 +110,7 @@ async def sidecar_stops_after_a_failover(rig: Rig) -> None:
     await _restart(rig, second, traffic, second)
 
 
-@scenario(UnreachableIsNotDead)
+@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
 async def zone_proxies_stop(rig: Rig) -> None:
     """One of two ingresses, then one of two egresses, is restarted; then the caller's last local instance stops."""
     global_ = await rig.cluster("global", 1, {"mode": "global"})
@@ -147,7 +147,7 @@ async def gets_connections(rig: Rig, proxy: Proxy) -> None:
     await rig.watch(1)
 
 
-@scenario(UnreachableIsNotDead)
+@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
 async def kuma_dp_stops(rig: Rig) -> None:
     """A sidecar and an ingress under kuma-dp start, are stopped at once with a drain time of 8 s, and start again."""
     global_ = await rig.cluster("global", 1, {"mode": "global"})
@@ -211,7 +211,7 @@ async def inbound_is_refused(rig: Rig) -> None:
     await traffic.served_by(first, second)
 
 
-@scenario(UnreachableIsNotDead)
+@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
 async def kuma_dp_refuses_an_inbound(rig: Rig) -> None:
     """Under kuma-dp, one sidecar rejects an update and one starts without its inbound; the control plane restarts."""
     cluster, web, first, second = await _two_backends(rig, {"defaults": {"accessLogDirs": ["/tmp"]}})

@@ -14,7 +14,7 @@ from typing import Any
 from chaos.commands import CommandFailed
 from chaos.harness import kit
 from chaos.harness.clusters import START_S, Cluster
-from chaos.harness.mesh import MESH, permission
+from chaos.harness.mesh import MESH, Style
 from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, REDIRECTION, TCP, Proxy, get
 from chaos.harness.supervision import Unit
 from chaos.harness.traffic import TIMEOUT_S, request
@@ -48,7 +48,7 @@ def send(host):
             outcome = f"{time.strftime('%X')} {host}: {error!r}"
         os.write(1, f"{outcome}\\n".encode())
         time.sleep(0.02)
-for host in ["backend.mesh", "backend-tcp.mesh"] * 2:
+for host in ["backend.svc.mesh.local:10000", "backend-tcp.svc.mesh.local:10001"] * 2:
     threading.Thread(target=send, args=[host]).start()
 """
 
@@ -269,7 +269,7 @@ async def denial_during_upgrade(rig: Rig) -> str:
         old = Admin(Address(path=str(next(backend.proxy.work_dir.glob("envoy-*/admin")))))
         await until("the old Envoy has an xDS stream", old.is_connected)
         await traffic.stop()
-        await cluster.put(permission("allow-all", {"*": "Deny"}))
+        await cluster.put(rig.permission("allow-all", {"*": "Deny"}))
 
         async def is_denied() -> bool:
             return not any([(await request(web.proxy, port)).served_by for port in ports])
@@ -284,7 +284,7 @@ async def denial_during_upgrade(rig: Rig) -> str:
     return f"the denied connection ended {took_s:.0f} s after the handover"
 
 
-@scenario(UpgradesFailNoRequest)
+@scenario(UpgradesFailNoRequest, style=Style.KUMA_2)
 async def gateway_and_zone_proxy_upgrades(rig: Rig) -> None:
     """Requests pass the only gateway, egress and ingress, while each of them gets a newer Envoy."""
     global_ = await rig.cluster("global", 1, {"mode": "global"})

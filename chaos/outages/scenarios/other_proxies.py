@@ -9,7 +9,7 @@ from typing import Any
 
 from chaos.commands import run
 from chaos.harness.clusters import Cluster
-from chaos.harness.mesh import HIDING_KINDS, MESH
+from chaos.harness.mesh import HIDING_KINDS, MESH, Style
 from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, INBOUND_PORTS, TCP, Proxy
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
@@ -107,7 +107,7 @@ async def put_gateway(cluster: Cluster, listener: Json) -> None:
     )
 
 
-@scenario(UnreachableIsNotDead)
+@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
 async def gateways_stop(rig: Rig) -> None:
     """One of two builtin gateways that another mesh calls is started and stopped, twice. Then a delegated one stops."""
     cluster = await rig.cluster(size=1)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from chaos.harness.clusters import Cluster
-from chaos.harness.mesh import MESH, permission
+from chaos.harness.mesh import MESH, Style, permission
 from chaos.harness.proxies import Proxy
 from chaos.harness.traffic import request
 from chaos.outages.promises import TenantsAreApart
@@ -69,7 +69,7 @@ async def _all_answer(rig: Rig, cluster: Cluster, method: str, path: str, body: 
     return slowest
 
 
-@scenario(TenantsAreApart, broken={"permissions-are-enumerated": {_BY_TAGS: _blocking}})
+@scenario(TenantsAreApart, broken={"permissions-are-enumerated": {_BY_TAGS: _blocking}}, style=Style.KUMA_2)
 async def large_permission_in_another_mesh(rig: Rig) -> str:
     """A mesh gets a permission with 2,000 elements. It holds; the API, another mesh and its deletion do not wait."""
     cluster = await rig.cluster()
@@ -100,7 +100,7 @@ async def large_permission_in_another_mesh(rig: Rig) -> str:
     return f"the slowest response took {max(times):.1f} s"
 
 
-@scenario(TenantsAreApart, broken={"twelve-tags-at-most": {_BY_TAGS: _limited}})
+@scenario(TenantsAreApart, broken={"twelve-tags-at-most": {_BY_TAGS: _limited}}, style=Style.KUMA_2)
 async def denial_beside_many_tag_keys(rig: Rig) -> None:
     """Thirteen permissions with a tag key each, and later 200; then a Deny, and a restart of the server's proxy."""
     cluster = await rig.cluster(size=1)

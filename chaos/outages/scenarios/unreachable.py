@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from chaos.harness.clusters import Cluster
+from chaos.harness.mesh import Style
 from chaos.harness.proxies import Proxy
 from chaos.harness.traffic import TIMEOUT_S, Traffic
 from chaos.outages.promises import UnreachableIsNotDead
@@ -279,7 +280,7 @@ async def caller_rejects_the_checks(rig: Rig) -> str:
     return cost
 
 
-@scenario(UnreachableIsNotDead)
+@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
 async def zone_becomes_unreachable(rig: Rig) -> str:
     """The ingress and the only instance of a service in another zone lose their control plane, and stay in use. Then
     the last instance there of a service that also runs in the caller's zone is killed."""

@@ -12,7 +12,7 @@ from typing import Any
 from chaos.commands import CommandFailed, run
 from chaos.harness import kit
 from chaos.harness.clusters import POLL_S, START_S, Cluster, Replica
-from chaos.harness.mesh import MESH, permission
+from chaos.harness.mesh import MESH, Style
 from chaos.harness.proxies import INBOUND_PORTS, Proxy
 from chaos.outages.promises import VersionsAgree
 from chaos.outages.rig import Rig
@@ -105,7 +105,7 @@ async def rolling_upgrade_and_back(rig: Rig) -> None:
     await _is_refused(rig, cluster, first, former, (said, said, "according to cp-"))
 
 
-@scenario(VersionsAgree)
+@scenario(VersionsAgree, style=Style.KUMA_2)
 async def zones_upgrade_and_back(rig: Rig) -> None:
     """Two zones and then Global are upgraded; a zone, Global and the other zone go back; then Global is upgraded
     first. After each step, changes must cross in both directions."""
@@ -133,8 +133,8 @@ async def zones_upgrade_and_back(rig: Rig) -> None:
         await replica.stop()
         replica.program = THIS_BUILD if replica.program is former else former
         await replica.start()
-        await global_.put(permission(f"step-{step}", {"other": "Allow"}))
-        own = permission(f"own-{step}", {"other": "Allow"}) | {"labels": {"kuma.io/origin": "zone"}}
+        await global_.put(rig.permission(f"step-{step}", {"other": "Allow"}))
+        own = rig.permission(f"own-{step}", {"other": "Allow"}) | {"labels": {"kuma.io/origin": "zone"}}
         await asyncio.gather(*(each.put(own) for each in zones))
         await until(f"changes cross after step {step}", partial(have_crossed, step), START_S, POLL_S)
         await rig.watch(6)
@@ -143,7 +143,7 @@ async def zones_upgrade_and_back(rig: Rig) -> None:
     await traffic.served_by(await rig.proxy(west, "stock-2"))
 
 
-@scenario(VersionsAgree, broken=ADMITS)
+@scenario(VersionsAgree, broken=ADMITS, style=Style.KUMA_2)
 async def older_build_after_an_upgrade(rig: Rig) -> None:
     """A successor's cluster has encryption at rest and a MeshIdentity; one replica goes back to this build."""
     cluster = await rig.cluster(settings={"encryption": {"key": new_master_key()}}, start=False)
@@ -157,7 +157,7 @@ async def older_build_after_an_upgrade(rig: Rig) -> None:
     await _is_refused(rig, cluster, cluster.replicas[0], THIS_BUILD, (said, said, "according to cp-"))
 
 
-@scenario(VersionsAgree, broken=SKIPS)
+@scenario(VersionsAgree, broken=SKIPS, style=Style.KUMA_2)
 async def older_replica_after_identity_migration(rig: Rig) -> None:
     """A successor stores a MeshIdentity in a new form without a new cluster version; one replica goes back."""
     await _goes_back_unchecked(rig, await rig.cluster(start=False), migrates=True)
@@ -219,7 +219,7 @@ async def _replace(rig: Rig, cluster: Cluster, replica: Replica, program: Sequen
 
     async def has_recovered() -> bool:
         path = f"/meshes/{MESH}/meshtrafficpermissions/again"
-        written = await replica.ask("PUT", path, permission("again", {replica.name: "Allow"}))
+        written = await replica.ask("PUT", path, rig.permission("again", {replica.name: "Allow"}))
         insights = (await cluster.call("GET", f"/meshes/{MESH}/dataplanes/_overview"))["items"]
         streams = [each.get("dataplaneInsight", {}).get("subscriptions") or [{}] for each in insights]
         connected = [

@@ -8,7 +8,7 @@ import pytest
 
 from chaos.builders import policy
 from chaos.harness.clusters import Cluster
-from chaos.harness.mesh import MeshHarness
+from chaos.harness.mesh import MeshHarness, Style
 from chaos.harness.proxies import FIRST_OUTBOUND_PORT, INBOUND_PORTS, Proxy
 from chaos.harness.traffic import request
 from chaos.trials import until
@@ -23,7 +23,8 @@ PROMOTION = ("--steps", "50,100", "--interval", "8s")
 
 
 @pytest.fixture(autouse=True)
-def _frequent_reports(harness: MeshHarness) -> None:
+def _settings(harness: MeshHarness) -> None:
+    harness.style = Style.KUMA_2
     harness.environ = {"RAFTMESH_TRAFFIC_REPORT_INTERVAL": "1s"}
 
 

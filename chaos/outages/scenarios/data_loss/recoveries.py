@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from chaos.commands import CommandFailed, run
-from chaos.harness.mesh import MESH, permission
+from chaos.harness.mesh import MESH, Style
 from chaos.harness.proxies import Proxy
 from chaos.outages.promises import NeverBackwards
 from chaos.outages.rig import Rig
@@ -39,7 +39,7 @@ async def _zone_comes_back(rig: Rig, *, has_backup: bool) -> None:
     await rig.traffic(front, "stock", stock)
     await rig.traffic(front, "web", web)
     await asyncio.gather(former.stop(), first_ingress.stop())
-    await global_.put(permission("allow-all", {"*": "Allow", "stock": "Deny", "stock-tcp": "Deny"}))
+    await global_.put(rig.permission("allow-all", {"*": "Allow", "stock": "Deny", "stock-tcp": "Deny"}))
     await global_.raftmesh("mesh", "rotate-ca", "--yes")
     await until("stock is denied", lambda: _is_denied(stock, "front"))
 
@@ -71,13 +71,13 @@ async def _zone_comes_back(rig: Rig, *, has_backup: bool) -> None:
     await inward.served_by(await rig.proxy(west, "stock-3"))
 
 
-@scenario(NeverBackwards)
+@scenario(NeverBackwards, style=Style.KUMA_2)
 async def zone_is_restored(rig: Rig) -> None:
     """A zone's backup is older than its instances, its ingress, a denial and a `rotate-ca`."""
     await _zone_comes_back(rig, has_backup=True)
 
 
-@scenario(NeverBackwards)
+@scenario(NeverBackwards, style=Style.KUMA_2)
 async def zone_starts_empty(rig: Rig) -> None:
     """The same without a backup."""
     await _zone_comes_back(rig, has_backup=False)
@@ -97,7 +97,7 @@ async def quorum_is_recovered(rig: Rig) -> None:
     await survivor.stop()
     backend = await rig.proxy(cluster, "backend-2", calls=["web"])
     await traffic.served_by(backend)
-    await cluster.put(NARROWED)
+    await cluster.put(rig.permission("allow-all", NARROWED))
     await former.stop()
     await until("backend is denied", lambda: _is_denied(backend, "web"))
     await asyncio.gather(*(each.die() for each in lost))
@@ -113,12 +113,12 @@ async def quorum_is_recovered(rig: Rig) -> None:
         return (await held(cluster)).get("web-1") == "differs"
 
     await watch_until(rig, "web-1 is held", is_held)
-    await cluster.put(NARROWED)
+    await cluster.put(rig.permission("allow-all", NARROWED))
     await watch_until(rig, "nothing is held", lambda: is_released(cluster))
     await traffic.served_by(await rig.proxy(cluster, "backend-3", via=[survivor]))
 
 
-@scenario(NeverBackwards)
+@scenario(NeverBackwards, style=Style.KUMA_2)
 async def restore_with_an_identity(rig: Rig) -> None:
     """A mesh with a MeshIdentity is restored: from a backup with it, and from one before `migrate-identity`."""
     cluster = await rig.cluster(size=1)

@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from chaos.harness.clusters import POLL_S, Cluster
-from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS, permission
+from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS, Style
 from chaos.harness.proxies import Proxy
 from chaos.harness.traffic import request
 from chaos.outages.promises import NeverBackwards
@@ -20,7 +20,7 @@ from chaos.outages.trial import scenario
 from chaos.trials import until
 
 RELEASE_S = 150.0
-NARROWED = permission("allow-all", {"*": "Allow", "backend": "Deny"})
+NARROWED = {"*": "Allow", "backend": "Deny"}
 NOTHING_IS_WITHHELD = {
     "xds.protocol.session:Session.withhold": lambda original: lambda self, is_withheld: None
 }
@@ -56,7 +56,7 @@ async def narrowed_after_a_backup(rig: Rig, cluster: Cluster, *, rotates: bool) 
     _, backend = await asyncio.gather(web.start(), rig.proxy(cluster, "backend-1", calls=["web"]))
     await rig.traffic(web, "backend", backend)
     backup = await cluster.backup()
-    await cluster.put(NARROWED)
+    await cluster.put(rig.permission("allow-all", NARROWED))
     if rotates:
         await cluster.raftmesh("mesh", "rotate-ca", "--yes")
 
@@ -81,7 +81,7 @@ async def restore_before_a_denial(rig: Rig) -> None:
     _, backend = await narrowed_after_a_backup(rig, cluster, rotates=False)
     await rig.watch(2)
     rig.check(not await is_served(backend, "web"), "the wider permission has returned")
-    await cluster.put(NARROWED)
+    await cluster.put(rig.permission("allow-all", NARROWED))
     await watch_until(rig, "nothing is held", lambda: is_released(cluster))
 
 
@@ -153,7 +153,7 @@ async def restore_after_a_replacement(rig: Rig) -> None:
     await traffic.served_by(await rig.proxy(cluster, "backend-3"))
 
 
-@scenario(NeverBackwards)
+@scenario(NeverBackwards, style=Style.KUMA_2)
 async def empty_start(rig: Rig) -> None:
     """A cluster that needs no tokens loses its data. It gets the mesh again without mTLS, and then with a new CA."""
     cluster = await rig.cluster(size=1, settings={"dpServer": {"authn": {"dpProxy": {"type": "none"}}}})
@@ -179,7 +179,7 @@ async def empty_start(rig: Rig) -> None:
     await rig.traffic(web, "backend", backend)
 
 
-@scenario(NeverBackwards)
+@scenario(NeverBackwards, style=Style.KUMA_2)
 async def restore_before_a_switch_of_mtls(rig: Rig) -> None:
     """Backups lack a change to strict mTLS, and then the end of mTLS. Repeating each releases the proxies."""
     cluster = await rig.cluster(size=1)

@@ -9,7 +9,7 @@ from typing import Any
 
 from chaos import builders
 from chaos.harness.clusters import KDS_PORT, Cluster
-from chaos.harness.mesh import HIDING_KINDS, MESH, permission
+from chaos.harness.mesh import HIDING_KINDS, MESH, Style
 from chaos.harness.proxies import INBOUND_PORTS, REDIRECTION, STREAM_PATH, TCP, Proxy
 from chaos.harness.traffic import request
 from chaos.outages.promises import NamingIsUnnoticed, NeverBackwards, TenantsAreApart
@@ -50,19 +50,20 @@ async def _is_served(caller: Proxy, service: str) -> bool:
         }
     },
     quick=True,
+    style=Style.KUMA_2,
 )
 async def global_loses_a_permission(rig: Rig) -> None:
     """Global is restored from before a caller was allowed, and a policy is written anew."""
     global_ = await rig.cluster("global", 1, {"mode": "global"})
     await rig.mesh(global_)
-    await global_.put(permission("allow-all", {"other": "Allow"}))
+    await global_.put(rig.permission("allow-all", {"other": "Allow"}))
     backup, east = await asyncio.gather(global_.backup(), rig.zone("east", global_))
-    await global_.put(permission("allow-all", {"*": "Allow"}))
+    await global_.put(rig.permission("allow-all", {"*": "Allow"}))
     web, stock = await asyncio.gather(rig.proxy(east, "web-1", calls=["stock"]), rig.proxy(east, "stock-1"))
     await rig.traffic(web, "stock", stock)
     await global_.restore(backup)
     await global_.start()
-    await global_.put(permission("anew", {"other": "Allow"}))
+    await global_.put(rig.permission("anew", {"other": "Allow"}))
 
     async def has_arrived() -> bool:
         return len(await east.names(f"/meshes/{MESH}/meshtrafficpermissions")) == 2
@@ -71,7 +72,7 @@ async def global_loses_a_permission(rig: Rig) -> None:
     await rig.watch(3)
 
 
-@scenario(NeverBackwards)
+@scenario(NeverBackwards, style=Style.KUMA_2)
 async def global_is_restored(rig: Rig) -> None:
     """Global is restored from before a rotation of the CA and a narrowed permission; one zone returns 25 s later.
     Then the operator confirms the return to the old CA."""
@@ -84,7 +85,7 @@ async def global_is_restored(rig: Rig) -> None:
     )
     await rig.traffic(web, "stock", stock)
     backup, retired = await global_.backup(), (await global_.call("GET", CA))["data"]
-    await global_.put(permission("allow-all", {"*": "Allow", "stranger": "Deny", "stranger-tcp": "Deny"}))
+    await global_.put(rig.permission("allow-all", {"*": "Allow", "stranger": "Deny", "stranger-tcp": "Deny"}))
     await global_.raftmesh("mesh", "rotate-ca", "--yes")
 
     async def has_gone_back() -> bool:
@@ -116,6 +117,7 @@ async def global_is_restored(rig: Rig) -> None:
     broken={
         "names-belong-to-connections": {"cp.zones.claims:may_own": lambda original: lambda *_, **__: True}
     },
+    style=Style.KUMA_2,
 )
 async def zone_is_copied(rig: Rig) -> None:
     """A second cluster has the settings of a zone, and waits while the real one restarts. Then the zone is restored."""
@@ -129,7 +131,7 @@ async def zone_is_copied(rig: Rig) -> None:
     await west.replicas[0].stop()
     await rig.watch(20)
     await west.start()
-    await global_.put(permission("later", {"web": "Allow"}))
+    await global_.put(rig.permission("later", {"web": "Allow"}))
     end = time.monotonic() + 30
     while len(await west.names(f"/meshes/{MESH}/meshtrafficpermissions")) < 2:
         rig.check(time.monotonic() < end, "the real zone is locked out")
@@ -168,7 +170,7 @@ def _crowd(number: int) -> dict[str, Any]:
     }
 
 
-@scenario(TenantsAreApart)
+@scenario(TenantsAreApart, style=Style.KUMA_2)
 async def many_sets_of_tags(rig: Rig) -> None:
     """One mesh of a zone has 20,000 sets of tags. A new service of another mesh is reached from the other zone."""
     global_, east, west = await two_zones(rig)
@@ -260,6 +262,7 @@ def _was_still_open(wire: socket.socket) -> bool:
     NamingIsUnnoticed,
     broken={"envoy-names-change": {"cp.zone_naming.transaction:_KINDS_IN_USE": lambda kinds: ()}},
     needs_root=True,
+    style=Style.KUMA_2,
 )
 async def zone_is_named(rig: Rig) -> None:
     """Three replicas are named while two proxies are cut off; then they are killed, and restored from a backup."""
