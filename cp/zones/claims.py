@@ -157,7 +157,8 @@ def is_holder(view: View, zone: str, claimant: Holder) -> bool:
     known = holder_of(view, zone)
     # A record from before 0.3.0 has no log, which is then only in the position.
     own_log = known.log or position.read(view, zone)[0].cluster
-    is_same_log = own_log in ("", claimant.log)
+    # The calls with which a zone joins name no log.
+    is_same_log = not claimant.log or own_log in ("", claimant.log)
     return bool(claimant.key_hash) and known.key_hash == claimant.key_hash and is_same_log
 
 

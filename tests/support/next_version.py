@@ -12,10 +12,10 @@ NEXT = CURRENT + 1
 
 
 class NextFeature(Feature):
-    SILENCES = NEXT, "a silence"
+    PROFILES = NEXT, "a MeshServiceProfile"
 
 
 def support_next_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Turn this process into a later release, in which the kind MeshSilence is new."""
+    """Turn this process into a later release, in which the kind MeshServiceProfile is new."""
     monkeypatch.setattr(build, "VERSION", NEXT)
-    monkeypatch.setitem(FEATURE_OF_KIND, "MeshSilence", NextFeature.SILENCES)
+    monkeypatch.setitem(FEATURE_OF_KIND, "MeshServiceProfile", NextFeature.PROFILES)

@@ -279,10 +279,10 @@ def test_new_kinds_are_only_subscribed_to_once_the_upgrade_is_finished(
         async with cluster("zone") as zone:
             await set_version(zone, CURRENT)
             upgrading = session(zone)
-            assert "MeshSilence" not in str(said(upgrading))
+            assert "MeshServiceProfile" not in str(said(upgrading))
             await set_version(zone, NEXT)
             with pytest.raises(Superseded, match="upgrade"):
                 said(upgrading)
-            assert "MeshSilence" in str(said(session(zone)))
+            assert "MeshServiceProfile" in str(said(session(zone)))
 
     run(work())

@@ -88,9 +88,9 @@ async def test_inputs_are_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 async def test_a_new_kind_is_not_stored_during_an_upgrade(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    problem = await offline_backend(api)
+    await api.mesh()
     support_next_version(monkeypatch)
-    assert "finish-upgrade" in (await silence(api, problem)).text
+    path = "/meshes/default/meshserviceprofiles/backend"
+    assert "finish-upgrade" in (await api.call("PUT", path, profile("backend"))).text
     await api.call("POST", "/cluster/finish-upgrade")
-    await silence(api, problem)
-    assert api.worker.live.view.count("MeshSilence") == 1
+    assert (await api.call("PUT", path, profile("backend"))).status == 201
