@@ -13,6 +13,7 @@ printf '%s\n' "$current" "$version" | sort --version-sort --check=quiet || fail 
 [[ -z $(git status --porcelain) ]] || fail "the checkout has uncommitted changes; commit or stash them"
 helm=$(PATH=${KUBE_TOOLS:-}/bin:$PATH command -v helm) || fail "helm is missing; put it on the PATH, or into \$KUBE_TOOLS/bin"
 [[ $EUID == 0 ]] || fail "the journey test needs root, to create network namespaces"
+"$venv/bin/python" -m pytest -m long --ledger-check || fail "run \`make test-long\` until all have passed, and commit the ledger"
 
 source compose/daemon.sh
 tools=$(mktemp -d)
@@ -58,6 +59,11 @@ git commit --quiet --all --message "Release $version"
 git tag --annotate "v$version" --message "raftmesh $version"
 # A clone may lack the tags, and tests must find the release in it.
 echo "$version $(git rev-parse HEAD)" >>scripts/releases.txt
+# From now on, stored schemas are compared with this release.
+schemas=tests/fixtures/stored-schemas
+git mv "$schemas"/[0-9]*.txt "$schemas/$version.txt"
+"$venv/bin/python" -m tests.support.stored_schemas >"$schemas/$version.txt"
+sed -i '2,$d' "$schemas/changes.txt"
 git commit --quiet --all --message "Record the commit of $version"
 echo "raftmesh $version is committed and tagged; publish the files in dist/:"
 ls dist
