@@ -21,7 +21,7 @@ from dp.envoy.draining import drain
 from dp.envoy.handover import POLL_S, Handovers, claim_connections
 from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy, forbid_core_dump
 from dp.envoy.reconnection import add_retry_policy
-from dp.envoy.runtime_flags import with_runtime_flags
+from dp.envoy.runtime_flags import flags_for, with_runtime_flags
 from dp.envoy.stats_tags import faster
 from dp.envoy.token_file import can_read_token, reading_token
 from dp.errors import BootstrapRefused, RunnerError
@@ -230,7 +230,11 @@ class Launcher:
         if options.keep_envoy:
             relayed = {"relayed": True} if options.cache_dir else {}
             command = {"command": command_line(self._binary, STANDARD_INPUT, options)}
-            self._request = request_id(bootstrap_request(options, "", self._version) | relayed | command)
+            # A running Envoy cannot take other flags, so it is replaced even if the version number has stayed.
+            flags = {"runtimeFlags": flags_for(release_of(self._version))}
+            self._request = request_id(
+                bootstrap_request(options, "", self._version) | relayed | command | flags
+            )
 
     async def _fetched(self, timeout_s: float) -> Bootstrap:
         """The control plane's response. If there is none, the error may be in the Dataplane: BadInput names it."""
