@@ -14,7 +14,7 @@ from typing import Any
 from chaos.commands import run
 from chaos.harness.machines import Machine
 from chaos.processes.namespaces import RAFT_PORT
-from chaos.trials import RigFailed, merged, path_of, until
+from chaos.trials import DEADLINE_S, RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
 from raftmesh.api.headers import REQUEST_ID_HEADER
@@ -149,7 +149,9 @@ class Cluster:
         leader = await self.leader()
         return [each for each in self.replicas if each is not leader]
 
-    async def ask(self, method: str, path: str, body: Any = None) -> ApiResponse:
+    async def ask(
+        self, method: str, path: str, body: Any = None, within_s: float = DEADLINE_S
+    ) -> ApiResponse:
         """The first response of a running replica that is no error of the server. A write is applied once."""
         headers = {REQUEST_ID_HEADER: uuid.uuid4().hex}
 
@@ -160,7 +162,7 @@ class Cluster:
                     return answer
             return None
 
-        return await until(f"{self.name} answers {method} {path}", answered, poll_s=POLL_S)
+        return await until(f"{self.name} answers {method} {path}", answered, within_s, POLL_S)
 
     async def call(self, method: str, path: str, body: Any = None) -> Any:
         """The body of that response. Raises RigFailed."""

@@ -191,7 +191,9 @@ async def workers_stuck_and_crashing(rig: Rig) -> str:
     )
     _, calls = await asyncio.gather(rig.traffic(web, "web", web), rig.traffic(shop, "stock", stock))
     began = time.monotonic()
-    await cluster.put(poison := _timeout("native"))
+    poison = _timeout("native")
+    # A worker can get stuck before it has responded. The watchdog counts CPU time, which is slow on a busy machine.
+    await cluster.ask("PUT", path_of(poison), poison, within_s=FOUND_S)
     await _is_named(rig, cluster, poison)
     named_s = time.monotonic() - began
     await _takes_change(rig, cluster, web, "/first")
