@@ -41,7 +41,7 @@ def check_quorum(replica: Replica) -> Iterator[Diagnostic]:
             text = (
                 f"{member.id} runs at {kept}, and a copy of it at {refused} was refused within the last hour"
             )
-            remedy = f"erase the data directory at {refused}, which also has the cluster's keys"
+            remedy = f"check that {kept} is the host to keep, and see `raftmesh docs operations/recovery`"
             yield replica_check("replicas", "warning", f"{text}; {remedy}")
     if not status.has_quorum:
         remedy = "writes are unavailable; start more voters, see `raftmesh docs operations/recovery`"
