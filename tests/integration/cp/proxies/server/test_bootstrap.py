@@ -387,6 +387,15 @@ async def test_least_request_counts_pending_requests_if_envoy_can(
     assert any(flag.endswith("count_pending_requests") for flag in flags) == has_flag
 
 
+@pytest.mark.parametrize(("envoy", "denies_early"), [("1.39.3", False), ("1.40.2", True)])
+async def test_only_an_envoy_that_accepts_the_filter_denies_early(
+    certificate: bytes, envoy: str, denies_early: bool
+) -> None:
+    settings = Settings(cert_pem=certificate, listen_port=5678, filter_discovery=True)
+    answer = await config(settings, version={"envoy": {"version": envoy}})
+    assert Client(frozenset(answer["node"]["metadata"]["features"])).denies_early == denies_early
+
+
 async def test_envoy_offers_tls_1_2_and_1_3_to_the_control_plane(certificate: bytes) -> None:
     answer = await config(Settings(cert_pem=certificate, listen_port=5678))
     (ads,) = (
