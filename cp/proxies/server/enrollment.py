@@ -27,6 +27,7 @@ from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from mesh.resource import Resource, ResourceKey
+from raftmesh.api.transport.join_token import credential_of
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from xds.server.addresses import plain_address
@@ -56,7 +57,8 @@ class Enroller:
 
     async def handle(self, request: web.Request) -> web.Response:
         """Return the HTTP handler."""
-        token = token_in(request.headers)
+        # Runners send only the credential, but a script may send the whole join token.
+        token = credential_of(token_in(request.headers))
         claimed = unverified_claims(token)
         mesh = str(claimed.get("Mesh", ""))
         is_for_ingress = "Zone" in claimed
