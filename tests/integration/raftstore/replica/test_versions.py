@@ -15,6 +15,7 @@ from raftstore.net.transport import Transport
 from raftstore.service import backup
 from raftstore.state.cluster_version import put_version
 from raftstore.types import Txn
+from tests.support.next_version import CURRENT, NEXT, support_next_version
 from tests.support.raftstore.replicas import Replicas, put
 from tests.support.waiting import eventually
 
@@ -34,24 +35,28 @@ def format_of(path: Path) -> int:
 async def test_directories_and_backups_have_the_format_of_the_cluster_version(
     replicas: Replicas, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    support_next_version(monkeypatch)
     leader = await replicas.leader()
     await leader.submit(put("a"))
     before = b"".join([chunk async for chunk in backup.stream(leader)])
-    assert (before[:7], format_of(tmp_path / leader.id)) == (b"RMSNAP\x02", 2), "the former build reads these"
+    assert (before[:7], format_of(tmp_path / leader.id)) == (b"RMSNAP%c" % CURRENT, CURRENT), (
+        "the former build reads these"
+    )
 
-    await leader.submit(Txn((put_version(3),)))
+    await leader.submit(Txn((put_version(NEXT),)))
     await eventually(
-        lambda: all(format_of(tmp_path / each) == 3 for each in replicas.configs), "all have format 3"
+        lambda: all(format_of(tmp_path / each) == NEXT for each in replicas.configs),
+        "all have the new format",
     )
     file = tmp_path / "backup"
     file.write_bytes(b"".join([chunk async for chunk in backup.stream(leader)]))
     backup.restore(file, tmp_path / "restored", cluster_id="new", node_id="m", voters=["m"])
-    assert format_of(tmp_path / "restored") == 3
+    assert format_of(tmp_path / "restored") == NEXT
 
-    monkeypatch.setattr(build, "VERSION", 2)
-    with pytest.raises(build.TooOld, match="backup is at cluster version 3"):
+    monkeypatch.setattr(build, "VERSION", CURRENT)
+    with pytest.raises(build.TooOld, match=f"backup is at cluster version {NEXT}"):
         backup.restore(file, tmp_path / "refused", cluster_id="new", node_id="m", voters=["m"])
-    with pytest.raises(build.TooOld, match="n1 is at cluster version 3"):
+    with pytest.raises(build.TooOld, match=f"n1 is at cluster version {NEXT}"):
         read_meta(tmp_path / "n1")
     assert not (tmp_path / "refused").exists()
 
