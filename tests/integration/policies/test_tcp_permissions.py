@@ -153,3 +153,28 @@ async def test_only_allowed_clients_reach_the_application(server: Server, case: 
 
     await eventually(are_counted, "each denial is counted once")
     assert len(server.accepted) == 2 * len(allowed)
+
+
+async def test_a_patch_of_the_rbac_filter_is_followed(server: Server) -> None:
+    """Its names may have characters that mean something in CEL and in format strings."""
+    names = ["spiffe://default/job", "it's (100)% \\ é"]
+    principals = [{"authenticated": {"principalName": {"exact": name}}} for name in names]
+    policies = {"patched": {"permissions": [{"any": True}], "principals": principals}}
+    replacement = {"op": "add", "path": "/rules/policies", "value": policies}
+    change = {
+        "operation": "Patch",
+        "match": {"name": "envoy.filters.network.rbac"},
+        "jsonPatches": [replacement],
+    }
+
+    async def is_followed() -> bool:
+        return await server.admitted(server.tcp_port, b"", b"greeting") == {"both"}
+
+    await server.world.put(
+        "meshtrafficpermissions", "MeshTrafficPermission", "tried", spec=CASES["nobody"][0]
+    )
+    async with server.world.policy(
+        "MeshProxyPatch", {"default": {"appendModifications": [{"networkFilter": change}]}}
+    ):
+        await eventually(is_followed, "only the client that the patch names is admitted")
+        await server.world.settled()
