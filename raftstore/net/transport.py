@@ -213,6 +213,8 @@ class Transport:
 
     async def start(self, own_addresses: Iterable[Address] = ()) -> None:
         """Listen for peers. Raises AddressInUse, or DuplicateReplica if this replica runs at one of its addresses."""
+        # A predecessor that still has the port is no copy, and the next attempt may succeed.
+        _listening_socket(self._listen).close()
         for host, port in own_addresses:
             if await is_running_at((host, port), self._tls):
                 raise DuplicateReplica(self._me.node_id, host)
