@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
+from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
@@ -124,12 +126,27 @@ async def test_meshmetric_serves_envoys_metrics(mesh: Services) -> None:
     await until("the port is closed again", closed)
 
 
-def tracing(kind: str, port: int, **sampling: int) -> dict[str, Any]:
+@contextlib.asynccontextmanager
+async def tracing(mesh: Services, kind: str, **sampling: int) -> AsyncIterator[None]:
+    """Have a MeshTrace in effect at both sidecars during the block."""
+    (port,) = free_ports(1)
     backends = {
         "OpenTelemetry": {"openTelemetry": {"endpoint": f"{HOST}:{port}"}},
         "Zipkin": {"zipkin": {"url": f"http://{HOST}:{port}/api/v2/spans"}},
     }
-    return {"default": {"backends": [{"type": kind, **backends[kind]}], "sampling": sampling}}
+    spec = {"default": {"backends": [{"type": kind, **backends[kind]}], "sampling": sampling}}
+
+    async def is_tracing(expected: bool) -> bool:
+        await mesh.request(mesh.ports.v1)
+        headers = mesh.apps["v1"].seen[-1].headers
+        return ("traceparent" in headers or "x-b3-sampled" in headers) == expected
+
+    # Otherwise the headers of the former policy would be taken for the effect of this one.
+    await until("no proxy traces", lambda: is_tracing(False))
+    async with mesh.policy("MeshTrace", spec):
+        await until("a proxy traces", lambda: is_tracing(True))
+        await mesh.settled()
+        yield
 
 
 def trace_context(kind: str, sampled: int) -> dict[str, str]:
@@ -146,12 +163,6 @@ async def count_sampled(mesh: Services, kind: str, calls: int, headers: dict[str
         "Zipkin": ("x-b3-sampled", "1"),
     }[kind]
     server = mesh.apps["v1"]
-
-    async def is_tracing() -> bool:
-        await mesh.request(mesh.ports.v1)
-        return name in server.seen[-1].headers
-
-    await until("the proxies trace", is_tracing)
     server.forget()
     for _ in range(calls):
         assert (await mesh.request(mesh.ports.v1, "/", **headers)).status == 200
@@ -161,7 +172,7 @@ async def count_sampled(mesh: Services, kind: str, calls: int, headers: dict[str
 @pytest.mark.parametrize("kind", ["OpenTelemetry", "Zipkin"])
 @pytest.mark.parametrize("overall", [10, 100])
 async def test_meshtrace_keeps_the_decision_of_the_caller(mesh: Services, kind: str, overall: int) -> None:
-    async with mesh.policy("MeshTrace", tracing(kind, *free_ports(1), overall=overall)):
+    async with tracing(mesh, kind, overall=overall):
         assert await count_sampled(mesh, kind, 20, trace_context(kind, 1)) == 20
         assert await count_sampled(mesh, kind, 20, trace_context(kind, 0)) == 0
         # Envoy takes its random number from the request ID, and traces nothing if that is no UUID.
@@ -172,11 +183,11 @@ async def test_meshtrace_keeps_the_decision_of_the_caller(mesh: Services, kind: 
 @pytest.mark.parametrize("kind", ["OpenTelemetry", "Zipkin"])
 async def test_meshtrace_samples_requests_without_a_decision(mesh: Services, kind: str) -> None:
     asked = {"x-client-trace-id": "7"}
-    async with mesh.policy("MeshTrace", tracing(kind, *free_ports(1), random=20)):
+    async with tracing(mesh, kind, random=20):
         assert 10 < await count_sampled(mesh, kind, 200, {}) < 80
         assert await count_sampled(mesh, kind, 20, asked) == 20
-    async with mesh.policy("MeshTrace", tracing(kind, *free_ports(1), overall=20)):
+    async with tracing(mesh, kind, overall=20):
         assert 10 < await count_sampled(mesh, kind, 200, asked) < 80
     for sampling in ({"random": 0, "client": 0}, {"overall": 0}):
-        async with mesh.policy("MeshTrace", tracing(kind, *free_ports(1), **sampling)):
+        async with tracing(mesh, kind, **sampling):
             assert await count_sampled(mesh, kind, 20, asked) == 0
