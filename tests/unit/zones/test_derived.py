@@ -12,6 +12,7 @@ from tests.support.zones import documents
 from tests.support.zones.linked import Zones
 from tests.support.zones.reach import Json, destinations, server_names
 from tests.support.zones.record import GOLDEN, VIEWER, summary
+from xds.model.identity.tls import NO_SERVER
 
 KUMA: Json = json.loads((GOLDEN / "kuma-2.14.json").read_text())
 # Here Kuma's proxies pass the egress by, though the mesh wants to leave the zone through it (docs/adr/0018).
@@ -44,7 +45,12 @@ def comparable(mesh: str, found: Json) -> Json:
 @pytest.mark.parametrize("mesh", [mesh for mesh in documents.MESHES if mesh != EGRESS])
 def test_clients_reach_the_same_in_the_same_way(zones: Zones, mesh: str) -> None:
     ours = destinations(zones.config(VIEWER, "web", mesh))
-    assert comparable(mesh, ours) == comparable(mesh, KUMA["clients"][mesh])
+    expected = dict(KUMA["clients"][mesh])
+    for name, reached in expected.items():
+        # A declared difference: the callers of a service without proxies accept no server.
+        if not reached["endpoints"] and reached.get("identities") == [f"spiffe://{mesh}/"]:
+            expected[name] = reached | {"identities": [NO_SERVER]}
+    assert comparable(mesh, ours) == comparable(mesh, expected)
 
 
 @pytest.mark.slow
