@@ -56,8 +56,13 @@ async def rotation_outlives_command_and_leader(rig: Rig) -> None:
         rig.proxy(cluster, "backend-1", via=followers),
     )
     traffic = await rig.traffic(web, "backend", backend)
-    ca_path = f"/meshes/{MESH}/secrets/{MESH}.ca-builtin-cert-ca"
-    old_ca = (await cluster.call("GET", ca_path))["data"]
+
+    async def trusted_cas() -> set[str]:
+        trusts = (await cluster.call("GET", f"/meshes/{MESH}/meshtrusts"))["items"]
+        return {bundle["pem"]["value"] for trust in trusts for bundle in trust["spec"]["caBundles"]}
+
+    old_cas = await trusted_cas()
+    rig.check(old_cas, "the mesh trusts no CA")
 
     async def is_at(state: str, step: str) -> bool:
         rollouts = (await cluster.call("GET", f"/meshes/{MESH}/rollouts"))["items"]
@@ -69,13 +74,18 @@ async def rotation_outlives_command_and_leader(rig: Rig) -> None:
         command = await web.spawn(
             "rotate-ca", "env", *credentials, *web.program, "mesh", "rotate-ca", "--yes"
         )
-        await until("the rotation has started", lambda: is_at("Running", "trust"), 90.0, 0.1)
+        await until("the rotation has started", lambda: is_at("Running", "prepare"), 90.0, 0.1)
         await command.kill()
         await (await cluster.leader()).kill()
         await cluster.leader()
-        rig.check(await is_at("Running", "trust"), "the rotation did not wait for the server")
-    await until("the rotation has completed", lambda: is_at("Completed", "drop"), 90.0, 0.2)
-    rig.check((await cluster.call("GET", ca_path))["data"] != old_ca, "the mesh still has the old CA")
+        rig.check(await is_at("Running", "prepare"), "the rotation did not wait for the server")
+    await until("the rotation has completed", lambda: is_at("Completed", "verify"), 90.0, 0.2)
+
+    async def has_new_ca_only() -> bool:
+        cas = await trusted_cas()
+        return bool(cas) and cas.isdisjoint(old_cas)
+
+    await until("the mesh trusts only the new CA", has_new_ca_only, 30.0, 0.2)
     await traffic.served_by(backend)
 
 
