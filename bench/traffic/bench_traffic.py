@@ -32,11 +32,10 @@ from bench.traffic.zone import (
     start_zone,
 )
 from bench.xds.envoys import open_many_files
-from chaos.tagged_demo import Cluster
 from cp.observability.traffic.counting.collector import default_interval_s
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import Replica
+from raftmesh.demo.cluster import Cluster, Replica
 from xds.limits import KEEPALIVE_INTERVAL_S
 
 CORES_MAX, NAMED_S = 0.15, 45.0

@@ -11,15 +11,16 @@ import contextlib
 import json
 import statistics
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from bench.harness import Report
-from chaos.tagged_demo import Cluster
+from chaos.commands import run
 from dp.envoy.process import find_envoy
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import HOST
-from raftmesh.demo.proxies import make_proxy
+from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.launcher import THIS_BUILD
+from raftmesh.demo.proxies import MESH, dataplane, make_proxy, mesh_service
 from raftmesh.demo.scenario import until
 
 PERCENT_MAX = 5.0
@@ -27,10 +28,6 @@ ROUNDS, CONNECTIONS, REQUESTS = 15, 8, 400
 _HCM = "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
 _ROUTER = "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router"
 _REQUEST = b"GET /orders/17 HTTP/1.1\r\nHost: backend\r\nUser-Agent: bench\r\nAccept: */*\r\n"
-_MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
-_ANYBODY = {
-    "rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": "spiffe://default/"}}]}}]
-}
 
 
 class Pair(NamedTuple):
@@ -93,26 +90,12 @@ async def start_pair(
     stack.push_async_callback(replica.process.kill)
     await replica.process.start()
     await until("the replica is ready", lambda: api.ready(replica.api), 120)
-    mesh = {"type": "Mesh", "name": "default", "mtls": _MTLS}
-    permission = {"type": "MeshTrafficPermission", "mesh": "default", "name": "all", "spec": _ANYBODY}
-    await api.transact(replica.api, [{"op": "put", "resource": each} for each in (mesh, permission)], "mesh")
+    await run(*THIS_BUILD, "mesh", "init", "--allow-all", "--wait=1m", f"--cp-address={replica.api}")
+    await api.apply(replica.api, MESH, [mesh_service("backend", app="backend")])
     runners = []
     for name in ("web", "backend"):
-        tags = {"kuma.io/service": name, "kuma.io/protocol": "http", "version": "v1"}
-        networking: dict[str, Any] = {
-            "address": HOST,
-            "inbound": [{"port": next(free), "servicePort": application, "tags": tags}],
-        }
-        networking["outbound"] = [{"port": outbound, "tags": {"kuma.io/service": "backend"}}] * (
-            name == "web"
-        )
-        proxy = make_proxy(
-            directory,
-            cluster,
-            {"type": "Dataplane", "mesh": "default", "name": name, "networking": networking},
-            0,
-            *options,
-        )
+        document = dataplane(name, name, "v1", next(free), application, outbound if name == "web" else None)
+        proxy = make_proxy(directory, cluster, document, 0, *options)
         stack.push_async_callback(proxy.process.kill)
         await proxy.start(await proxy.bound_token(api, replica.api))
         runners.append(proxy.process.pid)

@@ -17,10 +17,9 @@ import grpc
 
 from bench.harness import cpu_s
 from chaos import traffic_reports as reports
-from chaos.tagged_demo import Cluster
 from mesh.formats import yaml_loader
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import Replica
+from raftmesh.demo.cluster import Cluster, Replica
 from raftmesh.demo.scenario import until
 from xds.proto import msg, serialize
 from xds.server import stat_reports

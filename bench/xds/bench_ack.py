@@ -30,12 +30,12 @@ import yaml
 
 from bench.harness import Report, fdatasync_s, percentile, scratch_directory, tls_round_trip_s
 from bench.xds.tap import Tap
-from chaos.tagged_demo import LocalMesh, dataplane
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import Process, python
-from raftmesh.demo.proxies import MESH
+from raftmesh.demo.proxies import MESH, dataplane
 from raftmesh.demo.scenario import until
 from xds.types import ENDPOINT, ROUTE
 
@@ -91,6 +91,7 @@ async def _run(report: Report) -> None:
         async with Api() as api:
             try:
                 await _start_replicas(mesh, api)
+                await mesh.declare_services(api)
                 await api.put(mesh.replicas[0].api, CHANGES["endpoint"][0], endpoint(0))
                 await api.put(mesh.replicas[0].api, CHANGES["route"][0], route(0))
                 for number, replica in enumerate(mesh.replicas):

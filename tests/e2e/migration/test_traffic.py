@@ -18,10 +18,9 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from chaos.tagged_demo import Cluster
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import HOST
+from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import python
 from raftmesh.demo.scenario import until
 from tests.support.migration.record import RECORDING, STEP_S, under_kuma

@@ -15,14 +15,15 @@ from typing import Any
 
 import pytest
 
-from chaos.tagged_demo import MESH_DOCUMENT, PERMISSION, Cluster, LocalMesh
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST
+from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import python
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
+from raftmesh.demo.zones import MESH_DOCUMENT, PERMISSION
 from tests.support.kumactl.control_planes import kuma_command, running
 from tests.support.process.kuma_zones import kuma_process
 
@@ -70,6 +71,7 @@ async def test_a_running_zone_joins_and_outlives_global(cluster: LocalMesh, api:
     mesh = {name: value for name, value in MESH_DOCUMENT.items() if name != "routing"}
     await api.put(replica, "/meshes/default", mesh)
     await api.put(replica, f"/meshes/default/meshtrafficpermissions/{PERMISSION['name']}", PERMISSION)
+    await cluster.declare_services(api)
     for service in cluster.services:
         await cluster.start_service(service, api)
 

@@ -17,12 +17,11 @@ from typing import Any
 import pytest
 
 from chaos.fault_proxy import FaultProxy
-from chaos.tagged_demo import Cluster
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.cli.migration.reports import INCOMPLETE
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST, Replica
+from raftmesh.demo.cluster import HOST, Cluster, Replica
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.scenario import until
 from tests.support.process.kuma_zones import STEP_S, ZONES, kuma_process

@@ -18,12 +18,11 @@ import pytest
 from chaos import builders
 from chaos.fault_proxy import FaultProxy
 from chaos.hostile.samples import WRITTEN, sample
-from chaos.tagged_demo import Cluster
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from mesh.kinds.base import Kds
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST, Replica
+from raftmesh.demo.cluster import HOST, Cluster, Replica
 from raftmesh.demo.processes import Process
 from raftmesh.demo.scenario import until
 from raftmesh.demo.zone_changes import policy

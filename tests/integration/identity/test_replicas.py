@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from chaos.tagged_demo import LocalMesh
 from dp.ports import free_ports
 from mesh.analysis.analyzers.denied_traffic import allow_all
 from raftmesh.demo.client import Api
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.identity.documents import MTLS, mesh
@@ -51,8 +51,11 @@ async def start(local: LocalMesh, api: Api) -> None:
     for replica in local.replicas:
         await replica.process.start()
     await until("all replicas are ready", are_ready, DEADLINE_S)
-    documents = mesh(**MTLS), yaml.safe_load(allow_all("default")), SHORT_CONNECTIONS
+    # The migration to a MeshIdentity starts from `Mesh.mtls`.
+    settings = mesh(**MTLS, meshServices={"mode": "Exclusive"})
+    documents = settings, yaml.safe_load(allow_all("default")), SHORT_CONNECTIONS
     await api.transact(local.replicas[0].api, [{"op": "put", "resource": each} for each in documents], "mesh")
+    await local.declare_services(api)
     for number, service in enumerate(local.services):
         turned = local.replicas[number:] + local.replicas[:number]
         service.proxy.command[service.proxy.command.index("--cp-address") :] = [

@@ -12,11 +12,11 @@ from urllib.parse import urlsplit
 import pytest
 import yaml
 
-from chaos.tagged_demo import LocalMesh
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.launcher import replica_command
+from raftmesh.demo.local import LocalMesh
 from tests.support.process.fixtures import ready
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

@@ -1,4 +1,7 @@
-"""Traffic through a real cluster and real Envoys while everything changes once: no request fails, without retries."""
+"""Traffic through a real cluster and real Envoys while everything changes once: no request fails, without retries.
+
+The mesh uses `Mesh.mtls`, with which a running mesh switches mTLS on and off (docs/howto/switch-mtls-on.md).
+"""
 
 from __future__ import annotations
 
@@ -7,12 +10,13 @@ from collections.abc import Awaitable, Callable
 import pytest
 import yaml
 
-from chaos.tagged_demo import LocalMesh
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
-from tests.support.process.changes_under_load import ALLOWED, MESH, Changes
+from raftmesh.demo.zones import PERMISSION
+from tests.support.process.changes_under_load import MESH, Changes
 from tests.support.process.fixtures import add_probe
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
@@ -20,12 +24,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 async def test_no_request_fails_whatever_changes(cluster: LocalMesh, api: Api) -> None:
     first = cluster.replicas[0].api
-
-    async def has_mesh() -> bool:
-        return bool((await api.get(first, "/meshes"))["total"])
-
-    await until("the default mesh exists", has_mesh)
-    await api.put(first, f"{MESH}/meshtrafficpermissions/everybody", ALLOWED)
+    await cluster.declare_services(api)
+    await api.apply(first, "default", [PERMISSION])
     for retry in (await api.get(first, f"{MESH}/meshretries"))["items"]:
         await api.delete(first, f"{MESH}/meshretries/{retry['name']}")
     for service in cluster.services:

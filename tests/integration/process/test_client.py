@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 import raftmesh
-from chaos.tagged_demo import LocalMesh
 from raftmesh.demo.client import Api
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from tests.support.howto.pages import PAGES, matches, steps
 from tests.support.paths import ROOT

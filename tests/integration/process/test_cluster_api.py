@@ -9,9 +9,9 @@ from typing import Any
 import aiohttp
 import pytest
 
-from chaos.tagged_demo import LocalMesh
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from tests.support.process.cluster_api import path, timeout_policy
 from tests.support.process.fixtures import default_mesh, led, ready

@@ -15,12 +15,12 @@ import pytest_asyncio
 import yaml
 
 from chaos import builders
-from chaos.tagged_demo import LocalMesh
 from dp.ports import free_ports
 from raftmesh import connect
 from raftmesh.cli import main
 from raftmesh.client.watch import follow
 from raftmesh.demo.client import Api
+from raftmesh.demo.local import LocalMesh
 from tests.support.process.cluster_api import path, timeout_policy
 from tests.support.process.fixtures import default_mesh, ready, views_are_right
 

@@ -9,9 +9,9 @@ import signal
 import aiohttp
 import pytest
 
-from chaos.tagged_demo import LocalMesh
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
 from tests.support.cp.process.run import store_of
 from tests.support.waiting import eventually
 
@@ -40,11 +40,11 @@ async def the_leader(replicas: list[Replica]) -> Replica:
 
 async def service_is_generated(api: Api, replica: Replica, name: str) -> None:
     networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": name}}]}
-    dataplane = {"type": "Dataplane", "mesh": "m", "name": name, "networking": networking}
-    await api.put(replica.api, f"/meshes/m/dataplanes/{name}", dataplane)
+    dataplane = {"type": "Dataplane", "mesh": "default", "name": name, "networking": networking}
+    await api.put(replica.api, f"/meshes/default/dataplanes/{name}", dataplane)
 
     async def has_address() -> bool:
-        services = (await api.get(replica.api, "/meshes/m/meshservices"))["items"]
+        services = (await api.get(replica.api, "/meshes/default/meshservices"))["items"]
         return any(each["name"] == name and each.get("status", {}).get("vips") for each in services)
 
     await eventually(has_address, f"the MeshService {name}", WITHIN_S)
@@ -52,9 +52,6 @@ async def service_is_generated(api: Api, replica: Replica, name: str) -> None:
 
 async def test_controllers_follow_the_leadership(cluster: LocalMesh, api: Api) -> None:
     first = await the_leader(cluster.replicas)
-    await api.put(
-        first.api, "/meshes/m", {"type": "Mesh", "name": "m", "meshServices": {"mode": "Exclusive"}}
-    )
     await service_is_generated(api, first, "before")
 
     await first.process.kill()

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from chaos.tagged_demo import LocalMesh
 from mesh.admission.defaults import default_mesh, default_policies
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import ready
 

@@ -14,23 +14,23 @@ from typing import Any
 import pytest
 import yaml
 
-from chaos.tagged_demo import Cluster, LocalMesh
+from chaos import builders
 from cp.api.routing import all_routes
 from cp.net.api_client import FAILURES, ApiClient
 from cp.pki.encryption.master_keys import new_master_key
 from dp.ports import free_ports
 from raftmesh.cli import main
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST, Replica
+from raftmesh.demo.cluster import HOST, Cluster, Replica
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import stop_all
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
-from tests.support.process.fixtures import default_mesh, ready
+from tests.support.process.fixtures import default_mesh, init_mesh, ready
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
 MESH = "/meshes/default"
-MTLS = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
 STATE = "/cluster/encryption"
 VERBOSE = {"level": "debug", "access": True}
 WAIT_S = 120.0
@@ -127,22 +127,15 @@ async def everything_told(replica: Replica) -> dict[str, bytes]:
 
 async def fill(api: Api, replica: Replica) -> list[str]:
     """Write a mesh with mTLS. Returns secrets that are in no Secret: a deleted one, and one inside a resource."""
-    await answers(api, replica, MESH, "creationTime")
-    await api.put(replica.api, MESH, {"type": "Mesh", "name": "default", "mtls": MTLS})
+    await init_mesh(api, replica)
     inline = secrets.token_hex(24)
     pair = {"clientCert": {"inlineString": "certificate"}, "clientKey": {"inlineString": inline}}
-    external = {
+    external: dict[str, Any] = {
         "match": {"type": "HostnameGenerator", "port": 443, "protocol": "tcp"},
         "endpoints": [{"address": HOST, "port": 443}],
         "tls": {"enabled": True, "verification": pair},
     }
-    allowed = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]}
-    for kind, spec in (("MeshExternalService", external), ("MeshTrafficPermission", allowed)):
-        await api.put(
-            replica.api,
-            f"{MESH}/{kind.lower()}s/x",
-            {"type": kind, "mesh": "default", "name": "x", "spec": spec},
-        )
+    await api.apply(replica.api, "default", [builders.policy("MeshExternalService", "x", **external)])
     for retry in (await api.get(replica.api, f"{MESH}/meshretries"))["items"]:
         await api.delete(replica.api, f"{MESH}/meshretries/{retry['name']}")
     deleted = await put_secret(api, replica, "deleted")
@@ -152,6 +145,7 @@ async def fill(api: Api, replica: Replica) -> list[str]:
 
 
 async def start_traffic(mesh: LocalMesh, api: Api) -> Traffic:
+    await mesh.declare_services(api)
     for service in (mesh.services[0], mesh.services[2]):
         await mesh.start_service(service, api)
     web = yaml.safe_load((mesh.directory / "web.yaml").read_text())
@@ -247,7 +241,8 @@ async def test_zones_have_their_own_keys_and_a_locked_global_changes_nothing(
 ) -> None:
     top, east = zones
     await answers(api, top, MESH, "creationTime")
-    await api.put(top.api, MESH, {"type": "Mesh", "name": "default", "mtls": MTLS})
+    # Unlike the CA key of a MeshIdentity, that of `Mesh.mtls` travels to the zone, which encrypts it anew.
+    await api.put(top.api, MESH, builders.mesh(mtls=builders.MTLS, meshServices={"mode": "Exclusive"}))
     await answers(api, east, f"{MESH}/secrets", "ca-builtin-key")
     for replica in zones:
         await answers(api, replica, "/globalsecrets", "admin-user-token")

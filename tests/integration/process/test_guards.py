@@ -20,31 +20,36 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from chaos.builders import MTLS, mesh, policy
-from chaos.tagged_demo import Cluster
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import HOST
+from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import python
 from raftmesh.demo.proxies import make_proxy
 from raftmesh.demo.scenario import until
-from tests.support.process.fixtures import ready
+from raftmesh.demo.zones import PERMISSION
+from tests.support.process.fixtures import init_mesh, ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.slow]
 
 Json = dict[str, Any]
 STEP_S = 90.0
-ANYBODY = {"spiffeID": {"type": "Prefix", "value": "spiffe://default/"}}
 INSTANCES = {"v1": "backend", "v2": "backend", "db": "db", "web": "web"}
 FAILED = "failed"
 
 
 @dataclass
 class World:
-    """`web` keeps calling `backend` and `db`. failing: the applications that respond with status 500."""
+    """`web` keeps calling `backend` and `db`.
+
+    Attributes:
+        anybody: The entry of a permission that matches all services.
+        failing: The applications that respond with status 500.
+    """
 
     cluster: Cluster
     api: Api
+    anybody: Json = field(default_factory=dict)
     failing: set[str] = field(default_factory=set)
     responses: dict[str, deque[str]] = field(default_factory=dict)
 
@@ -111,7 +116,8 @@ class World:
 
 
 @contextlib.asynccontextmanager
-async def running(directory: Path, replicas: int, *, by_tags: bool) -> AsyncIterator[World]:
+async def running(directory: Path, replicas: int, *, by_tags: bool = False) -> AsyncIterator[World]:
+    """Start the README's mesh; with `by_tags`, one with Kuma 2's services by tags and `Mesh.mtls`."""
     free = iter(free_ports(6 * replicas + 3))
     cluster = Cluster(directory, ["n1", "n2", "n3"][:replicas], free, {"traffic": {"reportInterval": "1s"}})
     inbound, ports = next(free), {"backend": next(free), "db": next(free)}
@@ -126,9 +132,12 @@ async def running(directory: Path, replicas: int, *, by_tags: bool) -> AsyncIter
             stack.push_async_callback(replica.process.kill)
             await replica.process.start()
         await ready(world.api, cluster.replicas)
-        settings = mesh(mtls=MTLS, meshServices={"mode": "Disabled" if by_tags else "Exclusive"})
-        allowed = policy("MeshTrafficPermission", "all", rules=[{"default": {"allow": [ANYBODY]}}])
-        await world.cli("apply", "-f", "-", given=[settings, allowed])
+        if by_tags:
+            settings = mesh(mtls=MTLS, meshServices={"mode": "Disabled"})
+            await world.cli("apply", "-f", "-", given=[settings, PERMISSION])
+        else:
+            prefix = await init_mesh(world.api, cluster.replicas[0])
+            world.anybody = {"spiffeID": {"type": "Prefix", "value": prefix}}
         for number, (name, service) in enumerate(INSTANCES.items(), 1):
             served = await stack.enter_async_context(RawTestServer(partial(world.serve, name)))
             tags = {"kuma.io/service": service, "kuma.io/protocol": "http", "version": name}
@@ -169,7 +178,7 @@ def at_backend(kind: str, default: Json) -> Json:
 async def test_a_bad_change_is_undone_without_its_client_and_its_leader_and_a_bad_canary_goes_back(
     tmp_path: Path,
 ) -> None:
-    async with running(tmp_path, 3, by_tags=False) as world:
+    async with running(tmp_path, 3) as world:
         guard = await world.guarded(timeout("t", "1ms"), "--no-wait", duration="1m")
         await world.kill_leader()
         assert "calls from web to backend" in await world.cli("guard", "wait", guard["id"], status=3)
@@ -187,13 +196,13 @@ async def test_a_bad_change_is_undone_without_its_client_and_its_leader_and_a_ba
 async def test_a_script_that_loses_all_permissions_is_refused_or_rescued(tmp_path: Path) -> None:
     folder = tmp_path / "mesh"
     folder.mkdir()
-    allowed = policy("MeshTrafficPermission", "synced", rules=[{"default": {"allow": [ANYBODY]}}])
-    (folder / "permissions.yaml").write_text(yaml.safe_dump(allowed))
-    (folder / "timeout.yaml").write_text(yaml.safe_dump(timeout("t", "9s")))
-    async with running(tmp_path, 1, by_tags=False) as world:
+    async with running(tmp_path, 1) as world:
+        allowed = policy("MeshTrafficPermission", "synced", rules=[{"default": {"allow": [world.anybody]}}])
+        (folder / "permissions.yaml").write_text(yaml.safe_dump(allowed))
+        (folder / "timeout.yaml").write_text(yaml.safe_dump(timeout("t", "9s")))
         await world.cli("sync", str(folder))
         synced = (await world.cli("get", "meshtrafficpermission", "synced", "-o", "etag")).strip()
-        await world.cli("delete", "meshtrafficpermission", "all")
+        await world.cli("delete", "meshtrafficpermission", "allow-all")
         (folder / "permissions.yaml").unlink()
         for command in (
             ("sync", str(folder)),
@@ -204,14 +213,14 @@ async def test_a_script_that_loses_all_permissions_is_refused_or_rescued(tmp_pat
             await world.responders_become("v1", "v2")
             await world.cli(*command, "--yes", "--guard", "20s", "--undo-security", status=3)
             await world.responders_become("v1", "v2")
-        assert 'create MeshTrafficPermission "all"' in await world.cli("undo")
+        assert 'create MeshTrafficPermission "allow-all"' in await world.cli("undo")
 
 
 @pytest.mark.long
 async def test_a_good_change_is_kept_without_its_leader_and_beside_an_unrelated_outage(
     tmp_path: Path,
 ) -> None:
-    async with running(tmp_path, 3, by_tags=False) as world:
+    async with running(tmp_path, 3) as world:
         guard = await world.guarded(timeout("t", "9s"), "--no-wait", duration="10s")
         world.failing.add("db")
         await world.kill_leader()
@@ -235,14 +244,14 @@ async def test_canaries(tmp_path: Path, by_tags: bool) -> None:
 @pytest.mark.long
 async def test_harm_of_each_kind_is_undone(tmp_path: Path) -> None:
     removal = {"listener": {"operation": "Remove", "match": {"origin": "outbound"}}}
-    changes = {
-        "latency": at_backend(
-            "MeshFaultInjection", {"http": [{"delay": {"value": "200ms", "percentage": 100}}]}
-        ),
-        "errors": at_backend("MeshTrafficPermission", {"deny": [ANYBODY]}),
-        "vanished": policy("MeshProxyPatch", "new", default={"appendModifications": [removal]}),
-    }
-    async with running(tmp_path, 1, by_tags=True) as world:
+    async with running(tmp_path, 1) as world:
+        changes = {
+            "latency": at_backend(
+                "MeshFaultInjection", {"http": [{"delay": {"value": "200ms", "percentage": 100}}]}
+            ),
+            "errors": at_backend("MeshTrafficPermission", {"deny": [world.anybody]}),
+            "vanished": policy("MeshProxyPatch", "new", default={"appendModifications": [removal]}),
+        }
         for verdict, change in changes.items():
             guard = await world.guarded(change, "--undo-security", status=3, duration="15s")
             assert guard["evidence"][0]["verdict"] == verdict
@@ -258,7 +267,7 @@ async def test_a_stranger_undoes_nothing_and_a_denial_is_not_undone_unasked(tmp_
                     await session.get(f"http://{networking['address']}:{networking['inbound'][0]['port']}/")
                 await asyncio.sleep(0.1)  # the pace of the requests
 
-    async with running(tmp_path, 1, by_tags=True) as world:
+    async with running(tmp_path, 1) as world:
         proxies = json.loads(await world.cli("get", "dataplanes", "-o", "json"))["items"]
         backend = next(proxy for proxy in proxies if proxy["labels"]["app"] == "backend")
         guard = await world.guarded(at_backend("MeshTimeout", {"idleTimeout": "99s"}), "--no-wait")
@@ -267,14 +276,14 @@ async def test_a_stranger_undoes_nothing_and_a_denial_is_not_undone_unasked(tmp_
             assert "kept" in await world.cli("guard", "wait", guard["id"])
         finally:
             scanner.cancel()
-        guard = await world.guarded(at_backend("MeshTrafficPermission", {"deny": [ANYBODY]}), status=5)
+        guard = await world.guarded(at_backend("MeshTrafficPermission", {"deny": [world.anybody]}), status=5)
         assert f"raftmesh undo {guard['index']}" in guard["message"]
         await world.responders_become(FAILED)
 
 
 @pytest.mark.long
 async def test_only_the_change_that_is_to_blame_is_undone(tmp_path: Path) -> None:
-    async with running(tmp_path, 1, by_tags=False) as world:
+    async with running(tmp_path, 1) as world:
         older = await world.guarded(timeout("z", "9s"), "--no-wait", duration="12s")
         await world.guarded(timeout("a", "1ms"), status=3)
         await world.cli("guard", "wait", older["id"])
@@ -291,7 +300,7 @@ async def test_only_the_change_that_is_to_blame_is_undone(tmp_path: Path) -> Non
 async def test_no_calls_are_no_success_and_a_revoked_user_undoes_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with running(tmp_path, 1, by_tags=True) as world:
+    async with running(tmp_path, 1) as world:
         unused = timeout("t", "9s")
         unused["spec"]["to"][0]["targetRef"]["name"] = "web"
         unused["spec"]["targetRef"] = {"kind": "Dataplane", "name": "db"}
@@ -324,7 +333,7 @@ async def backend_has(world: World, *severities: str) -> list[Json]:
 
 @pytest.mark.long
 async def test_a_silenced_problem_fails_neither_doctor_nor_the_metrics(tmp_path: Path) -> None:
-    async with running(tmp_path, 1, by_tags=False) as world:
+    async with running(tmp_path, 1) as world:
         world.failing.update(("v1", "v2"))
         await world.responders_become(FAILED)
         (problem,) = await backend_has(world, "error")
@@ -361,7 +370,7 @@ async def test_problems_and_guards_honour_a_profile(tmp_path: Path) -> None:
         {"delay": {"value": "1200ms", "percentage": 12}},
         {"abort": {"httpStatus": 500, "percentage": 15}},
     ]
-    async with running(tmp_path, 1, by_tags=False) as world:
+    async with running(tmp_path, 1) as world:
         await declare(errorPercentage=30, latencyP95="2s")
         await world.guarded(at_backend("MeshFaultInjection", {"http": faults}), duration="20s")
         await backend_has(world)

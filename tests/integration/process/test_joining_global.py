@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from chaos.tagged_demo import Cluster, LocalMesh
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import Cluster
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import add_probe, ready
@@ -47,6 +48,7 @@ async def test_a_running_mesh_joins(cluster: LocalMesh, api: Api, tmp_path: Path
     await replica.process.start()
     try:
         await ready(api, [replica])
+        await cluster.declare_services(api)
         for service in cluster.services[1:]:
             await cluster.start_service(service, api)
         async with Traffic(cluster.url) as probe:

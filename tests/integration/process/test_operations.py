@@ -16,11 +16,11 @@ import aiohttp
 import pytest
 import yaml
 
-from chaos.tagged_demo import LocalMesh
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import HOST, Replica
 from raftmesh.demo.launcher import replica_command, replica_process
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.scenario import until
 from raftstore.service.backup import read_backup
@@ -99,7 +99,6 @@ class Machines:
             },
             "dpServer": {"interface": HOST, "port": dp_server},
             "general": {"workDir": str(self.directory(name) / "work")},
-            "defaults": {"meshServicesMode": "Disabled"},
             "diagnostics": {"serverPort": diagnostics},
             "monitoringAssignmentServer": {"port": mads},
             "raft": {"electionTimeout": "300ms", **raft},

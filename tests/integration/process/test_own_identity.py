@@ -12,11 +12,10 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from chaos.builders import MTLS
-from chaos.tagged_demo import Cluster, dataplane
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import HOST
-from raftmesh.demo.proxies import MESH, make_proxy
+from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.proxies import MESH, dataplane, make_proxy
 from raftmesh.demo.scenario import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
@@ -55,6 +54,7 @@ async def test_selectors_that_are_written_later_find_only_what_a_token_contains(
         await replica.process.start()
         await until("the replica is ready", lambda: api.ready(replica.api), STEP_S)
         narrow = await api.dataplane_token(replica.api, MESH, "web-1", tags={"kuma.io/service": ["web"]})
+        # Only the certificates of `Mesh.mtls` contain tags, by which a permission with `from` grants rights.
         mesh = {"type": "Mesh", "name": MESH, "mtls": MTLS, "meshServices": {"mode": "Exclusive"}}
         await api.put(replica.api, f"/meshes/{MESH}", mesh)
         for service, outbound in outbounds.items():

@@ -11,9 +11,9 @@ import pytest
 import yaml
 
 from chaos.fake_envoy import Connection, FakeEnvoy
-from chaos.tagged_demo import LocalMesh
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from tests.support.cp.proxies.world import node
 from tests.support.process.fixtures import default_mesh, ready
@@ -86,8 +86,8 @@ async def test_proxies_that_are_cut_at_once_leave_nothing_behind(quick: LocalMes
         return await left(api, quick.replicas)
 
     await until("all proxies are gone", nothing_is_left)
-    events = (await api.get(quick.replicas[0].api, "/history?size=1000"))["items"]
-    assert sum(event["type"] == "Dataplane" for event in events) > PROXIES // 10, "hardly any was registered"
+    events = (await api.get(quick.replicas[0].api, "/history?kind=Dataplane&size=1000"))["items"]
+    assert len(events) > PROXIES // 10, "hardly any was registered"
     for each in channels:
         await each.close()
 

@@ -13,12 +13,12 @@ import pytest
 import pytest_asyncio
 import yaml
 
-from chaos.tagged_demo import LocalMesh, route_to
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import Service
-from raftmesh.demo.scenario import ROUTE_PATH, until
+from raftmesh.demo.scenario import ROUTE_PATH, route_to, until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import default_mesh, ready, views_are_right
 
@@ -47,6 +47,7 @@ async def started(tmp_path_factory: pytest.TempPathFactory, client: Api) -> Asyn
         await replica.process.start()
     await ready(client, mesh.replicas)
     await default_mesh(client, mesh)
+    await mesh.declare_services(client)
     for service in mesh.services:
         await mesh.start_service(service, client)
     try:

@@ -13,18 +13,18 @@ from typing import Any
 import pytest
 import yaml
 
-from chaos.tagged_demo import LocalMesh
 from cp.auth.tokens import SKEW_S
 from dp.envoy.adoption import left_running
 from dp.http.client import Address, Failed, request_async
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import Service
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
-from tests.support.process.changes_under_load import ALLOWED, MESH, Changes
-from tests.support.process.fixtures import add_probe
+from tests.support.process.changes_under_load import MESH, Changes
+from tests.support.process.fixtures import add_probe, init_mesh
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
@@ -113,9 +113,8 @@ async def test_tokens_renew_themselves_while_everything_restarts(
     cluster: LocalMesh, api: Api, lifetime_s: int, lifetimes: int
 ) -> None:
     first, runners = cluster.replicas[0].api, Runners(cluster, api)
-    mtls = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
-    await api.put(first, f"{MESH}/meshtrafficpermissions/everybody", ALLOWED)
-    await api.put(first, MESH, {"type": "Mesh", "name": "default", "mtls": mtls})
+    await init_mesh(api, cluster.replicas[0])
+    await cluster.declare_services(api)
     for retry in (await api.get(first, f"{MESH}/meshretries"))["items"]:
         await api.delete(first, f"{MESH}/meshretries/{retry['name']}")
     for service in cluster.services:

@@ -11,10 +11,10 @@ import grpc.aio
 import pytest
 
 from chaos.fake_envoy import Connection, FakeEnvoy
-from chaos.tagged_demo import LocalMesh, dataplane
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
-from raftmesh.demo.proxies import MESH
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.proxies import MESH, dataplane
 from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import ready
 from xds.proto import msg
@@ -50,6 +50,7 @@ async def proxies(cluster: LocalMesh, api: Api) -> AsyncIterator[Proxies]:
     """The mesh has a client, `web`, and one backend; both are registered."""
     first = cluster.replicas[0].api
     token = await api.dataplane_token(first, MESH, "web")  # waits until there is a mesh
+    await cluster.declare_services(api)
     for name, port, outbound in (("web", 20_000, 10_001), ("backend", OLD, None)):
         document = dataplane(name, name, "v1", port, port + 100, outbound)
         await api.put(first, f"/meshes/{MESH}/dataplanes/{name}", document)

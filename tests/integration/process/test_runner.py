@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from chaos.tagged_demo import LocalMesh
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import MESH
 from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import default_mesh, ready

@@ -15,12 +15,12 @@ from functools import partial
 import pytest
 import yaml
 
-from chaos.tagged_demo import LocalMesh
 from dp.envoy.admin import Admin
 from dp.http.client import Address, Failed
 from mesh.analysis.counters import diagnose_counters, parse_statistics
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.proxies import Service
 from raftmesh.demo.scenario import until
@@ -60,6 +60,7 @@ async def start(mesh: LocalMesh, api: Api) -> None:
         await replica.process.start()
     await ready(api, mesh.replicas)
     await default_mesh(api, mesh)
+    await mesh.declare_services(api)
     await api.delete(mesh.replicas[0].api, "/meshes/default/meshretries/mesh-retry-all-default")
     for service in mesh.services:
         path = mesh.directory / f"{service.name}.yaml"

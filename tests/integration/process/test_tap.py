@@ -16,22 +16,18 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from chaos.builders import MTLS, mesh, policy
-from chaos.tagged_demo import Cluster
 from cp.net.api_client import FAILURES
 from dp.envoy.process import find_envoy
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import HOST
+from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.proxies import Proxy, dataplane, make_proxy, mesh_service
 from raftmesh.demo.scenario import until
 from tests.support.cp.observability.taps import DEADLINE_S, tapping
-from tests.support.process.fixtures import _without_tokens, ready  # noqa: F401
+from tests.support.process.fixtures import _without_tokens, init_mesh, ready  # noqa: F401
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.slow]
-
-ANYBODY = {"spiffeID": {"type": "Prefix", "value": "spiffe://default/"}}
 
 
 @dataclass
@@ -105,13 +101,8 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
             stack.push_async_callback(replica.process.kill)
             await replica.process.start()
         await ready(api, cluster.replicas)
-        permission = policy("MeshTrafficPermission", "all", rules=[{"default": {"allow": [ANYBODY]}}])
-        for path, document in (
-            ("", mesh(mtls=MTLS, meshServices={"mode": "Exclusive"})),
-            ("/meshtrafficpermissions/all", permission),
-            ("/meshservices/backend", mesh_service("backend", app="backend")),
-        ):
-            await api.put(first.api, f"/meshes/default{path}", document)
+        await init_mesh(api, first)
+        await api.apply(first.api, "default", [mesh_service("backend", app="backend")])
         documents = [
             dataplane("web-1", "web", "v1", next(free), served, found.port),
             dataplane("backend-1", "backend", "v1", next(free), served, None),

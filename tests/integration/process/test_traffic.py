@@ -19,35 +19,38 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from chaos.builders import MTLS, mesh, policy
-from chaos.tagged_demo import Cluster
+from chaos.builders import policy
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import HOST
+from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import python
 from raftmesh.demo.proxies import make_proxy
 from raftmesh.demo.scenario import until
-from tests.support.process.fixtures import ready
+from tests.support.process.fixtures import init_mesh, ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
 Json = dict[str, Any]
 STEP_S = 90.0
 DELAY_S = 0.02
-ANYBODY = {"spiffeID": {"type": "Prefix", "value": "spiffe://default/"}}
-GATEWAY = {"spiffeID": {"type": "Exact", "value": "spiffe://default/edge"}}
 CALLS = {("web", "backend"), ("web", "db"), ("edge", "backend")}
 
 
 @dataclass
 class World:
-    """ports: by which `web` calls backend and db, and that of the gateway `edge`."""
+    """A mesh in which `web` and the gateway `edge` call services.
+
+    Attributes:
+        ports: The outbounds of `web` for backend and db, and the gateway's listener.
+        id_prefix: The prefix of all SPIFFE IDs.
+    """
 
     cluster: Cluster
     api: Api
     http: aiohttp.ClientSession
     ports: dict[str, int]
+    id_prefix: str = ""
 
     async def call(self, name: str, path: str = "/") -> int:
         try:
@@ -105,7 +108,7 @@ def dataplanes(ports: dict[str, int], own: list[int], served: list[Any]) -> list
 
     outbounds = [
         {"port": ports["backend"], "backendRef": {"kind": "MeshService", "name": "backend", "port": own[0]}},
-        {"port": ports["db"], "tags": {"kuma.io/service": "db"}},
+        {"port": ports["db"], "backendRef": {"kind": "MeshService", "name": "db", "port": own[1]}},
     ]
     networking: dict[str, Json] = {
         "backend-1": {"inbound": [inbound(0, "backend", "http"), inbound(1, "db", "tcp")]},
@@ -118,15 +121,13 @@ def dataplanes(ports: dict[str, int], own: list[int], served: list[Any]) -> list
     ]
 
 
-def policies(port: int) -> list[Json]:
+def gateway(port: int, backend_port: int) -> list[Json]:
     rule = {
         "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],
-        "default": {"backendRefs": [{"kind": "MeshService", "name": "backend"}]},
+        "default": {"backendRefs": [{"kind": "MeshService", "name": "backend", "port": backend_port}]},
     }
     to = [{"targetRef": {"kind": "Mesh"}, "rules": [rule]}]
     return [
-        mesh(mtls=MTLS, meshServices={"mode": "Everywhere"}),
-        policy("MeshTrafficPermission", "all", rules=[{"default": {"allow": [ANYBODY]}}]),
         policy("MeshHTTPRoute", "edge", targetRef={"kind": "MeshGateway", "name": "edge"}, to=to),
         {
             "type": "MeshGateway",
@@ -153,9 +154,14 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
             stack.push_async_callback(replica.process.kill)
             await replica.process.start()
         await ready(api, cluster.replicas)
-        await found.answer("/meshes", lambda meshes: meshes["total"], replica=1)
-        await found.cli("apply", "-f", "-", given=yaml.safe_dump_all(policies(ports["edge"])))
-        for document in dataplanes(ports, list(free), served):
+        found.id_prefix = await init_mesh(api, first)
+        inbounds = list(free)
+        documents = dataplanes(ports, inbounds, served)
+        # A call before its MeshService is generated would be recorded with another destination.
+        await api.apply(first.api, "default", [documents[0], *gateway(ports["edge"], inbounds[0])])
+        for number in range(3):
+            await found.answer("/meshservices", lambda services: services["total"] == 2, replica=number)
+        for document in documents:
             relayed = ("--cache-dir", str(tmp_path / "cache")) if document["name"] == "edge-1" else ()
             proxy = make_proxy(tmp_path, cluster, document, 0, *relayed)
             stack.push_async_callback(proxy.process.kill)
@@ -224,8 +230,12 @@ async def top_runs_on_a_terminal(world: World) -> None:
 
 
 async def envoy_does_what_plan_and_suggest_say(world: World) -> None:
+    anybody = {"spiffeID": {"type": "Prefix", "value": world.id_prefix}}
+    edge = {"spiffeID": {"type": "Exact", "value": f"{world.id_prefix}service/edge"}}
     denial = yaml.safe_dump(
-        policy("MeshTrafficPermission", "all", rules=[{"default": {"allow": [ANYBODY], "deny": [GATEWAY]}}])
+        policy(
+            "MeshTrafficPermission", "allow-all", rules=[{"default": {"allow": [anybody], "deny": [edge]}}]
+        )
     )
     planned = await world.cli("plan", "-f", "-", given=denial)
     assert "calls from edge to backend would be denied" in planned and "calls from web" not in planned
@@ -233,7 +243,7 @@ async def envoy_does_what_plan_and_suggest_say(world: World) -> None:
     await world.statuses_become(edge=403, backend=200)
     suggested = await world.cli("suggest", "permissions")
     assert "traffic was observed for only" in suggested and "a compromised proxy can add" in suggested
-    await world.cli("delete", "meshtrafficpermission", "all", "--yes")
+    await world.cli("delete", "meshtrafficpermission", "allow-all", "--yes")
     await world.statuses_become(backend=403)
     await world.cli("apply", "-f", "-", given=suggested)
     await world.statuses_become(backend=200, db=200, edge=403)

@@ -17,15 +17,15 @@ import pytest_asyncio
 import yaml
 
 from chaos.fault_proxy import FaultProxy
-from chaos.tagged_demo import Cluster, LocalZones
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST, Replica
+from raftmesh.demo.cluster import HOST, Cluster, Replica
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from raftmesh.demo.zone_changes import KIND, history, policy
 from raftmesh.demo.zone_scenario import all_zones_connected
+from raftmesh.demo.zones import LocalZones
 from tests.support.process.fixtures import ready
 
 pytestmark = [
@@ -108,6 +108,7 @@ async def started(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Run
             await ready(api, zones.global_.replicas)
             await zones.admit_zones(api)
             await running.until_linked()
+            await zones.declare_services(api)
             for each in zones.zones:
                 await zones.start_proxies(each, api)
             yield running

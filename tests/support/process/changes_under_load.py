@@ -5,20 +5,15 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from chaos.tagged_demo import LocalMesh, route_to
+from chaos import builders
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
-from raftmesh.demo.scenario import ROUTE_PATH, until
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.scenario import ROUTE_PATH, route_to, until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import ready
 
 MESH = "/meshes/default"
-ALLOWED = {
-    "type": "MeshTrafficPermission",
-    "mesh": "default",
-    "name": "everybody",
-    "spec": {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]},
-}
 # Renewed after 10 s.
 RENEWED = {"rotation": {"expiration": "20s"}}
 
@@ -46,10 +41,10 @@ class Changes:
         return [each["dataplaneInsight"] for each in found["items"]]
 
     async def mode(self, mode: str) -> None:
-        document = {"type": "Mesh", "name": "default"}
+        document = builders.mesh(meshServices={"mode": "Exclusive"})
         if mode != "off":
             backend = {"name": "ca-1", "type": "builtin", "mode": mode, "dpCert": RENEWED}
-            document["mtls"] = {"enabledBackend": "ca-1", "backends": [backend]}  # type: ignore[assignment]
+            document["mtls"] = {"enabledBackend": "ca-1", "backends": [backend]}
         await self.api.put(self.replica, MESH, document)
         inbound = f"http://{HOST}:{self.mesh.services[0].inbound}/"
 

@@ -10,12 +10,14 @@ import aiohttp
 import pytest
 import yaml
 
-from chaos.tagged_demo import LocalMesh
+from chaos.commands import run
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
+from raftmesh.demo.launcher import THIS_BUILD
+from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import Service
-from raftmesh.demo.scenario import until
+from raftmesh.demo.scenario import STEP_TIMEOUT_S, until
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -117,6 +119,25 @@ async def default_mesh(api: Api, cluster: LocalMesh) -> None:
         return True
 
     await until("the default mesh", there)
+
+
+async def init_mesh(api: Api, replica: Replica) -> str:
+    """Give the default mesh a MeshIdentity and the permission "allow-all", as the README does.
+
+    Returns:
+        The prefix of its SPIFFE IDs, which ends with a slash.
+    """
+    await run(
+        *THIS_BUILD,
+        "mesh",
+        "init",
+        "--allow-all",
+        "--wait=1m",
+        f"--cp-address={replica.api}",
+        timeout_s=STEP_TIMEOUT_S,
+    )
+    identity = await api.get(replica.api, "/meshes/default/meshidentities/main?consistency=linearizable")
+    return f"spiffe://{identity['status']['trustDomain']}/"
 
 
 def led(api: Api, replicas: list[Replica]) -> Callable[[], Awaitable[bool]]:

@@ -21,12 +21,11 @@ from typing import Any
 import pytest
 
 from chaos.fault_proxy import FaultProxy
-from chaos.tagged_demo import Cluster
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from mesh.registry import KINDS
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST
+from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import Process
 from raftmesh.demo.scenario import until
 from tests.support.process.kuma_zones import kuma_process

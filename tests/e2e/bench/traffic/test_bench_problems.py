@@ -9,10 +9,10 @@ import pytest
 
 from bench.harness import Report
 from bench.traffic import bench_problems, zone
-from chaos.tagged_demo import Cluster
 from cp.observability.traffic.limits import LARGE_ZONE_PROXIES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import Cluster
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
 

@@ -18,13 +18,13 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
-from chaos.tagged_demo import Cluster
 from cp.auth.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
 from dp.ports import free_ports
 from raftmesh.api.transport import local_token
 from raftmesh.cli.common import Connection
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.demo import client
+from raftmesh.demo.cluster import Cluster
 from raftmesh.demo.launcher import replica_process
 from raftmesh.demo.processes import Process
 from raftmesh.demo.scenario import until

@@ -9,6 +9,7 @@ import contextlib
 import json
 import re
 import shutil
+import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,19 +19,22 @@ from urllib.parse import urlencode
 import pytest
 import yaml
 
-from chaos.tagged_demo import Cluster, make_service
+from chaos.trials import path_of
 from cp.net.api_client import FAILURES
+from cp.pki.certificates.x509 import new_ca
 from dp.ports import free_ports
 from raftmesh.cli import main
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST
+from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import Process
+from raftmesh.demo.proxies import make_service, mesh_service
 from raftmesh.demo.scenario import ScenarioFailed, until
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.pki.external.servers import environ_with, mesh_with
 from tests.support.cp.worker import ApiFactory
+from tests.support.identity.documents import DAY_S, identity, inline, permission
 from tests.support.policies.refusals import BROKEN
-from tests.support.zones.peers import path_of
+from tests.support.process.fixtures import ready
 
 pytestmark = [
     pytest.mark.slow,
@@ -41,8 +45,7 @@ pytestmark = [
 
 STEP_S = 120.0
 VARIABLES = {"control_plane": ".*", "mesh": "default", "dataplane": "web", "__rate_interval": "5m"}
-AUTHORITY = {"name": "ca", "type": "builtin", "conf": {"caCert": {"expiration": "240h"}}}
-MESH = {"type": "Mesh", "name": "default", "mtls": {"enabledBackend": "ca", "backends": [AUTHORITY]}}
+SPIFFE_ID = {"trustDomain": "example.org", "path": "/service/{{ .Service }}"}
 
 
 def policy(kind: str, spec: dict[str, Any]) -> dict[str, Any]:
@@ -145,13 +148,14 @@ async def world(tmp_path: Path, make_api: ApiFactory) -> AsyncIterator[World]:
         for process in (prometheus, *(replica.process for replica in cluster.replicas)):
             stack.push_async_callback(process.kill)
             await process.start()
-        await world.put(MESH)
-        await world.put(
-            policy(
-                "MeshTrafficPermission",
-                {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]},
-            )
-        )
+        await ready(api, cluster.replicas)
+        authority = new_ca("example.org", time.time(), 10 * DAY_S, key_type="ecdsa")
+        documents = [
+            identity(bundled=inline(authority), spiffeID=SPIFFE_ID),
+            permission("spiffe://example.org/service/web"),
+            mesh_service("backend", app="backend"),
+        ]
+        await api.apply(cluster.replicas[0].api, "default", documents)
         for service in services:
             metric = yaml.safe_load(
                 (tmp_path / "meshmetric.yaml").read_text().replace("5670", str(next(ports)))
@@ -224,9 +228,7 @@ async def test_every_query_has_data_and_faults_fire_alerts(world: World, tmp_pat
     )
     # The panels of failures need some.
     abort = {"http": [{"abort": {"httpStatus": 500, "percentage": 30}}]}
-    sidecars = {"kind": "Mesh", "proxyTypes": ["Sidecar"]}
-    callers = [{"targetRef": {"kind": "Mesh"}, "default": abort}]
-    await world.put(policy("MeshFaultInjection", {"targetRef": sidecars, "from": callers}))
+    await world.put(policy("MeshFaultInjection", {"rules": [{"default": abort}]}))
     every = list(dict.fromkeys(queries(tmp_path)))
     assert len(every) > 80
     await world.until_data(*every)
