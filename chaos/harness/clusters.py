@@ -12,11 +12,14 @@ from pathlib import Path
 from typing import Any
 
 from chaos.commands import run
+from chaos.harness.kuma import RAFTMESH, launch_control_plane
 from chaos.harness.machines import Machine
 from chaos.processes.namespaces import RAFT_PORT
 from chaos.trials import DEADLINE_S, RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
+from mesh.registry import KINDS
+from mesh.resource import DISPLAY_NAME
 from raftmesh.api.headers import REQUEST_ID_HEADER
 from raftmesh.api.transport.responses import ApiResponse
 from raftmesh.demo.launcher import THIS_BUILD, replica_process
@@ -33,6 +36,7 @@ class Replica(Machine):
 
     settings: dict[str, Any]
     client: ApiClient
+    implementation = RAFTMESH  # or a version of Kuma; see kuma.py
 
     @property
     def url(self) -> str:
@@ -44,11 +48,14 @@ class Replica(Machine):
 
     async def start(self, *, wait: bool = True) -> None:
         """Start it; with `wait`, until it is ready. Raises RigFailed."""
-        path = self.directory / "config.yaml"
-        self.process = replica_process(
-            self.name, self.settings, path, log_path=self.process.log_path, program=self.command()
-        )
-        await self._start_process()
+        if self.implementation == RAFTMESH:
+            path = self.directory / "config.yaml"
+            self.process = replica_process(
+                self.name, self.settings, path, log_path=self.process.log_path, program=self.command()
+            )
+            await self._start_process()
+        else:
+            await launch_control_plane(self, self.implementation, self.settings, self.data_dir)
         if wait:
             await self.ready()
 
@@ -58,7 +65,8 @@ class Replica(Machine):
         async def is_ready() -> bool:
             if not self.process.running:
                 raise RigFailed(f"{self.name} has ended:\n{self.process.log_tail()}")
-            answer = await self.ask("GET", "/ready")
+            # Kuma's API has no readiness check.
+            answer = await self.ask("GET", "/ready" if self.implementation == RAFTMESH else "/")
             return answer is not None and answer.status == 200
 
         await until(f"{self.name} is ready", is_ready, START_S, POLL_S)
@@ -93,6 +101,10 @@ class Cluster:
             issue(self.ca_path.parent, replica.name, [replica.address, replica.network.client_address])
             replica.settings = merged(self._settings(replica, public_pem(key)), settings)
             replica.client = self.client
+
+    @property
+    def implementation(self) -> str:
+        return self.replicas[0].implementation
 
     def _settings(self, replica: Replica, public_key: str) -> dict[str, Any]:
         files = self.ca_path.parent / replica.name
@@ -179,6 +191,42 @@ class Cluster:
     async def names(self, path: str) -> set[str]:
         """The names in a list of the API, such as "/meshes/default/dataplanes"."""
         return {item["name"] for item in (await self.call("GET", f"{path}?size=1000"))["items"]}
+
+    async def delete(self, kind: str, name: str) -> None:
+        """Delete a global resource, or one of the mesh `default`. Raises RigFailed."""
+        mesh = "default" if KINDS[kind].scope == "mesh" else ""
+        await self.call("DELETE", path_of({"type": kind, "mesh": mesh, "name": name}))
+
+    async def documents(self, kind: str) -> list[dict[str, Any]]:
+        """Return the resources of a kind in all meshes; none if the control plane lacks the kind."""
+        paths = [f"/{KINDS[kind].path}"]
+        if kind == "Secret":
+            # Kuma lists secrets only by mesh.
+            paths = [f"/meshes/{mesh}/secrets" for mesh in await self.names("/meshes")]
+        pages = [await self.ask("GET", f"{path}?size=1000") for path in paths]
+        return [item for page in pages if page.status != 404 for item in page.body["items"]]
+
+    async def display_names(self, kind: str) -> set[str]:
+        """Return the names under which the resources of a kind were written, here or in another cluster."""
+        return {
+            (item.get("labels") or {}).get(DISPLAY_NAME, item["name"]) for item in await self.documents(kind)
+        }
+
+    async def until_has(self, kind: str, *names: str) -> None:
+        """Wait until there are resources with all these display names. Raises RigFailed."""
+
+        async def has() -> bool:
+            return set(names) <= await self.display_names(kind)
+
+        await until(f"{self.name} has {kind} {', '.join(names)}", has, START_S, POLL_S)
+
+    async def until_lacks(self, kind: str, *names: str) -> None:
+        """Wait until no resource has any of these display names. Raises RigFailed."""
+
+        async def lacks() -> bool:
+            return set(names).isdisjoint(await self.display_names(kind))
+
+        await until(f"{self.name} lacks {kind} {', '.join(names)}", lacks, START_S, POLL_S)
 
     async def raftmesh(self, *arguments: str, check: bool = True, at: Replica | None = None) -> str:
         """The output of `raftmesh ARGUMENTS` as the administrator. Raises CommandFailed, if `check`."""

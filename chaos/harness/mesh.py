@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from chaos.harness.clusters import KDS_PORT, POLL_S, PROXY_PORT, START_S, Cluster, Replica
+from chaos.harness.kuma import RAFTMESH
 from chaos.harness.machines import LoadBalancer, Machine
 from chaos.harness.proxies import Proxy, border, dataplane, refer_to_mesh_services
 from chaos.harness.traffic import Sender, Traffic, request
@@ -98,10 +99,13 @@ class MeshHarness:
         size: int = 3,
         settings: Mapping[str, Any] | None = None,
         *,
+        implementation: str = RAFTMESH,
         start: bool = True,
     ) -> Cluster:
         """Replicas NAME-1 and so on, without a mesh. settings: `{"mode": "global"}` makes them a Global."""
         replicas = [await self.machine(Replica, f"{name}-{n + 1}") for n in range(size)]
+        for replica in replicas:
+            replica.implementation = implementation
         settings = merged({"defaults": {"skipMeshCreation": True}}, settings or {})
         cluster = Cluster(name, replicas, self.directory, settings)
         await self._exits.enter_async_context(cluster.client)

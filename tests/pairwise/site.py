@@ -9,9 +9,7 @@ import os
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, TypeVar
 
-import yaml
-
-from chaos.harness.clusters import Cluster, Replica
+from chaos.harness.clusters import Cluster
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import STRICT_MTLS, MeshHarness
 from chaos.harness.proxies import Proxy
@@ -102,7 +100,9 @@ class Site:
         permissions = f"/zone-links/{name}/permissions"
         if name in _LINES:
             await self.top.call("PUT", permissions, {"withoutToken": True, "from": [f"{replica.address}/32"]})
-            await _start_kuma(replica, program("KUMA_CP", _LINES[name]))
+            del replica.settings["multizone"]["zone"]["kds"]["auth"]
+            replica.implementation = "3" if _LINES[name] is Line.V3 else "2"
+            await zone.start()
             return zone
         replica.environ |= self._environs.get(name, {})
         if name == WEST:
@@ -185,16 +185,6 @@ class Site:
 def program(variable: str, line: Line) -> str:
     """The path of a program of Kuma. variable: that of version 2.14. Raises KeyError."""
     return os.environ[variable + ("_3" if line is Line.V3 else "")]
-
-
-async def _start_kuma(replica: Replica, kuma_cp: str) -> None:
-    """Run Kuma's control plane, with its state in memory, on the settings that it shares with raftmesh."""
-    settings = {key: value for key, value in replica.settings.items() if key not in ("raft", "diagnostics")}
-    del settings["multizone"]["zone"]["kds"]["auth"]
-    path = replica.directory / "config.yaml"
-    path.write_text(yaml.safe_dump(settings | {"mode": "zone"}))
-    replica.program, replica.environ["HOME"] = [kuma_cp], str(replica.directory)
-    await replica.launch("run", f"--config-file={path}")
 
 
 def with_origin(zone: str, document: Json) -> Json:

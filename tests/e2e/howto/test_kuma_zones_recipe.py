@@ -25,11 +25,13 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from chaos.harness.kuma import program
+from chaos.trials import path_of
 from dp.envoy.process import find_envoy
+from tests.support.kuma_markers import needs_kuma, with_kuma
 from tests.support.paths import ROOT
 from tests.support.process.hosts import Host, fetched, moved, network
 from tests.support.waiting import eventually_blocking
-from tests.support.zones.peers import path_of, program
 from tests.support.zones.postgres import USER, Postgres, binary
 
 pytestmark = [
@@ -302,6 +304,7 @@ def assert_a_stranger_gets_nothing(world: World) -> None:
     end()
 
 
+@needs_kuma("2")
 @pytest.mark.parametrize("is_alone", [False, True], ids=["under a Global", "alone"])
 def test_nothing_is_deleted_no_request_fails_and_a_stranger_gets_nothing(
     tmp_path: Path, is_alone: bool
@@ -338,7 +341,7 @@ def test_nothing_is_deleted_no_request_fails_and_a_stranger_gets_nothing(
         assert set(statuses) == {(200, 0)}, statuses
 
 
-@pytest.mark.parametrize("line", ["2", "3"])
+@pytest.mark.parametrize("line", [with_kuma("2"), with_kuma("3")])
 def test_without_the_migration_a_zone_without_proxies_keeps_its_meshes(tmp_path: Path, line: str) -> None:
     with machines(tmp_path, program(line)) as world:
         top, zone = world.top, world.zone

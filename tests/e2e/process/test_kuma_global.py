@@ -6,7 +6,6 @@ Requests flow from `web` to `backend` all the time, with mTLS; none may fail.
 from __future__ import annotations
 
 import asyncio
-import os
 import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -15,17 +14,21 @@ from typing import Any
 
 import pytest
 
+from chaos.harness.kuma import RAFTMESH
+from chaos.harness.mesh import MeshHarness
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.cluster import HOST
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import python
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from raftmesh.demo.zones import MESH_DOCUMENT, PERMISSION
+from tests.support.kuma_markers import needs_kuma
 from tests.support.kumactl.control_planes import kuma_command, running
-from tests.support.process.kuma_zones import kuma_process
+from tests.support.zones.changes import dataplane
+from tests.support.zones.stories import linked
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
@@ -64,7 +67,7 @@ async def join(zone: str, central: str) -> None:
     assert process.returncode == 0, output.decode()
 
 
-@pytest.mark.skipif(not os.environ.get("KUMA_CP"), reason="needs KUMA_CP, the path of kuma-cp")
+@needs_kuma("2")
 async def test_a_running_zone_joins_and_outlives_global(cluster: LocalMesh, api: Api, tmp_path: Path) -> None:
     """Global restarts with an empty store: Kuma's own zones delete everything then."""
     replica = cluster.replicas[0].api
@@ -104,7 +107,7 @@ async def test_a_running_zone_joins_and_outlives_global(cluster: LocalMesh, api:
         assert traffic.tally.ok > 100
 
 
-@pytest.mark.skipif(not os.environ.get("KUMA_CP"), reason="needs KUMA_CP, the path of kuma-cp")
+@needs_kuma("2")
 async def test_a_zone_leaves_and_joins_again(cluster: LocalMesh, api: Api, tmp_path: Path) -> None:
     replica, path = cluster.replicas[0].api, "/meshes/default/meshtimeouts"
 
@@ -134,40 +137,16 @@ async def test_a_zone_leaves_and_joins_again(cluster: LocalMesh, api: Api, tmp_p
         await until("the zone follows Global", lambda: has_copies(changed="b"))
 
 
-async def test_a_zone_of_kuma_beside_it(api: Api, tmp_path: Path) -> None:
+@pytest.mark.isolated
+@needs_kuma("2")
+async def test_a_zone_of_kuma_beside_it(harness: MeshHarness) -> None:
     """Under one Kuma global control plane, each zone knows the services of the other."""
-    (port,) = free_ports(1)
-    url = f"grpc://{HOST}:{port}"
-    async with kuma_global(tmp_path, port) as central, AsyncExitStack() as stack:
-        settings = {"KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS": url}
-        west, address = kuma_process("west", os.environ["KUMA_CP"], tmp_path, settings)
-        zone = {"multizone": {"zone": {"name": "east", "globalAddress": url}}}
-        cluster = Cluster(tmp_path / "east", ["east-1"], iter(free_ports(5)), zone)
-        east = cluster.replicas[0]
-        for process in (west, east.process):
-            stack.push_async_callback(process.stop)
-            await process.start()
-        await api.put(central, "/meshes/default", {**MESH_DOCUMENT, "meshServices": {"mode": "Exclusive"}})
-        for side, service in ((address, "web"), (east.api, "backend")):
-            await until(f"{side} has the mesh", lambda side=side: has(api, side, "/meshes", "default"), 60.0)
-            inbound = {"port": 8080, "tags": {"kuma.io/service": service, "kuma.io/protocol": "http"}}
-            networking = {"address": "10.0.0.1", "inbound": [inbound]}
-            dataplane: dict[str, Any] = {
-                "type": "Dataplane",
-                "mesh": "default",
-                "name": service,
-                "networking": networking,
-            }
-            dataplane["labels"] = {"kuma.io/workload": service}  # names the service in 3.0
-            await api.put(side, f"/meshes/default/dataplanes/{service}", dataplane)
-        for side in (central, address, east.api):
-            for service in ("web", "backend"):
-                path = "/meshes/default/meshservices"
-                await until(
-                    f"{side} has {service}",
-                    lambda side=side, path=path, service=service: has(api, side, path, service),
-                    60.0,
-                )
+    async with linked(harness, "2", east=RAFTMESH, west="2") as world:
+        await world.top.put(MESH_DOCUMENT)
+        await world.zones["west"].put(dataplane("web", "web"))
+        await world.zones["east"].put(dataplane("backend"))
+        for side in (world.top, *world.zones.values()):
+            await side.until_has("MeshService", "web", "backend")
 
 
 async def has(api: Api, side: str, path: str, name: str) -> bool:

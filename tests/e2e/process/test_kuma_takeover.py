@@ -8,25 +8,19 @@ another form, as Kuma sends it some that it cannot use.)
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from chaos.fault_proxy import FaultProxy
-from cp.net.api_client import FAILURES
-from dp.ports import free_ports
-from raftmesh.cli.migration.reports import INCOMPLETE
-from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST, Cluster, Replica
-from raftmesh.demo.processes import Process, python
+from chaos.harness.clusters import Cluster
+from chaos.harness.mesh import MeshHarness
+from raftmesh.demo.cluster import HOST
 from raftmesh.demo.scenario import until
-from tests.support.process.kuma_zones import STEP_S, ZONES, kuma_process
+from tests.support.kuma_markers import needs_kuma
+from tests.support.zones.stories import STEP_S, WITH_DEFAULT_MESH, Linked, link_of, linked
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.isolated, pytest.mark.process, needs_kuma("2")]
 
 Json = dict[str, Any]
 MTLS = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
@@ -34,160 +28,90 @@ MTLS = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin
 _INSIGHTS = ("MeshInsight", "ServiceInsight", "ZoneInsight")
 
 
-@dataclass(frozen=True, slots=True)
-class Zone:
-    """address: of its API. balancer: the address of Global that the zone has."""
+async def stored(zone: Cluster) -> dict[tuple[str, str, str], Json]:
+    """Return all resources of a zone."""
+    kinds = (await zone.call("GET", "/_resources"))["resources"]
+    pages = [
+        await zone.call("GET", f"/{kind['path']}?size=1000")
+        for kind in kinds
+        if kind["name"] not in _INSIGHTS
+    ]
+    return {
+        (item["type"], item.get("mesh", ""), item["name"]): item for page in pages for item in page["items"]
+    }
 
-    name: str
-    address: str
-    balancer: FaultProxy
 
-    def move(self, to: tuple[str, int]) -> None:
-        """Let the zone connect to another global control plane."""
-        self.balancer.redirect(to)
-        self.balancer.reset()
+async def settled(world: Linked) -> dict[str, Any]:
+    """Return the resources of each zone, once they do not change any more."""
+    rounds: list[dict[str, Any]] = [{}]
+
+    async def is_settled() -> bool:
+        rounds.append({name: await stored(zone) for name, zone in world.zones.items()})
+        await asyncio.sleep(6.0)
+        return rounds[-1] == rounds[-2] and all(len(resources) >= 20 for resources in rounds[-1].values())
+
+    await until("the zones have everything", is_settled, 2 * STEP_S)
+    return rounds[-1]
 
 
-@dataclass(frozen=True, slots=True)
-class World:
-    """A global control plane of Kuma with zones, and one of raftmesh that takes over."""
-
-    old: str
-    old_kds: tuple[str, int]
-    new: Replica
-    zones: tuple[Zone, ...]
-    api: Api
-
-    async def stored(self, zone: Zone) -> dict[tuple[str, str, str], Json]:
-        """Everything that a zone has."""
-        kinds = (await self.api.get(zone.address, "/_resources"))["resources"]
-        pages = [
-            await self.api.get(zone.address, f"/{kind['path']}?size=1000")
-            for kind in kinds
-            if kind["name"] not in _INSIGHTS
-        ]
-        return {
-            (each["type"], each.get("mesh", ""), each["name"]): each
-            for page in pages
-            for each in page["items"]
-        }
-
-    async def settled(self, count_min: int) -> dict[str, Any]:
-        """What the zones have, once it does not change any more."""
-        found: list[dict[str, Any]] = [{}]
-
-        async def is_settled() -> bool:
-            now = {zone.name: await self.stored(zone) for zone in self.zones}
-            was, found[0] = found[0], now
-            await asyncio.sleep(6.0)
-            return was == now and all(len(stored) >= count_min for stored in now.values())
-
-        await until("the zones have everything", is_settled, 2 * STEP_S)
-        return found[0]
-
-    async def migrate(self) -> str:
-        command = python("raftmesh.cli", "migrate", "kuma", "--global", "--address", self.old, "--yes")
-        ran = await asyncio.create_subprocess_exec(
-            *command,
-            "--cp-address",
-            self.new.api,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT,
-        )
-        out, _ = await ran.communicate()
-        assert ran.returncode in (0, INCOMPLETE), out.decode()
-        return out.decode()
+async def migrate(old: Cluster, new: Cluster) -> str:
+    """Return the output of the migration, whose exit status is not 0 while zones remain."""
+    source = (f"--address={old.replicas[0].url}", f"--token={old.token}")
+    return await new.raftmesh("migrate", "kuma", "--global", *source, "--yes", check=False)
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
-    if "KUMA_CP" not in os.environ:
-        pytest.skip("KUMA_CP, the path of a real kuma-cp, is not set")
-    program = os.environ["KUMA_CP"]
-    old_kds = (HOST, free_ports(1)[0])
-    settings = {"KUMA_MODE": "global", "KUMA_MULTIZONE_GLOBAL_KDS_GRPC_PORT": str(old_kds[1])}
-    process, old = kuma_process("old", program, tmp_path, settings)
-    new = Cluster(tmp_path / "global", ["global-1"], iter(free_ports(5)), {"mode": "global"}).replicas[0]
-    zones, processes = [], [process, new.process]
-    async with Api() as api:
-        for name in ZONES:
-            balancer = FaultProxy(old_kds)
-            to_global = {
-                "KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS": f"grpcs://{HOST}:{await balancer.start()}",
-                "KUMA_MULTIZONE_ZONE_KDS_TLS_SKIP_VERIFY": "true",
-            }
-            process, address = kuma_process(name, program, tmp_path, to_global)
-            processes.append(process)
-            zones.append(Zone(name, address, balancer))
-        try:
-            world = World(old, old_kds, new, tuple(zones), api)
-            await _start(world, processes)
-            yield world
-        finally:
-            for process in processes:
-                await process.kill()
-            for zone in zones:
-                await zone.balancer.close()
+async def world(harness: MeshHarness) -> AsyncIterator[Linked]:
+    async with linked(harness, "2", east="2", west="2") as started:
+        yield started
 
 
-async def _start(world: World, processes: list[Process]) -> None:
-    for process in processes:
-        await process.start()
-    for address in (world.old, *(zone.address for zone in world.zones), world.new.api):
-
-        async def has_a_mesh(address: str = address) -> bool:
-            try:
-                return bool((await world.api.get(address, "/meshes"))["items"])
-            except (ApiError, *FAILURES):
-                return False
-
-        await until(f"{address} has a mesh", has_a_mesh, STEP_S)
-
-
-async def _write(world: World) -> None:
+async def _write(world: Linked) -> None:
     """Resources on Global and in both zones, some of which the zones share."""
     everything = {"targetRef": {"kind": "Mesh"}}
     spec = everything | {"to": [everything | {"default": {"idleTimeout": "9s"}}]}
     policy = {"type": "MeshTimeout", "mesh": "default", "name": "t1", "labels": {"team": "x"}, "spec": spec}
-    await world.api.put(world.old, "/meshes/default/meshtimeouts/t1", policy)
+    await world.top.put(policy)
     secret = {"type": "Secret", "mesh": "default", "name": "own", "data": "YQ=="}
-    await world.api.put(world.old, "/meshes/default/secrets/own", secret)
-    if (await world.api.get(world.old, "/"))["version"].startswith("2."):
+    await world.top.put(secret)
+    if (await world.top.call("GET", "/"))["version"].startswith("2."):
         mesh = {"type": "Mesh", "name": "default", "mtls": MTLS, "meshServices": {"mode": "Exclusive"}}
-        await world.api.put(world.old, "/meshes/default", mesh)
-    for zone in world.zones:
+        await world.top.put(mesh)
+    for zone in world.zones.values():
         service = f"web-{zone.name}"
         inbound = {"port": 8080, "tags": {"kuma.io/service": service, "kuma.io/protocol": "http"}}
         networking = {"address": HOST, "inbound": [inbound]}
         dataplane = {"type": "Dataplane", "mesh": "default", "name": "dp-1", "networking": networking}
-        await world.api.put(zone.address, "/meshes/default/dataplanes/dp-1", dataplane)
+        await zone.put(dataplane)
         spec = {"selector": {"dataplaneTags": {"kuma.io/service": service}}, "ports": [{"port": 80}]}
         own = {"type": "MeshService", "mesh": "default", "name": f"own-{service}", "spec": spec}
         own["labels"] = {"kuma.io/origin": "zone"}
-        await world.api.put(zone.address, f"/meshes/default/meshservices/own-{service}", own)
+        await zone.put(own)
 
 
-async def test_zones_move_over_and_back_and_nothing_in_them_changes(world: World) -> None:
+async def test_zones_move_over_and_back_and_nothing_in_them_changes(
+    harness: MeshHarness, world: Linked
+) -> None:
+    new = await harness.cluster("new", 1, {"mode": "global", **WITH_DEFAULT_MESH})
+    await new.until_has("Mesh", "default")
     await _write(world)
-    before = await world.settled(count_min=20)
+    before = await settled(world)
     assert any(
         name.startswith("own-web-east-") for _, _, name in before["west"]
     )  # a service of the other zone
-    assert "next: let zone east connect here" in await world.migrate()
+    assert "next: let zone east connect here" in await migrate(world.top, new)
 
-    async def is_here(zone: Zone, expected: bool) -> bool:
-        return bool((await world.api.get(world.new.api, f"/zone-links/{zone.name}"))["connected"]) == expected
+    async def is_here(zone: Cluster, expected: bool) -> bool:
+        return bool((await link_of(new, zone.name))["connected"]) == expected
 
-    new_kds = (HOST, int(world.new.cp.rpartition(":")[2]))
-    for zone in world.zones:
-        permissions = {"withoutToken": True, "from": [HOST]}
-        await world.api.put(world.new.api, f"/zone-links/{zone.name}/permissions", permissions)
-        zone.move(new_kds)
+    await world.admit_zones(new)
+    for zone in world.zones.values():
+        world.move(zone.name, new.replicas[0].address)
         await until(f"{zone.name} is here", lambda zone=zone: is_here(zone, True), STEP_S)
-        assert await world.settled(count_min=20) == before
-        said = await world.migrate()
+        assert await settled(world) == before
+        said = await migrate(world.top, new)
     assert "all zones are connected here" in said
-    for zone in world.zones:
-        zone.move(world.old_kds)
+    for zone in world.zones.values():
+        world.move(zone.name, world.top.replicas[0].address)
         await until(f"{zone.name} is back", lambda zone=zone: is_here(zone, False), STEP_S)
-        assert await world.settled(count_min=20) == before
+        assert await settled(world) == before

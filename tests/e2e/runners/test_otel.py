@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from collections import defaultdict
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -14,17 +13,19 @@ import grpc.aio
 import pytest
 from aiohttp import web
 
+from chaos.harness.clusters import Cluster
+from chaos.harness.kuma import RAFTMESH
+from chaos.harness.mesh import MeshHarness
 from cp.net.api_client import FAILURES
 from dp.otel.exporter import METHODS
-from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
 from raftmesh.demo.scenario import until
 from tests.support.certificates import make_certificate
+from tests.support.kuma_markers import needs_kuma, with_kuma
 from tests.support.runners.collectors import collectors
-from tests.support.runners.planes import KINDS, Plane, control_plane
-from tests.support.runners.proxies import MEMORY_MB_MAX, OUTBOUND_PORT, runner
+from tests.support.runners.proxies import MEMORY_MB_MAX, OUTBOUND_PORT, runner, start_mesh
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.isolated, pytest.mark.process, pytest.mark.envoy]
 
 KEY = "key of the host"
 
@@ -78,13 +79,13 @@ class Collector(grpc.GenericRpcHandler):
             await http.cleanup()
 
 
-async def send_everything_to_a_backend(api: Api, plane: Plane) -> None:
+async def send_everything_to_a_backend(plane: Cluster) -> None:
     """Nothing listens at its own address."""
     kind, labels = "MeshOpenTelemetryBackend", {"role": "collector"}
     named = {"mesh": "default", "name": "all"}
     spec = {"endpoint": {"address": HOST, "port": 1}, "env": {"allowSignalOverrides": True}}
     document = named | {"type": kind, "labels": labels, "spec": spec}
-    await api.put(plane.api, "/meshes/default/meshopentelemetrybackends/all", document)
+    await plane.put(document)
 
     def default(**more: str) -> dict[str, Any]:
         settings = {"backendRef": {"kind": kind, "labels": labels}, **more}
@@ -96,29 +97,31 @@ async def send_everything_to_a_backend(api: Api, plane: Plane) -> None:
         "MeshAccessLog": {"rules": [default()]},
     }
     for policy, spec in specs.items():
-        await api.put(
-            plane.api, f"/meshes/default/{KINDS[policy]}/all", named | {"type": policy, "spec": spec}
-        )
+        await plane.put(named | {"type": policy, "spec": spec})
 
 
 @pytest.mark.parametrize(
     ("cp", "dp"),
-    [("raftmesh", "raftmesh"), ("raftmesh", "KUMA_DP"), ("KUMA_CP", "raftmesh"), ("KUMA_CP_3", "raftmesh")],
+    [
+        (RAFTMESH, RAFTMESH),
+        pytest.param(RAFTMESH, "KUMA_DP", marks=needs_kuma("2", name="KUMA_DP")),
+        with_kuma("2", RAFTMESH),
+        with_kuma("3", RAFTMESH),
+    ],
 )
-async def test_telemetry_goes_where_the_host_says(cp: str, dp: str, tmp_path: Path) -> None:
-    if missing := {cp, dp} - {"raftmesh", *os.environ}:
-        pytest.skip(f"{missing.pop()}, the path of a program of Kuma, is not set")
+async def test_telemetry_goes_where_the_host_says(
+    cp: str, dp: str, harness: MeshHarness, tmp_path: Path
+) -> None:
+    plane = await start_mesh(harness, cp)
     collector = Collector()
     async with (
-        Api() as api,
         aiohttp.ClientSession() as http,
         collectors() as backends,
         collector.running(tmp_path) as environ,
-        control_plane(cp, tmp_path, api, backends) as plane,
     ):
-        await send_everything_to_a_backend(api, plane)
+        await send_everything_to_a_backend(plane)
         proxy = await runner(
-            dp, "web", 40, plane, api, tmp_path, backends.port, is_3=cp == "KUMA_CP_3", calls="web",
+            dp, "web", 40, plane, tmp_path, backends.port, is_3=cp == "3", calls="web",
             environ=[*environ, "OTEL_RESOURCE_ATTRIBUTES=rack=rack-seven"],
         )  # fmt: skip
         expected = [

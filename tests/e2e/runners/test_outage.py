@@ -20,14 +20,16 @@ import jwt
 import pytest
 import yaml
 
+from chaos.harness.clusters import Cluster
+from chaos.harness.kuma import RAFTMESH
+from chaos.harness.mesh import MeshHarness
 from cp.net.api_client import FAILURES
 from dp.cache import encrypted_file
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.adoption import left_running
-from raftmesh.demo.client import Api
 from raftmesh.demo.scenario import until
+from tests.support.kuma_markers import with_kuma
 from tests.support.runners.collectors import collectors
-from tests.support.runners.planes import Plane, control_plane
 from tests.support.runners.proxies import (
     INBOUND_PORT,
     MEMORY_MB_MAX,
@@ -35,9 +37,11 @@ from tests.support.runners.proxies import (
     Runner,
     exit_status,
     runner,
+    start_mesh,
+    token_for,
 )
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.isolated, pytest.mark.process, pytest.mark.envoy]
 
 STEP_S = 90.0
 
@@ -88,8 +92,7 @@ class Proxy:
 class World:
     """web calls backend."""
 
-    api: Api
-    plane: Plane
+    plane: Cluster
     web: Proxy
     backend: Proxy
 
@@ -110,7 +113,7 @@ class World:
 
     async def put(self, kind: str, name: str, **fields: Any) -> None:
         document = {"type": kind, "mesh": "default", "name": name, **fields}
-        await self.api.put(self.plane.api, f"/meshes/default/{kind.lower()}s/{name}", document)
+        await self.plane.put(document)
 
     async def change_route(self, mark: str) -> None:
         header = {"set": [{"name": "x-mark", "value": mark}]}
@@ -156,7 +159,7 @@ async def everything_restarts_during_an_outage(world: World) -> None:
     certificates = [await each.serial_numbers() for each in proxies]
     assert all(certificates)
     await world.web.runner.process.stop()  # what a drain does to its stream must not spoil the cache
-    await world.plane.process.kill()
+    await world.plane.kill()
     await world.web.runner.process.start()
     await world.serves("route-1")
 
@@ -180,7 +183,7 @@ async def the_control_plane_returns(world: World) -> None:
         return all([await each.serial_numbers() - old for each, old in before])
 
     async with world.no_request_fails():
-        await world.plane.process.start()
+        await world.plane.start()
         await until("both proxies have new certificates", are_renewed, STEP_S)
         await world.change_route("route-2")
     print([each.runner.memory_mb() for each, _ in before], "MB")
@@ -190,7 +193,7 @@ async def the_control_plane_returns(world: World) -> None:
 async def a_silent_control_plane_counts_as_away(world: World) -> None:
     log_path = world.backend.runner.process.log_path
     before = log_path.read_text().count("UNAVAILABLE")
-    os.kill(world.plane.process.pid, signal.SIGSTOP)
+    os.kill(world.plane.replicas[0].process.pid, signal.SIGSTOP)
     try:
         await world.web.lose_power()
         await world.web.runner.process.start()
@@ -198,7 +201,7 @@ async def a_silent_control_plane_counts_as_away(world: World) -> None:
         async with asyncio.timeout(20):  # pings take 8 s
             await holds("backend notices it", lambda: log_path.read_text().count("UNAVAILABLE") > before)
     finally:
-        os.kill(world.plane.process.pid, signal.SIGCONT)
+        os.kill(world.plane.replicas[0].process.pid, signal.SIGCONT)
 
 
 async def envoy_needs_no_runner_and_the_next_one_catches_up(world: World) -> None:
@@ -218,7 +221,7 @@ async def a_new_token_counts_and_a_revoked_one_does_not(world: World) -> None:
     document = yaml.safe_load(path.with_name("dataplane.yaml").read_text())
     old, new = (
         path.read_text(),
-        await world.api.dataplane_token(world.plane.api, "default", "", dataplane=document),
+        await token_for(world.plane, document),
     )
     await world.change_route("route-3")
     async with world.no_request_fails():
@@ -232,29 +235,26 @@ async def a_new_token_counts_and_a_revoked_one_does_not(world: World) -> None:
     assert await exit_status(world.web.runner.process, STEP_S) == 77
 
 
-@pytest.mark.parametrize("cp", ["raftmesh", "KUMA_CP"])
+@pytest.mark.parametrize("cp", [RAFTMESH, with_kuma("2")])
 @pytest.mark.long
-async def test_proxies_restart_without_a_control_plane(cp: str, tmp_path: Path) -> None:
-    if cp != "raftmesh" and cp not in os.environ:
-        pytest.skip(f"{cp}, the path of a real kuma-cp, is not set")
+async def test_proxies_restart_without_a_control_plane(cp: str, harness: MeshHarness, tmp_path: Path) -> None:
+    plane = await start_mesh(harness, cp)
     async with (
-        Api() as api,
         collectors() as backends,
-        control_plane(cp, tmp_path, api, backends) as plane,
         contextlib.AsyncExitStack() as stack,
     ):
-        await api.delete(plane.api, "/meshes/default/meshretries/mesh-retry-all-default")
+        await plane.put(*backends.policies())
         proxies = []
         for number, name in enumerate(("web", "backend"), 50):
             flags = ["--keep-envoy", "--cache-dir", str(tmp_path / name / "cache")]
             flags += ["--cp-address", "https://127.0.0.1:1"]  # a replica that never returns
             made = await runner(
-                "raftmesh", name, number, plane, api, tmp_path, backends.port, is_3=False, calls="backend", flags=flags
+                "raftmesh", name, number, plane, tmp_path, backends.port, is_3=False, calls="backend", flags=flags
             )  # fmt: skip
             proxies.append(Proxy(made, tmp_path / name))
             stack.push_async_callback(proxies[-1].lose_power)
             stack.callback(lambda made=made: print(made.process.log_path.read_text()))
-        world = World(api, plane, *proxies)
+        world = World(plane, *proxies)
         await everything_restarts_during_an_outage(world)
         if cp == "raftmesh":  # this Kuma has its store in memory
             await the_control_plane_returns(world)

@@ -16,26 +16,31 @@ import aiohttp
 import pytest
 import yaml
 
+from chaos.harness.clusters import Cluster
+from chaos.harness.kuma import RAFTMESH
+from chaos.harness.mesh import MeshHarness
 from cp.auth.tokens import unverified_claims
 from cp.net.api_client import FAILURES
-from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
 from raftmesh.demo.scenario import until
 from tests.support.dp.dns.queries import ask, query
-from tests.support.runners.collectors import Collectors, collectors
-from tests.support.runners.planes import METRICS_PORT, Plane, control_plane
-from tests.support.runners.proxies import OUTBOUND_PORT, Runner, exit_status, runner
+from tests.support.kuma_markers import with_kuma
+from tests.support.runners.collectors import METRICS_PORT, Collectors, collectors
+from tests.support.runners.proxies import OUTBOUND_PORT, Runner, exit_status, runner, start_mesh
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.isolated, pytest.mark.process, pytest.mark.envoy]
 
 STEP_S = 60.0
 # The addresses of MeshServices are in 241.0.0.0/8.
 VIRTUAL = 241
+_ANY_KUMA_DP = pytest.mark.skipif(
+    {"KUMA_DP", "KUMA_DP_3"}.isdisjoint(os.environ), reason="needs the real Kuma: set KUMA_DP or KUMA_DP_3"
+)
 # Control plane -> the runners that it supports.
 SUPPORTED = {
     "raftmesh": ("raftmesh", "KUMA_DP", "KUMA_DP_3"),
-    "KUMA_CP": ("raftmesh", "KUMA_DP"),
-    "KUMA_CP_3": ("raftmesh", "KUMA_DP_3"),
+    "2": ("raftmesh", "KUMA_DP"),
+    "3": ("raftmesh", "KUMA_DP_3"),
 }
 
 
@@ -53,10 +58,9 @@ class Trial:
 @dataclass(frozen=True, slots=True)
 class World:
     name: str
-    plane: Plane
+    plane: Cluster
     trials: list[Trial]
     backends: Collectors
-    api: Api
     http: aiohttp.ClientSession
 
     async def get(self, url: str) -> tuple[int, str]:
@@ -132,7 +136,7 @@ async def has_probes(world: World, trial: Trial) -> None:
 
     async def is_known() -> bool:
         path = f"/meshes/default/dataplanes/{trial.client.name}"
-        first, second = (await world.api.get(world.plane.api, path))["networking"]["inbound"]
+        first, second = (await world.plane.call("GET", path))["networking"]["inbound"]
         return (first.get("state", "Ready"), second.get("state")) == ("Ready", "NotReady")
 
     await until(f"the service probe of {trial.client.name} has an effect", is_known, STEP_S)
@@ -172,7 +176,7 @@ async def drain(world: World) -> None:
 async def reports_traffic(world: World, trial: Trial) -> None:
     async def is_on_the_map() -> bool:
         await world.call(trial, "/")
-        edges = (await world.api.get(world.plane.api, "/traffic"))["edges"]
+        edges = (await world.plane.call("GET", "/traffic"))["edges"]
         return any(each["source"]["name"] == trial.client.name and each["p95Ms"] for each in edges)
 
     if world.name == "raftmesh":
@@ -181,21 +185,21 @@ async def reports_traffic(world: World, trial: Trial) -> None:
 
 async def uses_a_replaced_token(world: World, trial: Trial) -> None:
     """Under raftmesh, the old one is revoked, so that Envoy opens other streams. Kuma renews none."""
-    process, api = trial.client.process, world.plane.api
+    process = trial.client.process
     if world.name != "raftmesh":
         assert process.log_path.read_text().count("will not be renewed") == (trial.variable == "raftmesh")
         return
     path, name = process.log_path.with_name("token"), trial.client.name
 
     async def streams() -> list[dict[str, Any]]:
-        found = await world.api.get(api, f"/meshes/default/dataplanes/{name}/_overview")
+        found = await world.plane.call("GET", f"/meshes/default/dataplanes/{name}/_overview")
         return [each for each in found["dataplaneInsight"]["subscriptions"] if not each.get("disconnectTime")]
 
     old, before = unverified_claims(path.read_text()), {each["id"] for each in await streams()}
     document = yaml.safe_load(path.with_name("dataplane.yaml").read_text())
-    path.write_text(await world.api.post(api, "/tokens/dataplane", {"dataplane": document}) + "\n")
-    await world.api.post(
-        api, "/tokens/revocations", {"type": "dataplane", "mesh": "default", "id": old["jti"]}
+    path.write_text(await world.plane.call("POST", "/tokens/dataplane", {"dataplane": document}) + "\n")
+    await world.plane.call(
+        "POST", "/tokens/revocations", {"type": "dataplane", "mesh": "default", "id": old["jti"]}
     )
 
     async def is_back() -> bool:
@@ -210,25 +214,23 @@ ROWS: list[Callable[[World, Trial], Awaitable[None]]] = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize("name", SUPPORTED)
-async def test_nothing_is_lost_with_another_runner_or_control_plane(name: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", [pytest.param(RAFTMESH, marks=_ANY_KUMA_DP), with_kuma("2"), with_kuma("3")])
+async def test_nothing_is_lost_with_another_runner_or_control_plane(
+    name: str, harness: MeshHarness, tmp_path: Path
+) -> None:
     variables = [each for each in SUPPORTED[name] if each == "raftmesh" or each in os.environ]
-    if name == "raftmesh" and len(variables) == 1:
-        pytest.skip("neither KUMA_DP nor KUMA_DP_3, the path of a real kuma-dp, is set")
-    if name != "raftmesh" and name not in os.environ:
-        pytest.skip(f"{name}, the path of a real kuma-cp, is not set")
+    plane = await start_mesh(harness, name)
     started: list[Runner] = []
     async with (
-        Api() as api,
         aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=30)) as http,
         collectors() as backends,
-        control_plane(name, tmp_path, api, backends) as plane,
     ):
+        await plane.put(*backends.policies())
 
         async def start(variable: str, kind: str = "", calls: str = "", token_of: str = "") -> Runner:
             is_3 = "3" in (name[-1], variable[-1])
             found = await runner(
-                variable, name_of(variable) + kind, len(started) + 1, plane, api, tmp_path, backends.port,
+                variable, name_of(variable) + kind, len(started) + 1, plane, tmp_path, backends.port,
                 is_3=is_3, calls=calls, token_of=token_of,
             )  # fmt: skip
             started.append(found)
@@ -246,7 +248,7 @@ async def test_nothing_is_lost_with_another_runner_or_control_plane(name: str, t
                         await start(variable, "-refused", calls, token_of="somebody-else"),
                     )
                 )
-            world = World(name, plane, trials, backends, api, http)
+            world = World(name, plane, trials, backends, http)
             for row in ROWS:
                 await asyncio.gather(*(row(world, trial) for trial in trials))
             await drain(world)

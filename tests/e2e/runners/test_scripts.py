@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
 
+from chaos.harness.mesh import MeshHarness
+from chaos.trials import RigFailed
 from cp.net.api_client import FAILURES
-from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.scenario import until
+from tests.support.kuma_markers import needs_kuma
 from tests.support.runners.collectors import collectors
-from tests.support.runners.planes import control_plane
-from tests.support.runners.proxies import INBOUND_PORT, runner
+from tests.support.runners.proxies import INBOUND_PORT, runner, start_mesh
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.isolated, pytest.mark.process, pytest.mark.envoy]
 
 STEP_S = 90.0
 FLAGS = ("--bind-outbounds=true", "--log-level", "info", "--dns-envoy-port=15054", "-v", "a=1,b=2")
@@ -31,33 +31,32 @@ def rule(pattern: str, mark: str) -> dict[str, Any]:
     }
 
 
-@pytest.mark.parametrize("variable", ["raftmesh", "KUMA_DP"])
+@pytest.mark.parametrize(
+    "variable", ["raftmesh", pytest.param("KUMA_DP", marks=needs_kuma("2", name="KUMA_DP"))]
+)
 async def test_bound_outbounds_serve_the_valid_rules_of_a_route(
-    variable: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    variable: str, tmp_path: Path, harness: MeshHarness
 ) -> None:
-    if variable != "raftmesh" and not os.environ.get(variable):
-        pytest.skip(f"needs the real program: set {variable}")
-    monkeypatch.setenv("KUMA_IPAM_MESH_SERVICE_CIDR", "127.78.0.0/16")
+    harness.environ = {"KUMA_IPAM_MESH_SERVICE_CIDR": "127.78.0.0/16"}
+    plane = await start_mesh(harness)
     async with contextlib.AsyncExitStack() as stack:
-        api = await stack.enter_async_context(Api())
         backends = await stack.enter_async_context(collectors())
-        plane = await stack.enter_async_context(control_plane("raftmesh", tmp_path, api, backends))
         to = {
             "targetRef": {"kind": "MeshService", "name": "web"},
             "rules": [rule("/a(?!b).*", "invalid"), rule(r"/\pL+", "valid")],
         }
         route = {"type": "MeshHTTPRoute", "mesh": "default", "name": "r", "spec": {"to": [to]}}
-        await api.put(plane.api, "/meshes/default/meshhttproutes/r", route)
+        await plane.put(route)
         flags = (*FLAGS, f"--log-output-path={tmp_path / 'dp.log'}")
         # Its only declared outbound leads nowhere; it calls its own service at the virtual IP.
         web = await runner(
-            variable, "web", 78, plane, api, tmp_path, backends.port, is_3=False, calls="absent", flags=flags
+            variable, "web", 78, plane, tmp_path, backends.port, is_3=False, calls="absent", flags=flags
         )
         stack.push_async_callback(web.process.stop)
 
         async def is_routed() -> bool:
-            with contextlib.suppress(ApiError, KeyError, IndexError, *FAILURES):
-                service = await api.get(plane.api, "/meshes/default/meshservices/web")
+            with contextlib.suppress(RigFailed, KeyError, IndexError, *FAILURES):
+                service = await plane.call("GET", "/meshes/default/meshservices/web")
                 url = f"http://{service['status']['vips'][0]['ip']}:{INBOUND_PORT}/ac"
                 async with aiohttp.request("GET", url) as response:
                     return (response.status, response.headers.get("x-mark")) == (200, "valid")

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
+from chaos.harness.mesh import MeshHarness
 from tests.support.zones.changes import mesh_document, timeout
-from tests.support.zones.peers import Linked, linked
 from tests.support.zones.stores import until_equal
-from tests.support.zones.stories import both_ends
+from tests.support.zones.stories import (
+    Linked,
+    both_ends,
+    linked,
+)
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.isolated, pytest.mark.process]
 
 
 @both_ends
-async def test_absences(tmp_path: Path, top: str, east: str, west: str) -> None:
-    async with linked(tmp_path, top, east=east, west=west) as world:
+async def test_absences(harness: MeshHarness, top: str, east: str, west: str) -> None:
+    async with linked(harness, top, east=east, west=west) as world:
         await world.top.put(mesh_document(top))
         await a_mesh_is_deleted(world)
         if top != "3":
@@ -25,18 +27,15 @@ async def test_absences(tmp_path: Path, top: str, east: str, west: str) -> None:
 
 async def a_mesh_is_deleted(world: Linked) -> None:
     """With a policy of Global and one of the zone in it, while the zone is away."""
-    east, wire = world.zones["east"], world.wires["east"]
+    east = world.zones["east"]
     await world.top.put({"type": "Mesh", "name": "extra"} | extra_settings(world))
     await world.top.put(timeout("of-global") | {"mesh": "extra"})
     await east.until_has("MeshTimeout", "of-global")
     await east.put(timeout("of-zone", **{"kuma.io/origin": "zone"}) | {"mesh": "extra"})
     await world.top.until_has("MeshTimeout", "of-zone")
-    target = wire.target
-    wire.redirect(("127.0.0.1", 9))
-    wire.reset()
-    await world.top.delete("Mesh", "extra")
-    await world.zones["west"].until_lacks("Mesh", "extra")
-    wire.redirect(target)
+    async with world.cut_off("east"):
+        await world.top.delete("Mesh", "extra")
+        await world.zones["west"].until_lacks("Mesh", "extra")
     await east.until_lacks("Mesh", "extra")
     await east.until_lacks("MeshTimeout", "of-global", "of-zone")
     await world.top.until_lacks("MeshTimeout", "of-zone")
@@ -44,7 +43,7 @@ async def a_mesh_is_deleted(world: Linked) -> None:
 
 
 def extra_settings(world: Linked) -> dict[str, object]:
-    return {} if world.top.program == "3" else {"meshServices": {"mode": "Exclusive"}}
+    return {} if world.top.implementation == "3" else {"meshServices": {"mode": "Exclusive"}}
 
 
 async def a_ca_is_replaced(world: Linked) -> None:
@@ -53,7 +52,7 @@ async def a_ca_is_replaced(world: Linked) -> None:
     await until_equal(world)
     backend = {"name": "ca-2", "type": "builtin"}
     mtls = {"enabledBackend": "ca-2", "backends": [backend]}
-    await world.top.put(mesh_document(world.top.program) | {"mtls": mtls})
+    await world.top.put(mesh_document(world.top.implementation) | {"mtls": mtls})
     for zone in world.zones.values():
         await zone.until_has("Secret", "default.ca-builtin-cert-ca-2", "default.ca-builtin-key-ca-2")
     await until_equal(world)

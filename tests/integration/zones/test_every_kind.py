@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
+from chaos.harness.clusters import Cluster
+from chaos.harness.mesh import MeshHarness
 from chaos.hostile.samples import WRITTEN, sample
 from kds.rules.receiver import Withheld
 from kds.rules.rewriting import rewritten
@@ -13,18 +13,20 @@ from mesh.documents.codec import decode, to_document
 from mesh.kinds.base import Kds, Kind
 from tests.support.kds.rules.clusters import kuma_3_0
 from tests.support.zones.changes import mesh_document
-from tests.support.zones.peers import ControlPlane, linked
 from tests.support.zones.stores import until_equal
-from tests.support.zones.stories import both_ends
+from tests.support.zones.stories import (
+    both_ends,
+    linked,
+)
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.isolated, pytest.mark.process]
 OF_GLOBAL = [kind for kind in WRITTEN if Kds.GLOBAL_TO_ZONES in kind.kds and kind.name != "Mesh"]
 OF_ZONES = [kind for kind in WRITTEN if Kds.ZONE_TO_GLOBAL in kind.kds]
 
 
 @both_ends
-async def test_every_kind_travels(tmp_path: Path, top: str, east: str, west: str) -> None:
-    async with linked(tmp_path, top, east=east, west=west) as world:
+async def test_every_kind_travels(harness: MeshHarness, top: str, east: str, west: str) -> None:
+    async with linked(harness, top, east=east, west=west) as world:
         await world.top.put(mesh_document(top))
         await write(world.top, OF_GLOBAL, "global")
         for zone in world.zones.values():
@@ -35,11 +37,11 @@ async def test_every_kind_travels(tmp_path: Path, top: str, east: str, west: str
         world.assert_connected()
 
 
-async def write(side: ControlPlane, kinds: list[Kind], origin: str) -> None:
+async def write(side: Cluster, kinds: list[Kind], origin: str) -> None:
     """Write a resource of each kind; with Kuma 3.0 in the form that it accepts, if it has one."""
     for kind in kinds:
         document = sample(kind, f"{origin}-{kind.name.lower()}") | {"labels": {"kuma.io/origin": origin}}
-        if side.program == "3":
+        if side.implementation == "3":
             resource = rewritten(decode(document), kuma_3_0("").abilities)
             if isinstance(resource, Withheld):
                 continue

@@ -1,34 +1,29 @@
-"""Connections between control planes that have nothing to say live on.
-
-KUMA_IDLE_S: for how long, in seconds. A gRPC server that refuses the pings of its peer needs about a minute to do so.
-"""
+"""Connections between control planes that have nothing to say live on."""
 
 from __future__ import annotations
 
 import asyncio
-import os
-from pathlib import Path
 
 import pytest
 
+from chaos.harness.mesh import MeshHarness
 from tests.support.zones.changes import timeout
-from tests.support.zones.peers import PAIRS, linked
 from tests.support.zones.stores import until_equal
+from tests.support.zones.stories import each_pair, linked
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.process,
-    pytest.mark.skipif("KUMA_IDLE_S" not in os.environ, reason="KUMA_IDLE_S, a duration, is not set"),
-]
+pytestmark = [pytest.mark.isolated, pytest.mark.process]
+
+# A gRPC server that refuses the pings of its peer needs about a minute to do so.
+IDLE_S = 90.0
 
 
-@pytest.mark.parametrize(("top", "zone"), PAIRS)
-async def test_an_idle_connection_lives_on(tmp_path: Path, top: str, zone: str) -> None:
-    async with linked(tmp_path, top, east=zone) as world:
+@each_pair
+async def test_an_idle_connection_lives_on(harness: MeshHarness, top: str, zone: str) -> None:
+    async with linked(harness, top, east=zone) as world:
         await until_equal(world)
         wire = world.wires["east"]
         accepted, carried = wire.accepted, wire.carried
-        await asyncio.sleep(float(os.environ["KUMA_IDLE_S"]))
+        await asyncio.sleep(IDLE_S)
         assert (wire.accepted, wire.connections) == (accepted, 1)
         assert wire.carried > carried, "no pings: nobody would notice a dead connection"
         await world.top.put(timeout("after"))

@@ -11,19 +11,20 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from chaos.harness.kuma import RAFTMESH, program
 from dp.ports import free_ports
 from raftmesh.demo.scenario import until
 from tests.support.policies.harness import DEADLINE_S, HOST, MESH
 from tests.support.zones.changes import dataplane
 from tests.support.zones.harness import OWN, GlobalControlPlane, Zone
 from tests.support.zones.kuma_zone import KumaZone, kuma_global
-from tests.support.zones.peers import PAIRS, RAFTMESH, program
+from tests.support.zones.stories import each_pair
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.process,
     pytest.mark.envoy,
-    pytest.mark.parametrize(("top", "zone"), PAIRS),
+    each_pair,
 ]
 # What only the answer of an Envoy has.
 ASPECTS = {

@@ -2,30 +2,32 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
+from chaos.harness.kuma import RAFTMESH
+from chaos.harness.mesh import MeshHarness
 from mesh.documents.codec import to_document
 from tests.support.kds.rules.producers import WEB, route, service, timeout
+from tests.support.kuma_markers import with_kuma
 from tests.support.zones.changes import mesh_document
-from tests.support.zones.peers import RAFTMESH, linked
+from tests.support.zones.stories import linked
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.isolated, pytest.mark.process]
 
 
-async def test_kuma_accepts_confined_policies(tmp_path: Path) -> None:
+@pytest.mark.parametrize("west", [with_kuma("2"), with_kuma("3")])
+async def test_kuma_accepts_confined_policies(harness: MeshHarness, west: str) -> None:
     """The zone `east` is not connected: its copies are imported, as when a Global is taken over."""
     backend = WEB | {"port": 80}
     mirrored = {"type": "RequestMirror", "requestMirror": {"backendRef": backend}}
     of_route = timeout(WEB | {"name": "web_shop_svc_80"})
-    async with linked(tmp_path, RAFTMESH, west="2", north="3") as world:
+    async with linked(harness, RAFTMESH, west=west) as world:
         top = world.top
         await top.put(mesh_document(RAFTMESH))
-        await top.client.put(top.address, "/zone-links/east/permissions", {"producerPolicies": True})
+        await top.call("PUT", "/zone-links/east/permissions", {"producerPolicies": True})
         for copy in (service("web"), route(backendRefs=[backend], filters=[mirrored]), of_route):
             body = {"kind": copy.kind, "resources": [to_document(copy)]}
-            await top.client.put(top.address, "/zone-links/east/copies", body)
+            await top.call("PUT", "/zone-links/east/copies", body)
         for zone in world.zones.values():
             await zone.until_has("MeshHTTPRoute", "p")
             await zone.until_has("MeshTimeout", "p")

@@ -5,26 +5,33 @@ Kuma deletes what a peer that has lost its state no longer lists. raftmesh holds
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytest
 
+from chaos.harness.clusters import Cluster
+from chaos.harness.kuma import RAFTMESH
+from chaos.harness.mesh import MeshHarness
 from raftmesh.demo.scenario import until
 from tests.support.cp.confirmations import confirmation_of
 from tests.support.zones.changes import dataplane, mesh_document, timeout
-from tests.support.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked, linked
 from tests.support.zones.stores import until_equal
-from tests.support.zones.stories import both_ends
+from tests.support.zones.stories import (
+    STEP_S,
+    Linked,
+    both_ends,
+    link_of,
+    linked,
+)
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.isolated, pytest.mark.process]
 POLICIES = tuple(f"t{number}" for number in range(4))
 PROXIES = tuple(f"dp-{number}" for number in range(4))
 
 
 @both_ends
-async def test_restarts(tmp_path: Path, top: str, east: str, west: str) -> None:
-    async with linked(tmp_path, top, east=east, west=west) as world:
+async def test_restarts(harness: MeshHarness, top: str, east: str, west: str) -> None:
+    async with linked(harness, top, east=east, west=west) as world:
         await world.top.put(mesh_document(top))
         await fill(world)
         await raftmesh_restarts(world)
@@ -48,18 +55,18 @@ async def fill(world: Linked) -> None:
 async def raftmesh_restarts(world: Linked) -> None:
     """It keeps its state, and both sides change meanwhile."""
     for side in (world.top, *world.zones.values()):
-        if side.program == RAFTMESH:
-            await side.process.kill()
-    if world.top.program == RAFTMESH:
+        if side.implementation == RAFTMESH:
+            await side.kill()
+    if world.top.implementation == RAFTMESH:
         await world.zones["east"].put(dataplane("new"))
         await world.zones["east"].delete("Dataplane", "dp-3")
-        await world.top.process.start()
+        await world.top.start()
         await world.top.until_has("Dataplane", "new")
         await world.top.until_lacks("Dataplane", "dp-3")
     else:
         await world.top.put(timeout("new"))
         await world.top.delete("MeshTimeout", "t3")
-        await world.zones["east"].process.start()
+        await world.zones["east"].start()
         await world.zones["east"].until_has("MeshTimeout", "new")
         await world.zones["east"].until_lacks("MeshTimeout", "t3")
     await until_equal(world)
@@ -67,15 +74,15 @@ async def raftmesh_restarts(world: Linked) -> None:
 
 async def a_zone_restarts_empty(world: Linked) -> None:
     east, west = world.zones.values()
-    await east.lose_state()
-    await east.process.start()
+    await lose_state(east)
+    await east.start()
     await east.until_has("MeshTimeout", "t0", "t1", "t2")
-    if world.top.program == RAFTMESH:
+    if world.top.implementation == RAFTMESH:
         await until_held(world.top, "Dataplane")
-        assert {"dp-0", "dp-1", "dp-2"} <= await world.top.names("Dataplane")
+        assert {"dp-0", "dp-1", "dp-2"} <= await world.top.display_names("Dataplane")
         await allow_deletions(world.top)
     await world.top.until_lacks("Dataplane", *PROXIES)
-    assert "other" in await west.names("Dataplane")
+    assert "other" in await west.display_names("Dataplane")
     await east.put(dataplane("again"))
     await world.top.until_has("Dataplane", "again", "other")
     await until_equal(world)
@@ -84,21 +91,21 @@ async def a_zone_restarts_empty(world: Linked) -> None:
 async def global_restarts_empty(world: Linked) -> None:
     """Kuma's zones delete what it lacks. But a raftmesh Global has lost their exceptions, too, and refuses them."""
     east = world.zones["east"]
-    await world.top.lose_state()
-    await world.top.process.start()
+    await lose_state(world.top)
+    await world.top.start()
     await world.top.until_has("Mesh", "default")
     await world.top.put(timeout("fresh"))
-    if world.top.program == RAFTMESH:
+    if world.top.implementation == RAFTMESH:
         await until_refused(world)
         for zone in world.zones.values():
-            assert {"t0", "t1", "t2"} <= await zone.names("MeshTimeout")
-        await world.let_in()
+            assert {"t0", "t1", "t2"} <= await zone.display_names("MeshTimeout")
+        await world.admit_zones(world.top)
         for name in world.zones:
-            await world.top.client.put(world.top.address, f"/zone-links/{name}/takeover", {})
+            await world.top.call("PUT", f"/zone-links/{name}/takeover", {})
     else:
         await east.until_has("MeshTimeout", "fresh")
         await until_held(east, "Config")
-        assert {"t0", "t1", "t2"} <= await east.names("MeshTimeout")
+        assert {"t0", "t1", "t2"} <= await east.display_names("MeshTimeout")
         await allow_deletions(east)
     for zone in world.zones.values():
         await zone.until_has("MeshTimeout", "fresh")
@@ -109,35 +116,43 @@ async def global_restarts_empty(world: Linked) -> None:
 
 async def zones_start_before_global(world: Linked) -> None:
     for side in (world.top, *world.zones.values()):
-        await side.lose_state()
+        await lose_state(side)
     for zone in world.zones.values():
-        await zone.process.start()
-        await zone.until_answers()
-    await world.top.process.start()
+        await zone.replicas[0].start(wait=False)
+        await zone.call("GET", "/")
+    await world.top.start()
     await world.top.until_has("Mesh", "default")
-    await world.let_in()
-    await world.top.put(mesh_document(world.top.program))
+    await world.admit_zones(world.top)
+    await world.top.put(mesh_document(world.top.implementation))
     await fill(world)
+
+
+async def lose_state(side: Cluster) -> None:
+    await side.replicas[0].stop()
+    await side.restore(None)
 
 
 async def until_refused(world: Linked) -> None:
     """Wait until Global has refused all its zones."""
 
     async def refused() -> bool:
-        log = world.top.process.log_path.read_text()
-        return all(f"zone '{zone}': a control plane at 127.0.0.1 was refused" in log for zone in world.zones)
+        log = world.top.replicas[0].log()
+        return all(
+            f"zone '{zone}': a control plane at {world.wire_address} was refused" in log
+            for zone in world.zones
+        )
 
     await until("Global refuses zones that it does not know", refused, STEP_S)
 
 
-async def until_held(side: ControlPlane, kind: str) -> None:
+async def until_held(side: Cluster, kind: str) -> None:
     async def held() -> bool:
-        found: list[dict[str, Any]] = (await side.link("east")).get("held", [])
+        found: list[dict[str, Any]] = (await link_of(side, "east")).get("held", [])
         return any(each["kind"] == kind for each in found)
 
     await until(f"{side.name} holds deletions of {kind}", held, STEP_S)
 
 
-async def allow_deletions(side: ControlPlane) -> None:
-    held = await side.client.get(side.address, "/confirmations?id=zone/east")
-    await side.client.post(side.address, "/confirmations", confirmation_of(held))
+async def allow_deletions(side: Cluster) -> None:
+    held = await side.call("GET", "/confirmations?id=zone/east")
+    await side.call("POST", "/confirmations", confirmation_of(held))

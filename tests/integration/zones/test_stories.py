@@ -18,34 +18,37 @@ raftmesh holds the deletions, and says so.
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from chaos.builders import secret
-from raftmesh.demo.client import ApiError
+from chaos.harness.clusters import Cluster
+from chaos.harness.mesh import MeshHarness
 from raftmesh.demo.scenario import until
 from tests.support.zones.changes import dataplane, mesh_document, timeout
-from tests.support.zones.peers import STEP_S, ControlPlane, Linked, linked
 from tests.support.zones.stores import until_equal
-from tests.support.zones.stories import both_ends
+from tests.support.zones.stories import (
+    STEP_S,
+    Linked,
+    both_ends,
+    linked,
+)
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.isolated, pytest.mark.process]
 
 
 def has_ingresses(world: Linked) -> bool:
     """Whether zone west gets those of others: Kuma 3.0 has Dataplanes with listeners instead."""
-    return "3" not in (world.top.program, world.zones["west"].program)
+    return "3" not in (world.top.implementation, world.zones["west"].implementation)
 
 
-async def secret_data(side: ControlPlane, name: str) -> str:
+async def secret_data(side: Cluster, name: str) -> str:
     found = {each["name"]: each["data"] for each in await side.documents("Secret")}
     return str(found.get(name, ""))
 
 
 @both_ends
-async def test_changes_travel(tmp_path: Path, top: str, east: str, west: str) -> None:
-    async with linked(tmp_path, top, east=east, west=west) as world:
+async def test_changes_travel(harness: MeshHarness, top: str, east: str, west: str) -> None:
+    async with linked(harness, top, east=east, west=west) as world:
         await changes_on_global(world)
         await changes_in_a_zone(world)
         await a_name_is_taken(world)
@@ -56,7 +59,7 @@ async def test_changes_travel(tmp_path: Path, top: str, east: str, west: str) ->
 
 async def changes_on_global(world: Linked) -> None:
     top, zones = world.top, world.zones.values()
-    await top.put(mesh_document(top.program))
+    await top.put(mesh_document(top.implementation))
     for document in (timeout("t1"), timeout("t2"), secret("note", "b25l")):
         await top.put(document)
     for zone in zones:
@@ -136,7 +139,7 @@ async def a_zone_is_disabled(world: Linked) -> None:
     await west.until_lacks("MeshService", "backend", "web")
     await world.top.put(timeout("while-disabled"))
     await east.until_has("MeshTimeout", "while-disabled")
-    assert "dp-3" in await east.names("Dataplane")
+    assert "dp-3" in await east.display_names("Dataplane")
     await until_equal(world)
     await world.top.put({"type": "Zone", "name": "east", "enabled": True})
     if has_ingresses(world):
@@ -147,15 +150,11 @@ async def a_zone_is_disabled(world: Linked) -> None:
 
 async def a_zone_is_deleted(world: Linked) -> None:
     east, west = world.zones.values()
-    await east.process.stop()
+    await east.replicas[0].stop()
 
     async def deleted() -> bool:
         """Refused while the zone is connected."""
-        try:
-            await world.top.delete("Zone", "east")
-        except ApiError as error:
-            return error.status == 404
-        return True
+        return (await world.top.ask("DELETE", "/zones/east")).status in (200, 404)
 
     await until("the zone is deleted", deleted, STEP_S)
     await west.until_lacks("ZoneIngress", "ingress")

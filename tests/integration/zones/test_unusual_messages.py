@@ -8,21 +8,22 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator, Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
 
+from chaos.harness.kuma import RAFTMESH
+from chaos.harness.mesh import MeshHarness
 from kds.kuma.messages import message_class, parse, serialize
 from mesh.resource import ORIGIN
 from raftmesh.demo.scenario import until
 from tests.support.zones.changes import dataplane, timeout
 from tests.support.zones.documents import of
-from tests.support.zones.peers import PAIRS, RAFTMESH, STEP_S, Linked, linked
 from tests.support.zones.relay import Relay, adding, entries
 from tests.support.zones.stores import until_equal
+from tests.support.zones.stories import STEP_S, Linked, each_pair, link_of, linked
 
-pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.parametrize(("top", "zone"), PAIRS)]
+pytestmark = [pytest.mark.isolated, pytest.mark.process, each_pair]
 
 
 @pytest.fixture
@@ -31,18 +32,18 @@ def relay() -> Relay:
 
 
 @pytest.fixture
-async def world(tmp_path: Path, top: str, zone: str, relay: Relay) -> AsyncIterator[Linked]:
-    async with linked(tmp_path, top, relay, east=zone) as found:
+async def world(harness: MeshHarness, top: str, zone: str, relay: Relay) -> AsyncIterator[Linked]:
+    async with linked(harness, top, relay=relay, east=zone) as found:
         await until_equal(found)
         yield found
 
 
 async def until_reported(world: Linked, kind: str, text: str) -> None:
     """Wait until the status of the link on raftmesh's side has a problem with this text in its name or reason."""
-    side = world.top if world.top.program == RAFTMESH else world.zones["east"]
+    side = world.top if world.top.implementation == RAFTMESH else world.zones["east"]
 
     async def is_reported() -> bool:
-        problems = (await side.link("east")).get("problems", ())
+        problems = (await link_of(side, "east")).get("problems", ())
         return any(each["kind"] == kind and text in f"{each['name']} {each['reason']}" for each in problems)
 
     await until(f"{side.name} reports {text!r} for {kind}", is_reported, STEP_S)
@@ -60,7 +61,7 @@ def with_fields(**fields: Any) -> Callable[[Any], None]:
 
 async def test_invalid_policy_nack(world: Linked, relay: Relay) -> None:
     east, calls = world.zones["east"], len(relay.down.calls)
-    initial = await east.names("MeshTimeout")
+    initial = await east.display_names("MeshTimeout")
 
     async def answer(name: str, **changes: Callable[[Any], object]) -> str:
         """The zone's answer to a valid policy with changed copies in the same response. The valid one is stored."""
@@ -74,7 +75,7 @@ async def test_invalid_policy_nack(world: Linked, relay: Relay) -> None:
         unlabelled=lambda resource: resource.meta.labels.pop(ORIGIN),
         foreign=lambda resource: resource.meta.labels.update({ORIGIN: "zone"}),
     )
-    if east.program == RAFTMESH:
+    if east.implementation == RAFTMESH:
         assert "unlabelled" in refusal and "foreign" in refusal
         await until_reported(world, "MeshTimeout", ORIGIN)
     else:
@@ -84,7 +85,7 @@ async def test_invalid_policy_nack(world: Linked, relay: Relay) -> None:
     await until_reported(world, "MeshTimeout", "targetRef")
 
     assert await answer("c", newer=with_fields(future=1)) == ""
-    assert await east.names("MeshTimeout") == initial | {"a", "b", "c", "newer"}
+    assert await east.display_names("MeshTimeout") == initial | {"a", "b", "c", "newer"}
     assert len(relay.down.calls) == calls
 
 
@@ -111,7 +112,7 @@ async def only_the_invalid_one_is_refused(world: Linked, relay: Relay) -> None:
     await world.zones["east"].put(dataplane("c"))
     assert "inbound[0].port" in await relay.up.answer("Dataplane", "invalid")
     await world.top.until_has("Dataplane", "c")
-    assert await world.top.names("Dataplane") == {"a", "b", "c"}
+    assert await world.top.display_names("Dataplane") == {"a", "b", "c"}
     await until_reported(world, "Dataplane", "inbound[0].port")
 
 
@@ -127,7 +128,7 @@ async def what_is_sent_and_removed_stays(world: Linked, relay: Relay) -> None:
     await world.zones["east"].delete("Dataplane", "c")
     await world.top.until_lacks("Dataplane", "c")
     await until_equal(world)
-    assert await world.top.names("Dataplane") == {"a", "b"}
+    assert await world.top.display_names("Dataplane") == {"a", "b"}
 
 
 async def what_a_first_answer_lacks_is_deleted(world: Linked, relay: Relay) -> None:
@@ -140,7 +141,7 @@ async def what_a_first_answer_lacks_is_deleted(world: Linked, relay: Relay) -> N
     relay.up.on_response = leave_out
     world.wires["east"].reset()
     await world.top.until_lacks("Dataplane", "b")
-    assert await world.top.names("Dataplane") == {"a"}
+    assert await world.top.display_names("Dataplane") == {"a"}
     await world.zones["east"].delete("Dataplane", "b")
 
 
@@ -158,10 +159,10 @@ async def the_wrong_encoding_loses_nothing(world: Linked, relay: Relay) -> None:
     relay.up.on_response = adding("d", garbage=as_garbage, json=as_json)
     await world.zones["east"].put(dataplane("d"))
     await world.top.until_has("Dataplane", "d")
-    if world.top.program == RAFTMESH:
+    if world.top.implementation == RAFTMESH:
         assert "garbage" in await relay.up.answer("Dataplane", "garbage")
         await until_reported(world, "Dataplane", "garbage")
-        assert await world.top.names("Dataplane") == {"a", "d", "json"}
+        assert await world.top.display_names("Dataplane") == {"a", "d", "json"}
         assert len(relay.up.calls) == calls
     else:
         assert len(relay.up.calls) > calls
@@ -193,7 +194,7 @@ async def test_initial_versions(world: Linked, relay: Relay) -> None:
             differences.append((sent, removed))
             response.resources.extend(known[name] for name in known.keys() - sent - removed)
 
-    initial = await east.names("MeshTimeout")
+    initial = await east.display_names("MeshTimeout")
     relay.down.on_response = remember
     for name in ("same", "changed", "deleted"):
         await world.top.put(timeout(name))
@@ -213,7 +214,7 @@ async def test_initial_versions(world: Linked, relay: Relay) -> None:
 # --- features-missing ---------------------------------------------------------------------
 
 
-async def test_features_missing(tmp_path: Path, top: str, zone: str, relay: Relay) -> None:
+async def test_features_missing(harness: MeshHarness, top: str, zone: str, relay: Relay) -> None:
     """Names have no hashes, and what needs a feature is not sent."""
 
     def without_features(request: Any) -> None:
@@ -221,7 +222,7 @@ async def test_features_missing(tmp_path: Path, top: str, zone: str, relay: Rela
             request.node.metadata["features"] = []
 
     relay.down.on_request = without_features
-    async with linked(tmp_path, top, relay, east=zone) as world:
+    async with linked(harness, top, relay=relay, east=zone) as world:
         east, generator = world.zones["east"], "synced-mesh-multi-zone-service"
         match = {"type": "HostnameGenerator", "port": 80, "protocol": "http"}
         endpoints = [{"address": "192.0.2.1", "port": 80}]
@@ -231,11 +232,11 @@ async def test_features_missing(tmp_path: Path, top: str, zone: str, relay: Rela
             await until_reported(world, "HostnameGenerator", generator)
         else:  # Kuma sends resources that have a status without their names
             await until_reported(world, "MeshExternalService", "name: cannot be empty")
-            assert not await east.names("MeshExternalService")
+            assert not await east.display_names("MeshExternalService")
         await world.top.put(timeout("plain"))
         await east.until_has("MeshTimeout", "plain")
         assert "plain" in {each["name"] for each in await east.documents("MeshTimeout")}
         await world.top.until_has("HostnameGenerator", generator)
         await east.until_has("HostnameGenerator", "synced-universal-mesh-service")
-        assert generator not in await east.names("HostnameGenerator")
+        assert generator not in await east.display_names("HostnameGenerator")
         world.assert_connected()

@@ -10,22 +10,20 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import os
 import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from mesh.kinds.removed import REMOVED
 from mesh.registry import KINDS
-from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.client import Api
 from raftmesh.demo.scenario import until
+from tests.support.kumactl import control_planes
 from tests.support.migration.documents import DOCUMENTS, HOST
 from tests.support.migration.traffic import BEHAVIOURS, Traffic, observe, running
 from tests.support.paths import FIXTURES
-from tests.support.process.kuma_zones import kuma_process
 
 RECORDING = FIXTURES / "migration.json"
 STEP_S = 120.0
@@ -36,29 +34,20 @@ ROUND_S = 6.0  # Envoy sends its spans every five seconds
 async def under_kuma(directory: Path, api: Api) -> AsyncIterator[tuple[str, Traffic]]:
     """The address of a Kuma that has the documents, and the traffic through its proxies."""
     port = free_ports(1)[0]
-    settings = {"KUMA_DP_SERVER_PORT": str(port), "KUMA_DEFAULTS_SKIP_MESH_CREATION": "true"}
-    process, address = kuma_process("default", os.environ["KUMA_CP"], directory, settings)
-    await process.start()
-
-    async def is_up() -> bool:
-        with contextlib.suppress(ApiError, *FAILURES):
-            return bool(await api.get(address, "/meshes"))
-        return False
+    command, settings = control_planes.kuma_command(directory)
+    settings |= {"KUMA_DP_SERVER_PORT": str(port), **control_planes.EMPTY}
 
     async def token(dataplane: dict[str, Any]) -> str:
         return await api.dataplane_token(address, dataplane["mesh"], dataplane["name"])
 
-    try:
-        await until("Kuma is up", is_up, STEP_S)
+    async with control_planes.running(command, settings, directory) as address:
         for each in Traffic().here(DOCUMENTS):
             path = (REMOVED.get(each["type"]) or KINDS[each["type"]]).path
             prefix = f"/meshes/{each['mesh']}" if "mesh" in each else ""
             await api.put(address, f"{prefix}/{path}/{each['name']}", each)
-        ca = directory / "default" / "kuma-cp.crt"
+        ca = directory / "kuma" / "kuma-cp.crt"
         async with running(directory, f"https://localhost:{port}", ca, token) as traffic:
             yield address, traffic
-    finally:
-        await process.kill()
 
 
 async def _settled(traffic: Traffic) -> dict[str, Any]:

@@ -99,6 +99,9 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
     isolation = isolation_of(item)
     if isolation is None or _REPORTS_VARIABLE in os.environ:
         return None
+    # A test that is skipped anyway is not worth a child process.
+    if any(marker.args[0] is True for marker in item.iter_markers("skipif")):
+        return None
     item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
     if _REPORTS not in item.stash:
         of_module = [other for other in item.session.items if other.path == item.path]

@@ -6,10 +6,14 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
+from typing import Any
 
 from aiohttp import web
 
+from chaos.builders import policy
 from raftmesh.demo.cluster import HOST
+
+METRICS_PORT = 5670
 
 
 @dataclass
@@ -29,6 +33,30 @@ class Collectors:
 
     def traced(self, text: str) -> bool:
         return any(text in line for line in self.spans)
+
+    def policies(self) -> list[dict[str, Any]]:
+        """Return the policies with which all proxies publish metrics, and send access logs and spans here."""
+        line = {"type": "Plain", "plain": "%KUMA_SOURCE_SERVICE% %REQ(:PATH)%"}
+        log = {"type": "Tcp", "tcp": {"address": f"{HOST}:{self.log_port}", "format": line}}
+        spans = {"url": f"http://{HOST}:{self.port}/spans", "apiVersion": "httpJson"}
+        application = {"name": "app", "address": HOST, "port": self.port, "path": "/metrics"}
+        scraped = {"type": "Prometheus", "prometheus": {"port": METRICS_PORT, "path": "/metrics"}}
+        everybody = {"kind": "Mesh"}
+        return [
+            policy("MeshAccessLog", "all", targetRef=everybody, rules=[{"default": {"backends": [log]}}]),
+            policy(
+                "MeshTrace",
+                "all",
+                targetRef=everybody,
+                default={"backends": [{"type": "Zipkin", "zipkin": spans}]},
+            ),
+            policy(
+                "MeshMetric",
+                "all",
+                targetRef=everybody,
+                default={"applications": [application], "backends": [scraped]},
+            ),
+        ]
 
     async def answer(self, request: web.Request) -> web.Response:
         """`/slow` answers when `release` is set."""

@@ -69,17 +69,14 @@ class Relay(grpc.GenericRpcHandler):
         self.down, self.up = Direction(), Direction()
 
     @contextlib.asynccontextmanager
-    async def serving(self, port: int, ca: Path | None) -> AsyncIterator[int]:
-        """The port for the zone, without TLS. port, ca: of Global."""
-        if ca is None:
-            self._channel = grpc.aio.insecure_channel(f"{HOST}:{port}", OPTIONS)
-        else:
-            self._channel = grpc.aio.secure_channel(f"{HOST}:{port}", _credentials(ca), OPTIONS)
+    async def serving(self, host: str, port: int, ca: Path) -> AsyncIterator[tuple[str, int]]:
+        """Relay to the Global at this address. Yields the address for the zone, which has no TLS."""
+        self._channel = grpc.aio.secure_channel(f"{host}:{port}", _credentials(ca), OPTIONS)
         server = grpc.aio.server(handlers=(self,), options=OPTIONS)
         own = server.add_insecure_port(f"{HOST}:0")
         await server.start()
         try:
-            yield own
+            yield HOST, own
         finally:
             await server.stop(None)
             await self._channel.close(None)

@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
+from chaos.harness.clusters import Cluster
+from chaos.harness.kuma import RAFTMESH
 from chaos.zones.expected import expected_copies, present_copies
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
@@ -17,7 +19,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftmesh.demo.scenario import ScenarioFailed, until
 from tests.support.kds.rules.clusters import kuma_2_14, kuma_3_0
-from tests.support.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked
+from tests.support.zones.stories import STEP_S, Linked
 
 # Insights change all the time, and no API lists them by themselves. Keys of tokens have another form in zones.
 _LEFT_OUT = {"GlobalSecret", "Config", "ServiceInsight", "ZoneServices"}
@@ -60,19 +62,21 @@ async def differences(world: Linked) -> Differences:
     top = await _store(world.top)
     found: Differences = {}
     for name, zone in world.zones.items():
-        if RAFTMESH not in (world.top.program, zone.program):
+        if RAFTMESH not in (world.top.implementation, zone.implementation):
             continue
         view = await _store(zone)
-        rules = FromGlobal((3,) if world.top.program == "3" else ())
-        sent = expected_copies(ToZone(receiver_of(name, zone.program)), rules, top, view)
-        named = {"Mesh"} if "3" in (world.top.program, zone.program) else set()
+        rules = FromGlobal((3,) if world.top.implementation == "3" else ())
+        sent = expected_copies(ToZone(receiver_of(name, zone.implementation)), rules, top, view)
+        named = {"Mesh"} if "3" in (world.top.implementation, zone.implementation) else set()
         found |= _compared(f"zone {name}", present_copies(rules, view), sent, named)
-        sent = expected_copies(ToGlobal(name, receiver_of("", world.top.program)), FromZone(name), view, top)
+        sent = expected_copies(
+            ToGlobal(name, receiver_of("", world.top.implementation)), FromZone(name), view, top
+        )
         found |= _compared(f"Global, of {name}", present_copies(FromZone(name), top), sent, named)
     return found
 
 
-async def _store(side: ControlPlane) -> View:
+async def _store(side: Cluster) -> View:
     """With Zones, as others get nothing from those that are disabled."""
     documents = [_plain(each) for kind in ("Zone", *COMPARED) for each in await side.documents(kind)]
     return View.of([decode(each) for each in documents])

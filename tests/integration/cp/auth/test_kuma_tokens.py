@@ -10,17 +10,18 @@ import grpc.aio
 import jwt
 import pytest
 
+from chaos.harness.clusters import PROXY_PORT, Cluster
+from chaos.harness.mesh import MeshHarness
+from chaos.trials import path_of
 from cp.auth.tokens import USER, ZONE, unverified_claims
-from dp.ports import free_ports
-from raftmesh.demo.client import Api
 from raftmesh.demo.scenario import until
 from tests.support.cp.auth.endpoints import DELTA, MESH, REQUESTS, Endpoints, grpc_call, started, store
 from tests.support.cp.auth.token_life import ISSUER, REMOTE
 from tests.support.cp.worker import ApiFactory
-from tests.support.process.kuma_zones import kuma_process
-from tests.support.zones.peers import ControlPlane, linked, path_of, program
+from tests.support.kuma_markers import with_kuma
+from tests.support.zones.stories import WITH_DEFAULT_MESH, linked
 
-pytestmark = [pytest.mark.slow, pytest.mark.process]
+pytestmark = [pytest.mark.isolated, pytest.mark.process]
 
 # (client, request for its token, whether it is admitted)
 ASKED: list[tuple[str, dict[str, Any], bool]] = [
@@ -58,9 +59,9 @@ def meaning(token: str) -> dict[str, Any]:
     return {name: value for name, value in claims.items() if value and (name, value) != ("Type", "dataplane")}
 
 
-async def refusal(port: int, certificate: Path, token: str) -> str:
+async def refusal(kuma: Cluster, token: str) -> str:
     """Why Kuma does not configure the proxy; "" if it does."""
-    async with grpc_call(port, certificate, "sidecar", DELTA, token) as call:
+    async with grpc_call(PROXY_PORT, kuma.ca_path, "sidecar", DELTA, token, kuma.replicas[0].address) as call:
         try:
             assert await asyncio.wait_for(call.read(), 60)
         except grpc.aio.AioRpcError as error:
@@ -68,75 +69,62 @@ async def refusal(port: int, certificate: Path, token: str) -> str:
     return ""
 
 
-@pytest.mark.parametrize("line", ["2", "3"])
-async def test_tokens_mean_the_same(make_api: ApiFactory, tmp_path: Path, line: str) -> None:
-    (port,), certificate = free_ports(1), tmp_path / "tls" / "server.pem"
-    settings = {
-        "KUMA_DP_SERVER_PORT": str(port),
-        "KUMA_GENERAL_TLS_CERT_FILE": str(certificate),
-        "KUMA_GENERAL_TLS_KEY_FILE": str(certificate.with_suffix(".key")),
-    }
-    process, address = kuma_process("default", program(line), tmp_path, settings)
+@pytest.mark.parametrize("line", [with_kuma("2"), with_kuma("3")])
+async def test_tokens_mean_the_same(
+    make_api: ApiFactory, tmp_path: Path, harness: MeshHarness, line: str
+) -> None:
+    kuma = await harness.cluster("kuma", 1, WITH_DEFAULT_MESH, implementation=line)
+    certificate = tmp_path / "tls" / "server.pem"
     issuer = ISSUER | {"RAFTMESH_MULTIZONE_GLOBAL_KDS_AUTH_ZONE_TOKEN_ENABLE_ISSUER": "true"}
     zone, top = [(await started(make_api, tmp_path, each, **issuer)).api for each in ("sidecar", "zone")]
-    async with Api() as client:
-        kuma = ControlPlane("kuma", line, process, address, client)
-        await process.start()
-        try:
-            for keys in (USER, ZONE, MESH):
-                await kuma.until_has(keys.kind, f"{keys.prefix}-1")
-                key = await client.get(
-                    address, path_of({"type": keys.kind, "mesh": keys.mesh, "name": f"{keys.prefix}-1"})
-                )
-                await asyncio.gather(store(zone, key), store(top, key))
-            await asyncio.gather(kuma.put(dataplane(line)), store(zone, dataplane(line)))
-            for who, asked, is_admitted in ASKED:
-                if (who, line) in (("zone", "2"), ("ingress", "3")):  # the line has no such tokens
-                    continue
-                api, path = top if who == "zone" else zone, f"/tokens/{PATHS[who]}"
-                body = asked | {"validFor": "1h"} | ({"mesh": "default"} if who == "sidecar" else {})
-                theirs, ours = (
-                    await client.post(address, path, body),
-                    (await api.call("POST", path, body)).text,
-                )
-                marker = {"Binding": "claims"} if "Mesh" in meaning(ours) else {}
-                assert meaning(ours) == meaning(theirs) | marker
-                outcome = await Endpoints(api, who, certificate).outcome(REQUESTS[who], theirs)
-                assert (outcome == "OK") == is_admitted, (asked, outcome)
-                if who == "sidecar":
-                    reason = await refusal(port, certificate, ours)
-                    assert "authentication failed" in reason if not is_admitted else not reason, (
-                        asked,
-                        reason,
-                    )
-                elif who == "user":
-                    async with api.session.get(
-                        f"{address}/who-am-i", headers=REMOTE | {"Authorization": f"Bearer {ours}"}
-                    ) as me:
-                        assert (await me.json())["name"] == "jane"
-        finally:
-            await process.kill()
+    for keys in (USER, ZONE, MESH):
+        await kuma.until_has(keys.kind, f"{keys.prefix}-1")
+        key = await kuma.call(
+            "GET", path_of({"type": keys.kind, "mesh": keys.mesh, "name": f"{keys.prefix}-1"})
+        )
+        await asyncio.gather(store(zone, key), store(top, key))
+    await asyncio.gather(kuma.put(dataplane(line)), store(zone, dataplane(line)))
+    for who, asked, is_admitted in ASKED:
+        if (who, line) in (("zone", "2"), ("ingress", "3")):  # the line has no such tokens
+            continue
+        api, path = top if who == "zone" else zone, f"/tokens/{PATHS[who]}"
+        body = asked | {"validFor": "1h"} | ({"mesh": "default"} if who == "sidecar" else {})
+        theirs, ours = (
+            await kuma.call("POST", path, body),
+            (await api.call("POST", path, body)).text,
+        )
+        marker = {"Binding": "claims"} if "Mesh" in meaning(ours) else {}
+        assert meaning(ours) == meaning(theirs) | marker
+        outcome = await Endpoints(api, who, certificate).outcome(REQUESTS[who], theirs)
+        assert (outcome == "OK") == is_admitted, (asked, outcome)
+        if who == "sidecar":
+            reason = await refusal(kuma, ours)
+            assert "authentication failed" in reason if not is_admitted else not reason, (
+                asked,
+                reason,
+            )
+        elif who == "user":
+            async with api.session.get(
+                f"{kuma.replicas[0].url}/who-am-i", headers=REMOTE | {"Authorization": f"Bearer {ours}"}
+            ) as me:
+                assert (await me.json())["name"] == "jane"
 
 
-@pytest.mark.parametrize("line", ["2", "3"])
-async def test_a_zone_of_kuma_obeys_a_revocation_on_global(tmp_path: Path, line: str) -> None:
-    program(line)
-    async with linked(tmp_path, "raftmesh", east=line) as world:
-        top, east, client = world.top, world.zones["east"], world.top.client
-        server = (await client.get(east.address, "/config"))["dpServer"]
+@pytest.mark.parametrize("line", [with_kuma("2"), with_kuma("3")])
+async def test_a_zone_of_kuma_obeys_a_revocation_on_global(harness: MeshHarness, line: str) -> None:
+    async with linked(harness, "raftmesh", east=line) as world:
+        top, east = world.top, world.zones["east"]
         await east.until_has("Secret", f"{MESH.prefix}-1")
         await east.put(dataplane(line))
-        token = await client.post(top.address, "/tokens/dataplane", {"mesh": "default", "validFor": "1h"})
+        token = await top.call("POST", "/tokens/dataplane", {"mesh": "default", "validFor": "1h"})
 
         async def is_admitted() -> bool:
-            return not await refusal(server["port"], Path(server["tlsCertFile"]), token)
+            return not await refusal(east, token)
 
         async def is_revoked() -> bool:
-            return "revoked" in await refusal(server["port"], Path(server["tlsCertFile"]), token)
+            return "revoked" in await refusal(east, token)
 
         await until("the zone admits the token", is_admitted)
         for which in ({"name": "db"}, {"id": unverified_claims(token)["jti"]}):
-            await client.post(
-                top.address, "/tokens/revocations", {"type": "dataplane", "mesh": "default"} | which
-            )
+            await top.call("POST", "/tokens/revocations", {"type": "dataplane", "mesh": "default"} | which)
         await until("the zone refuses it", is_revoked)

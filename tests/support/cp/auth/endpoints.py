@@ -117,11 +117,13 @@ class Endpoints:
 
 
 @contextlib.asynccontextmanager
-async def grpc_call(port: int, certificate: Path, client: str, path: str, token: str) -> AsyncIterator[Any]:
+async def grpc_call(
+    port: int, certificate: Path, client: str, path: str, token: str, host: str = "localhost"
+) -> AsyncIterator[Any]:
     """A call over a connection of its own, with the first request of a proxy."""
     credentials = grpc.ssl_channel_credentials(certificate.read_bytes())
     options = [("grpc.use_local_subchannel_pool", 1)]
-    async with grpc.aio.secure_channel(f"localhost:{port}", credentials, options) as channel:
+    async with grpc.aio.secure_channel(f"{host}:{port}", credentials, options) as channel:
         metadata = (("authorization", token), ("client-id", "east"), ("zone-meshes", "0"))
         if path == messages.HEALTH_CHECK:
             yield channel.unary_stream(path)(b"", metadata=metadata)
