@@ -73,15 +73,16 @@ def simulated_report(
     own, parts = number // PER_SERVICE, []
     for step in range(1, CALLED + 1):
         called, peer = (own + step) % services, f"spiffe://default/s{(own - step) % services}"
+        cluster = f"default_s{called}__default_msvc_80"
         inbound = partial(reports.received, 80, peer=peer, ms=3.0 if step == 1 else None)
-        parts.append(reports.still_open(f"s{called}", 1))
+        parts.append(reports.still_open(cluster, 1))
         if is_outage:
             addresses = (f"{_address(called * PER_SERVICE + each)}:80" for each in range(PER_SERVICE))
-            parts += [reports.attempted(f"s{called}", each, requests) for each in addresses]
-            parts.append(reports.sent(f"s{called}", requests, status=503, flags="URX", attempts=PER_SERVICE))
+            parts += [reports.attempted(cluster, each, requests) for each in addresses]
+            parts.append(reports.sent(cluster, requests, status=503, flags="URX", attempts=PER_SERVICE))
             parts.append(inbound(PER_SERVICE * requests, status=503, flags="UF", details=reports.REFUSED))
         else:
-            parts += [reports.sent(f"s{called}", requests), inbound(requests)]
+            parts += [reports.sent(cluster, requests), inbound(requests)]
     return reports.report_of(*parts)
 
 
@@ -154,3 +155,8 @@ async def start_zone(stack: contextlib.AsyncExitStack, api: Api, cluster: Cluste
     for first in range(0, count, BATCH):
         operations = [put_dataplane(number) for number in range(first, first + BATCH)]
         await api.transact(address, operations, f"proxies-{first}")
+
+    async def are_generated() -> bool:
+        return bool((await api.get(address, "/meshservices?size=1"))["total"] == count // PER_SERVICE)
+
+    await until("each service has its MeshService", are_generated)
