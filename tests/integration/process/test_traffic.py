@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import pty
+import re
 import signal
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
@@ -238,7 +239,8 @@ async def envoy_does_what_plan_and_suggest_say(world: World) -> None:
         )
     )
     planned = await world.cli("plan", "-f", "-", given=denial)
-    assert "calls from edge to backend would be denied" in planned and "calls from web" not in planned
+    assert re.search(r"calls from edge to backend:\d+ would be denied", planned)
+    assert "calls from web" not in planned
     await world.cli("apply", "-f", "-", "--yes", given=denial)
     await world.statuses_become(edge=403, backend=200)
     suggested = await world.cli("suggest", "permissions")
