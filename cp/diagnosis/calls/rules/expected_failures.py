@@ -7,6 +7,7 @@ from http import HTTPStatus
 from cp.diagnosis.calls.blame import PROPAGATION_S
 from cp.diagnosis.calls.chains import fails_for_it
 from cp.diagnosis.calls.comparisons.displacement import (
+    HALVED,
     SINGLE_CALL,
     Split,
     harm_since,
@@ -39,6 +40,8 @@ _DELIBERATE = frozenset({Reason.RATE_LIMITED, Reason.FAULT_INJECTED, Reason.DENI
 _QUIET_CALLS = 4.6
 # Up to this share, the successes of a gateway are only a remnant, such as health checks.
 _REMNANT = 0.15
+# A drill that aborts a tenth of the calls hits ten of 25 in one window of 10,000.
+_ABORTS_MIN = 10
 EXPECTED = _OF_CLIENTS | _DELIBERATE | {Reason.CANCELLED}
 
 
@@ -64,6 +67,9 @@ def _of_rejections(evidence: Evidence, edge: Edge, reason: str) -> Severity | No
     if reason == Reason.NO_ROUTE and edge[1].kind == UNROUTED and _is_quiet(before, now.duration_s):
         # A scanner can outnumber the users of such a site, and their absence from one window means nothing.
         return "unknown" if now.is_mostly_bad and not now.good else None
+    if reason == Reason.FAULT_INJECTED and _has_halved_successes(now):
+        # Each aborted call takes the place of a normal one. A baseline adds nothing, and may contain the same fault.
+        return "error"
     if harm := harm_of(evidence, edge, failing_for(reason)):
         if edge[1].kind == UNROUTED and now.good > _REMNANT * now.calls:
             # No route has changed, so a scanner may have come just as some users left.
@@ -75,6 +81,9 @@ def _of_rejections(evidence: Evidence, edge: Edge, reason: str) -> Severity | No
         # Permissions do not depend on chance, so one call is enough.
         return "warning" if _is_intruder(evidence, edge, before) else "error"
     if not now.is_mostly_bad:
+        if reason in _DELIBERATE and now.good:
+            # A smaller share is a note, so the problem must not vanish whenever the share passes one half.
+            return "info"
         return None if reason == Reason.NO_ROUTE else "unknown"
     if not now.good:
         # If these clients were as many before, the users have left, or fail for another reason.
@@ -84,6 +93,11 @@ def _of_rejections(evidence: Evidence, edge: Edge, reason: str) -> Severity | No
     if reason in _DELIBERATE:
         return "warning" if before.good else "error"
     return "info" if before.good or reason == Reason.NO_ROUTE else "warning"
+
+
+def _has_halved_successes(now: Split) -> bool:
+    """Return whether about half of the calls or more have failed, and too many for the bad luck of a small share."""
+    return now.proportion.share >= 1 - HALVED and now.bad >= _ABORTS_MIN
 
 
 def _is_quiet(before: Split, window_s: float) -> bool:

@@ -290,6 +290,19 @@ def test_a_cause_with_thousands_of_callers_is_one_problem() -> None:
     assert brief(found) == ["error rate-limited c"]
 
 
+@pytest.mark.parametrize("aborted", [4.5, 5.1, 6, 9])
+@pytest.mark.parametrize("in_baseline", [False, True])
+def test_a_drill_that_aborts_about_half_of_the_calls_is_an_error(aborted: float, in_baseline: bool) -> None:
+    failure = Failure(Reason.FAULT_INJECTED, 500)
+    usual = call("ac", failure, aborted, duration_s=300) if in_baseline else None
+    assert brief(problems(call("ac", failure, aborted), usual=usual)) == ["error fault-injected c"]
+
+
+@pytest.mark.parametrize("limited", [4.9, 5.1])
+def test_a_rate_limit_stays_listed_when_its_share_passes_one_half(limited: float) -> None:
+    assert brief(problems(call("ac", Failure(Reason.RATE_LIMITED, 429), limited))) == ["info rate-limited c"]
+
+
 def test_all_silent_proxies_are_listed() -> None:
     names = [f"b-{number}" for number in range(1, 13)]
     more = [each for name in names for each in (proxy(name, b="Ready"), insight(name))]
