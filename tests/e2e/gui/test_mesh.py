@@ -11,8 +11,7 @@ import pytest_asyncio
 import yaml
 from playwright.async_api import Browser, expect
 
-from chaos.tagged_demo import route_to
-from raftmesh.demo.scenario import until
+from raftmesh.demo.scenario import route_to, until
 from raftmesh.demo.traffic import Traffic
 from tests.support.gui.chromium import chromium
 from tests.support.gui.shop import DENIAL, FAULT, NEVER_STARTED, REJECTED, TIMEOUT, Shop, running_shop
@@ -112,7 +111,7 @@ VIEWS = {
     "services": "gateway",
     "service?name=backend": "connectionTimeout",
     "proxies": "Config rejected",
-    "proxy?name=backend-2": r"ca-1.*localhost_\d+inbound",
+    "proxy?name=backend-2": r"Issuer\w+main.*localhost_\d+inbound",
     "policies": "Dataplane catalog",
     "resources": "HostnameGenerator",
     "cluster": "3 of 3 voters",
@@ -166,9 +165,9 @@ async def test_the_questions_about_a_healthy_mesh(user: Visitor) -> None:
         await user.click("Policies")
         await user.click("Edit", user.main.get_by_role("row", name="shop"))
         editor = user.page.get_by_role("textbox", name="YAML")
-        await editor.fill((await editor.input_value()).replace("name: web", "name: webshop"))
+        await editor.fill((await editor.input_value()).replace("service/web", "service/webshop"))
         await user.sees(
-            "Plan", "1 call would be blocked", "from web to backend would be denied", "~ Listener inbound"
+            "Plan", "1 call would be blocked", "from web to backend:80 would be denied", "~ Listener inbound"
         )
     await user.screenshot("editor")
 
@@ -263,7 +262,7 @@ async def test_the_keyboard_alone_writes_a_policy_with_completion_and_undoes_it(
 async def test_envoys_own_pages_and_the_examples(user: Visitor) -> None:
     tabs = {
         "Statistics&lines=^server.live": "server.live: 1",
-        "Clusters": "backend::",
+        "Clusters": "backend__east_msvc_80::",
         "Dump": "BootstrapConfigDump",
     }
     for tab, text in (
@@ -290,7 +289,7 @@ async def test_denied_calls_and_clients_without_a_proxy_are_problems(user: Visit
         await shop.apply(DENIAL, "ana", "lock down")
         await user.sees(user.problems, "Began after ana created MeshTrafficPermission closed")
         await user.sees("Failure reasons", "Denied by the permission closed.*403")
-        await user.sees("Clients allowed to call catalog", "spiffe://default/edgedeny")
+        await user.sees("Clients allowed to call catalog", "service/edgedeny")
 
         await user.open()
         await user.sees(user.problems, "other clients → web", "Permissive")
@@ -328,10 +327,11 @@ async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
     flowing, failed = re.compile(r"\bok\b"), shop.traffic.tally.failed
     await user.open()
     await expect(user.on_map("web calls backend")).to_have_class(flowing)
+    await user.sees_on_map("backend", r"v1 [1-9]\d%, v2 [1-9]\d%")
     await shop.apply(json.dumps(route_to("v2")), "ana", "release v2")
     await user.sees("Recent changes", "release v2")
-    await user.sees_on_map("backend", "v1 0%, v2 100%")
-    await user.click_on_call("web calls backend")
+    await user.sees_on_map("web calls backend-v2", "100% · ")
+    await user.click_on_call("web calls backend-v2")
     await user.sees("Endpoints", "backend-2in use100%")
 
     leader = await shop.api.leader([shop.url])
@@ -344,7 +344,7 @@ async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
     await orphan.sees(orphan.page.get_by_role("contentinfo"), "Reconnecting")
     await expect(orphan.main.get_by_role("heading", level=1)).not_to_have_text("No problems detected")
     await user.sees(user.problems, f"{victim.name} is not reachable")
-    await expect(user.on_map("web calls backend")).to_have_class(flowing)
+    await expect(user.on_map("web calls backend-v2")).to_have_class(flowing)
     await user.click(victim.name)
     await user.sees("Replicas", "2 of 3 voters reachable; failure tolerance: 0", f"Leader(?!{leader})replica")
     await victim.process.start()

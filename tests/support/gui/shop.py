@@ -16,26 +16,26 @@ import aiohttp
 import pytest
 import yaml
 
-from chaos.tagged_demo import LocalMesh, make_service
+from chaos.commands import run
 from dp.ports import free_ports
 from raftmesh.cli.processes.demo import all_ready, first_response, start_replicas
 from raftmesh.demo.client import Api
-from raftmesh.demo.proxies import make_proxy
+from raftmesh.demo.launcher import THIS_BUILD
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.proxies import BACKEND, MESH, make_proxy, make_service, mesh_service
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 
-SECURITY = """
-type: Mesh
-name: default
-mtls: {enabledBackend: ca-1, backends: [{name: ca-1, type: builtin}]}
----
+PERMISSION = """
 type: MeshTrafficPermission
 name: shop
 spec:
-  from:
-  - {targetRef: {kind: MeshService, name: edge}, default: {action: Allow}}
-  - {targetRef: {kind: MeshService, name: web}, default: {action: Allow}}
-  - {targetRef: {kind: MeshService, name: catalog}, default: {action: Allow}}
+  rules:
+  - default:
+      allow:
+      - spiffeID: {type: Exact, value: "spiffe://default.east.mesh.local/service/edge"}
+      - spiffeID: {type: Exact, value: "spiffe://default.east.mesh.local/service/web"}
+      - spiffeID: {type: Exact, value: "spiffe://default.east.mesh.local/service/catalog"}
 """
 TIMEOUT = """
 type: MeshTimeout
@@ -48,7 +48,7 @@ type: MeshFaultInjection
 name: drill
 spec:
   targetRef: {kind: Dataplane, name: catalog}
-  from: [{targetRef: {kind: Mesh}, default: {http: [{abort: {httpStatus: 500, percentage: 60}}]}}]
+  rules: [{default: {http: [{abort: {httpStatus: 500, percentage: 60}}]}}]
 """
 # Valid for the control plane; only Envoy knows that the file is missing.
 REJECTED = """
@@ -63,7 +63,7 @@ type: MeshTrafficPermission
 name: closed
 spec:
   targetRef: {kind: Dataplane, name: catalog}
-  rules: [{default: {deny: [{spiffeID: {type: Exact, value: "spiffe://default/edge"}}]}}]
+  rules: [{default: {deny: [{spiffeID: {type: Exact, value: "spiffe://default.east.mesh.local/service/edge"}}]}}]
 """
 NEVER_STARTED = """
 type: Dataplane
@@ -130,7 +130,10 @@ async def running_shop(directory: Path) -> AsyncIterator[Shop]:
 
         await until("the cluster has its signing keys", signs_tokens)
         token = await edge.bound_token(api, shop.url)
-        await shop.apply(SECURITY, "ana", "encrypt all traffic")
+        await run(*THIS_BUILD, "mesh", "init", "--wait=1m", f"--cp-address={shop.url}")
+        await mesh.declare_services(api)
+        await api.apply(shop.url, MESH, [mesh_service(name, app=name) for name in ("web", "catalog")])
+        await shop.apply(PERMISSION, "ana", "let the services of the shop call each other")
         await shop.apply(TIMEOUT, "ben", "reports take up to 8 s")
         await edge.start(token)
         for service in mesh.services:
@@ -142,7 +145,7 @@ async def running_shop(directory: Path) -> AsyncIterator[Shop]:
 
 
 def _gateway(ports: dict[str, int]) -> dict[str, Any]:
-    outbounds = [{"port": port, "tags": {"kuma.io/service": service}} for service, port in ports.items()]
+    outbounds = [{"port": port, "backendRef": BACKEND | {"name": service}} for service, port in ports.items()]
     networking = {
         "address": "127.0.0.1",
         "gateway": {"tags": {"kuma.io/service": "edge"}},
