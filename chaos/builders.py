@@ -102,3 +102,9 @@ def _document(
     if labels is not None:
         document["labels"] = dict(labels)
     return document | fields
+
+
+def mesh_trust(name: str, domain: str, *pems: str, mesh: str = "default") -> Json:
+    """Return a MeshTrust with these CA certificates for a trust domain."""
+    bundles = [{"type": "Pem", "pem": {"value": pem}} for pem in pems]
+    return policy("MeshTrust", name, mesh=mesh, trustDomain=domain, caBundles=bundles)

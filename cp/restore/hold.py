@@ -20,11 +20,17 @@ from typing import NamedTuple
 from cp.restore.comparison import Difference, describe_changes, differences, routes_to_reconnected_proxies
 from cp.restore.reconnections import HoldReason, ReconnectionTracker
 from mesh.kinds.observability.insights import HeldChanges
+from mesh.kinds.security.meshidentity import MESH_TRUST, CaBundle
+from mesh.naming import TRUST_BUNDLE_SECRET
+from mesh.reader import Reader
 from mesh.resource import ResourceKey
 from xds.protocol.clusters import endpoints_of
 from xds.protocol.session import Session
 from xds.protocol.sotw import SOME
 from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, Encoded, Snapshot
+
+# The time in which all confirmed proxies get a new trust bundle, on whichever replica they are.
+TRUST_DELAY_S = 5.0
 
 
 class Phase(Enum):
@@ -48,11 +54,15 @@ class RestoreState(NamedTuple):
         reconnections: Knows which proxies have reconnected.
         confirmed: The IDs of the withheld changes that an operator has confirmed.
         phase: How long the control plane has been waiting for proxies.
+        now: A monotonic time in seconds.
+        trusts_lost_ca: Whether the proxy's new trust bundle includes a CA that this zone has lost.
     """
 
     reconnections: ReconnectionTracker
     confirmed: Set[str]
     phase: Phase
+    now: float = 0.0
+    trusts_lost_ca: bool = False
 
     def expects_proxies(self, mesh: str) -> bool:
         """Return whether the control plane still waits for proxies that were connected when the backup was made."""
@@ -74,6 +84,20 @@ class RestoreState(NamedTuple):
             # The first instances that reconnect would get the traffic of all.
             return False
         return routes_to_reconnected_proxies(assignment, self.reconnections.unconfirmed_addresses())
+
+
+def trusts_lost_ca(reader: Reader, mesh: str) -> bool:
+    """Return whether Global shares a CA for one of this zone's trust domains that the zone itself does not have."""
+    trusts = MESH_TRUST.list(reader, mesh)
+    own: dict[str, list[CaBundle]] = {}
+    for trust in trusts:
+        if trust.origin != "global":
+            own.setdefault(trust.spec.trust_domain, []).extend(trust.spec.ca_bundles)
+    for trust in trusts:
+        known = own.get(trust.spec.trust_domain)
+        if known and any(bundle not in known for bundle in trust.spec.ca_bundles):
+            return True
+    return False
 
 
 class _Withheld(Enum):
@@ -101,6 +125,8 @@ class RunningProxy:
         # Afterwards, only these are withheld.
         self._assignments: set[str] = set()
         self._clusters: set[str] = set()
+        # After a confirmation: the time of the release, and the changes that are withheld until then.
+        self._release: tuple[float, HeldChanges] | None = None
 
     def is_withheld(self, type_url: str, name: str) -> bool:
         """Return whether the xDS stream must neither update nor remove this resource for now."""
@@ -122,9 +148,17 @@ class RunningProxy:
         Returns:
             The changes that are still withheld, or None if the proxy can be sent everything.
         """
+        if self._release is not None:
+            release_at, confirmed = self._release
+            return confirmed if state.now < release_at else None
         held = self._compare(snapshot, certificates, state)
-        if held is None or state.confirms(held, self.key.mesh):
+        if held is None or not state.confirms(held, self.key.mesh):
+            return held
+        if held.renews or not state.trusts_lost_ca:
             return None
+        # Peers must trust the new CA before this proxy presents a certificate from it (ADR 239).
+        self._exempt = {(SECRET, TRUST_BUNDLE_SECRET)}
+        self._release = state.now + TRUST_DELAY_S, held
         return held
 
     def _compare(

@@ -15,7 +15,7 @@ from cp.limits import RECONNECT_S, UNRETURNED_S_MAX
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.presence import insight_key
 from cp.restore.epoch import epoch_of
-from cp.restore.hold import NewProxy, Phase, RestoreState, RunningProxy
+from cp.restore.hold import NewProxy, Phase, RestoreState, RunningProxy, trusts_lost_ca
 from cp.restore.reconnections import HoldReason, ReconnectionTracker, last_held
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.view.live import LiveView
@@ -173,7 +173,7 @@ class Holds:
             phase = Phase.AWAITING_STRAGGLERS
         else:
             phase = Phase.SETTLED
-        return RestoreState(self._reconnections, self._confirmed, phase)
+        return RestoreState(self._reconnections, self._confirmed, phase, self._clock())
 
     def _evaluate(self, stream: Stream, hold: RunningProxy | NewProxy) -> None:
         snapshot = stream.snapshot()
@@ -187,7 +187,8 @@ class Holds:
             return
         if isinstance(hold, RunningProxy):
             hold.unloaded = self._relearn(hold.key.mesh, stream.handle, stream.session.versions(LISTENER))
-        held = hold.evaluate(snapshot, certificates, self._restore_state())
+        state = self._restore_state()._replace(trusts_lost_ca=trusts_lost_ca(self._live.view, hold.key.mesh))
+        held = hold.evaluate(snapshot, certificates, state)
         if held is None:
             del self._held[stream]
             stream.session.set_epoch(self._epoch.id)

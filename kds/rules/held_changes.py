@@ -8,7 +8,7 @@ confirmed the differences. Meanwhile:
 | equal to the stored one | no longer held: the sender has caught up |
 | from before its restore | held, whether it changes a resource or brings one back |
 | written since | stored, unless it builds on what was lost (`_builds_on_loss`) |
-| a revocation list, or the services of a zone ingress | merged with the stored one; what it lacks is held |
+| a revocation list, a zone's CAs, or the services of an ingress | merged with the stored one; what it lacks is held |
 | absent | held (kds/apply/deletions.py) |
 
 A Global that starts empty also has another identity. What it writes by itself looks new, such as a mesh `default`
@@ -29,6 +29,7 @@ import msgspec
 from mesh.indexes import SHARED_KINDS
 from mesh.kinds.base import Kds
 from mesh.kinds.mesh import MESH
+from mesh.kinds.security.meshidentity import MESH_TRUST
 from mesh.kinds.security.rollout import RECORD, parse_rollout
 from mesh.kinds.security.secrets import SecretSpec, in_use
 from mesh.kinds.services.meshservice import MESH_SERVICE
@@ -43,6 +44,7 @@ RETURN = "zone confirm"
 """The command of the rollout that leads the zones to the CA of a restored Global."""
 _SECRETS = ("Secret", "GlobalSecret")
 _FIELDS_MAX = 4
+_FORMER_CAS_MAX = 8
 
 
 class _Difference(NamedTuple):
@@ -141,11 +143,16 @@ class LinkHold:
             return False
         if stored is not None and (stored.labels, stored.spec) == (new.labels, new.spec):
             return False
+        if MESH_TRUST.owns(new) and stored is not None:
+            # Global derives the CAs that other zones trust from it.
+            return True
         return self._from_global or new.kind in SHARED_KINDS
 
     def _kept(self, new: Resource, stored: Resource | None, reader: Reader, age: Age) -> Resource | None:
         if stored is not None and is_revocation_list(new):
             return with_revocations(new, stored)
+        if stored is not None and MESH_TRUST.owns(new) and not self._from_global:
+            return _with_former_cas(new, stored)
         if not age.is_new or self._builds_on_loss(new, stored, reader):
             return None
         if self.is_other and stored is not None and not zone_of(new):
@@ -238,6 +245,16 @@ def with_revocations(new: Resource, stored: Resource) -> Resource:
     if sent <= known:
         return stored
     return replace(new, spec=SecretSpec(data=base64.b64encode(b",".join(sorted(sent | known))).decode()))
+
+
+def _with_former_cas(new: Resource, stored: Resource) -> Resource | None:
+    """Return a zone's MeshTrust with the CAs that it has lost, whose certificates its proxies still have (ADR 239)."""
+    if new.spec.trust_domain != stored.spec.trust_domain:
+        # A CA must not be trusted for another domain than its own.
+        return None
+    former = [bundle for bundle in stored.spec.ca_bundles if bundle not in new.spec.ca_bundles]
+    bundles = (*former[:_FORMER_CAS_MAX], *new.spec.ca_bundles)
+    return replace(new, spec=msgspec.structs.replace(new.spec, ca_bundles=bundles))
 
 
 def _differing(stored: Resource, new: Resource) -> Iterator[str]:

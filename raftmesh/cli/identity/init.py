@@ -165,8 +165,16 @@ def _require_unused(client: Client, mesh: dict[str, Any]) -> None:
     migrate = f"run `raftmesh mesh migrate-identity --mesh {name}`"
     if mesh.get("mtls", {}).get("enabledBackend"):
         raise CommandError(f'mesh "{name}" has Mesh.mtls; to replace it, {migrate}')
-    if client.list("Dataplane", mesh=name):
+    # After an empty start, proxies keep their mTLS until they are confirmed. Without an identity, they would lose it.
+    if not all(map(_is_held, client.items(f"/meshes/{name}/dataplanes/_overview"))):
         raise CommandError(
             f'mesh "{name}" has proxies, whose calls would fail; '
             f"enable mTLS in steps (docs/howto/switch-mtls-on.md), then {migrate}"
         )
+
+
+def _is_held(overview: dict[str, Any]) -> bool:
+    """Return whether the control plane withholds all changes from a proxy."""
+    streams = (overview.get("dataplaneInsight") or {}).get("subscriptions") or [{}]
+    held = (streams[-1].get("status") or {}).get("held") or {}
+    return held.get("reason") in ("differs", "waits")

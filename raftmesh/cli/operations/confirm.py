@@ -13,6 +13,7 @@ from raftmesh.api.zones import LIST_ZONE_LINKS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.identity.lost_rotations import LostRotation, lost_rotations
 from raftmesh.cli.identity.returning import Return, returns_of
 from raftmesh.cli.operations.multizone import zone_permissions
 from raftmesh.cli.output import confirm_write, narration, show
@@ -89,8 +90,16 @@ def _confirm(
         return Confirmed()
     for line in _consequences(client, chosen, ca_changes):
         print(line)
+    rotations = [] if flags.force else list(_lost_rotations(client, chosen))
+    for rotation in rotations:
+        print(
+            f"mesh {rotation.mesh!r}: the zones keep their CAs; Global first replaces its MeshIdentity "
+            f"{rotation.retired!r} with {rotation.current!r}"
+        )
     if not confirm_write(flags.yes):
         return None
+    for rotation in rotations:
+        client.transact(rotation.operations, reason="repeats a rotation that the backup lacks")
     # All proxies trust both CAs before a zone gets Global's, so that no connection between zones fails.
     for ca_change in ca_changes:
         ca_change.trust(flags.wait_s, force=flags.force)
@@ -136,6 +145,18 @@ def _consequences(
     for ca_change in ca_changes:
         yield f"mesh {ca_change.mesh!r}: all zones change to the CA that Global has, in three steps"
         yield "  if it was retired because it leaked, see `raftmesh docs operations/zones#after-a-restore` first"
+
+
+def _lost_rotations(client: Client, chosen: Sequence[HeldChange]) -> Iterator[LostRotation]:
+    """On Global, yield the rotations that this confirmation would undo in zones. Raises CommandError."""
+    if not any(change.kind in ("MeshIdentity", "MeshTrust") for change in chosen):
+        return
+    if client.call("GET", "/config").body.get("mode") != "global":
+        return
+    held = client.held_changes("zone")
+    for mesh in client.list("Mesh"):
+        identities = client.list("MeshIdentity", mesh=mesh["name"])
+        yield from lost_rotations(identities, client.list("MeshTrust", mesh=mesh["name"]), held)
 
 
 def _ca_changes(

@@ -7,15 +7,17 @@ from typing import Any
 
 import pytest
 
-from chaos.builders import MTLS, dataplane, mesh, mesh_service, policy
+from chaos.builders import MTLS, dataplane, mesh, mesh_service, mesh_trust, policy
 from chaos.fake_envoy import FakeEnvoy
 from cp.proxies.lifecycle.applied_steps import is_past
 from cp.restore.epoch import epoch_of, new_epoch
-from cp.restore.hold import NewProxy, Phase, RestoreState, RunningProxy
+from cp.restore.hold import TRUST_DELAY_S, NewProxy, Phase, RestoreState, RunningProxy, trusts_lost_ca
 from cp.restore.reconnections import ReconnectionTracker
 from dp.proxyless.cache import Cache, Client
 from dp.proxyless.messages import DeltaResponse, Request
+from mesh.documents.codec import decode
 from mesh.kinds.observability.insights import HeldChanges
+from mesh.naming import TRUST_BUNDLE_SECRET
 from mesh.proxies.mtls_rollout import OFF, PERMISSIVE, STRICT
 from mesh.proxies.types import PROXYLESS_FEATURE
 from mesh.resource import PROXYLESS, ResourceKey
@@ -382,3 +384,31 @@ def test_a_removed_cluster_that_a_proxyless_runner_keeps_is_no_difference() -> N
     send_to(runner, before)
     send_to(runner, after)
     assert not held_changes(runner, after)
+
+
+def test_a_confirmed_proxy_trusts_a_new_ca_before_it_gets_a_certificate_from_it() -> None:
+    versions: dict[str, str] = {}
+    sotw_stream(with_secrets(b"lost", b"first"), versions)
+    session = sotw_stream(None, versions)
+    snapshot = with_secrets(b"lost and new", b"second")
+    session.note(snapshot, ())
+    hold = RunningProxy(WEB, session)
+    held = hold.evaluate(snapshot, ["own"], facts(BASE)._replace(trusts_lost_ca=True))
+    assert held and hold.is_withheld(SECRET, TRUST_BUNDLE_SECRET)
+
+    confirmed = facts(BASE, held.token)._replace(trusts_lost_ca=True)
+    for now in (0, TRUST_DELAY_S - 1):
+        assert hold.evaluate(snapshot, ["own"], confirmed._replace(now=now)) == held
+        assert hold.is_withheld(SECRET, "own") and not hold.is_withheld(SECRET, TRUST_BUNDLE_SECRET)
+    assert hold.evaluate(snapshot, ["own"], confirmed._replace(now=TRUST_DELAY_S)) is None
+
+
+@pytest.mark.parametrize(
+    ("domain", "pem", "is_lost"), [("west", "own", False), ("east", "other", False), ("west", "other", True)]
+)
+def test_a_ca_is_lost_if_only_global_has_it_for_the_zones_domain(
+    domain: str, pem: str, is_lost: bool
+) -> None:
+    own = mesh_trust("main", "west", "own") | {"labels": {"kuma.io/origin": "zone"}}
+    shared = mesh_trust("shared", domain, pem) | {"labels": {"kuma.io/origin": "global"}}
+    assert trusts_lost_ca(View.of([decode(own), decode(shared)]), "default") is is_lost

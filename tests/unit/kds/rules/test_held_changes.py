@@ -8,6 +8,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from chaos.builders import mesh_trust
 from kds.apply.lists import Message, ReceivedCopies
 from kds.rules.held_changes import RETURN, Age, LinkHold
 from kds.rules.incoming import FromZone
@@ -60,6 +61,23 @@ def test_a_new_revocation_is_added_to_those_that_the_backup_lacks() -> None:
     kept = hold.admit(secret(REVOKED.name, b"a,c"), REVOKED, VIEW, Age())
     assert kept is not None and kept.spec.value() == b"a,b,c"
     assert [each.changes for each in hold.summary()] == [(f"~ default/{REVOKED.name}: data",)]
+
+
+def zone_trust(domain: str, *pems: str) -> Resource:
+    return resource("MeshTrust", "main", "zone", spec=mesh_trust("main", domain, *pems)["spec"])
+
+
+def test_global_keeps_the_lost_ca_of_a_zone_until_its_removal_is_confirmed() -> None:
+    stored = zone_trust("west", "lost")
+    sent = zone_trust("west", "new")
+    hold = LinkHold(from_global=False)
+    hold.begin(is_behind=True)
+    assert hold.admit(zone_trust("east", "new"), stored, VIEW, Age()) is None
+    kept = hold.admit(sent, stored, VIEW, Age())
+    assert kept == zone_trust("west", "lost", "new")
+    assert [held.kind for held in hold.summary()] == ["MeshTrust"]
+    hold.begin(is_behind=True, confirmed=["MeshTrust"])
+    assert hold.admit(sent, kept, VIEW, Age()) is sent
 
 
 def test_the_ca_that_the_zone_uses_is_not_deleted() -> None:
