@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from enum import Enum, auto
@@ -11,7 +12,7 @@ from typing import Any, TypeVar
 
 from chaos.harness.clusters import KDS_PORT, POLL_S, PROXY_PORT, START_S, Cluster, Replica
 from chaos.harness.machines import LoadBalancer, Machine
-from chaos.harness.proxies import Proxy, border, dataplane, refer_to_mesh_services
+from chaos.harness.proxies import Proxy, border, dataplane, inbound_of
 from chaos.harness.traffic import Sender, Traffic, request
 from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, merged, until
@@ -24,6 +25,13 @@ MESH = "default"
 STRICT_MTLS = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
 HIDING_KINDS = ["MeshRetry", "MeshCircuitBreaker"]  # their default policies would hide failed requests
 IN_A_ROW = 8  # requests that must succeed before traffic counts
+# By default, a MeshMultiZoneService prefers the instances in the caller's zone.
+EVEN_OVER_ZONES = {
+    "type": "MeshLoadBalancingStrategy",
+    "mesh": MESH,
+    "name": "even-over-zones",
+    "spec": {"to": [{"targetRef": {"kind": "Mesh"}, "default": {"localityAwareness": {"disabled": True}}}]},
+}
 
 
 class Style(Enum):
@@ -61,6 +69,7 @@ class MeshHarness:
 
     Attributes:
         style: The style of the meshes that `mesh` creates from now on.
+        calling_zones: The zones whose services the permissions of a Global's meshes refer to.
     """
 
     def __init__(
@@ -75,7 +84,8 @@ class MeshHarness:
         self.environ = environ or {}
         self.build = build
         self.style = Style.README
-        self._trust_domains: dict[str, str] = {}  # of the meshes in the README's style
+        self.calling_zones = ["east", "west"]
+        self._trust_domains: dict[str, list[str]] = {}  # of the meshes in the README's style
         self._traffic: list[Traffic] = []
         self._exits = contextlib.AsyncExitStack()
         create_ca(directory / "ca")
@@ -129,22 +139,68 @@ class MeshHarness:
         cluster.issuer = global_
         return cluster
 
-    async def mesh(self, cluster: Cluster, name: str = MESH, **fields: Any) -> None:
-        """Create a mesh with strict mTLS, the permission "allow-all", and no HIDING_KINDS. fields: of the Mesh."""
+    async def two_zones(self, east_size: int = 1, **fields: Any) -> tuple[Cluster, Cluster, Cluster]:
+        """Return Global with a mesh, and the zones east and west, which trust each other.
+
+        Args:
+            fields: Further fields of the Mesh.
+        """
+        global_ = await self.cluster("global", 1, {"mode": "global"})
+        await self.mesh(global_, **fields)
+        east, west = await asyncio.gather(self.zone("east", global_, east_size), self.zone("west", global_))
+        await self.trust_zones(global_, [east, west])
+        return global_, east, west
+
+    async def trust_zones(self, global_: Cluster, zones: Sequence[Cluster], mesh: str = MESH) -> None:
+        """Make all zones trust the CAs of these ones. With Mesh.mtls, they share one CA anyway."""
+
+        async def have_cas() -> bool:
+            trusts = (await global_.call("GET", f"/meshes/{mesh}/meshtrusts"))["items"]
+            return {trust["labels"].get("kuma.io/zone") for trust in trusts} >= {zone.name for zone in zones}
+
+        if mesh in self._trust_domains:
+            await until("each zone has a CA", have_cas, poll_s=POLL_S)
+            await global_.raftmesh("mesh", "trust-zones", f"--mesh={mesh}", "--yes")
+
+    async def mesh(
+        self, cluster: Cluster, name: str = MESH, *, style: Style | None = None, **fields: Any
+    ) -> None:
+        """Create a mesh with strict mTLS, the permission "allow-all", and no HIDING_KINDS.
+
+        Args:
+            style: Replaces the style of the harness, for this mesh only.
+            fields: Further fields of the Mesh.
+        """
         mesh = {"type": "Mesh", "name": name, "skipCreatingInitialPolicies": HIDING_KINDS}
-        if self.style is Style.KUMA_2:
+        if (style or self.style) is Style.KUMA_2:
             await cluster.put(
                 {**mesh, "mtls": STRICT_MTLS, **fields}, permission("allow-all", {"*": "Allow"}, name)
             )
         else:
             await cluster.put({**mesh, "meshServices": {"mode": "Exclusive"}, **fields})
-            await cluster.raftmesh("mesh", "init", f"--mesh={name}", "--allow-all", "--wait=1m")
-            identity = await cluster.call(
-                "GET", f"/meshes/{name}/meshidentities/main?consistency=linearizable"
-            )
-            self._trust_domains[name] = identity["status"]["trustDomain"]
+            await self._initialize(cluster, name)
         if "skipCreatingInitialPolicies" not in fields and await cluster.names(f"/meshes/{name}/meshretries"):
             raise RigFailed(f"the mesh {name} has a MeshRetry, which would hide failures")
+
+    async def _initialize(self, cluster: Cluster, mesh: str) -> None:
+        """Give a mesh its MeshIdentity and the permission "allow-all"."""
+        command = ("mesh", "init", f"--mesh={mesh}", "--wait=1m")
+        if cluster.replicas[0].settings.get("mode") == "global":
+            await cluster.raftmesh(*command)
+            self._trust_domains[mesh] = [f"{mesh}.{zone}.mesh.local" for zone in self.calling_zones]
+            await cluster.put(self.permission("allow-all", {"*": "Allow"}, mesh))
+        else:
+            await cluster.raftmesh(*command, "--allow-all")
+            identity = await cluster.call(
+                "GET", f"/meshes/{mesh}/meshidentities/main?consistency=linearizable"
+            )
+            self._trust_domains[mesh] = [identity["status"]["trustDomain"]]
+
+    def spiffe_ids(self, service: str, mesh: str = MESH) -> list[str]:
+        """Return the identities of a service: one for each trust domain of its mesh."""
+        if mesh not in self._trust_domains:
+            return [f"spiffe://{mesh}/{service}"]
+        return [f"spiffe://{domain}/service/{service}" for domain in self._trust_domains[mesh]]
 
     def permission(self, name: str, actions: Mapping[str, str], mesh: str = MESH) -> dict[str, Any]:
         """Return a MeshTrafficPermission for all services, in the style of its mesh.
@@ -154,14 +210,17 @@ class MeshHarness:
         """
         if mesh not in self._trust_domains:
             return permission(name, actions, mesh)
-        prefix = f"spiffe://{self._trust_domains[mesh]}/"
         lists: dict[str, list[Any]] = {}
         for service, action in actions.items():
             if service == "*":
-                match = {"type": "Prefix", "value": prefix}
+                matches = [
+                    {"type": "Prefix", "value": f"spiffe://{domain}/"} for domain in self._trust_domains[mesh]
+                ]
             else:
-                match = {"type": "Exact", "value": f"{prefix}service/{service}"}
-            lists.setdefault(action.lower(), []).append({"spiffeID": match})
+                matches = [
+                    {"type": "Exact", "value": identity} for identity in self.spiffe_ids(service, mesh)
+                ]
+            lists.setdefault(action.lower(), []).extend({"spiffeID": match} for match in matches)
         return {
             "type": "MeshTrafficPermission",
             "mesh": mesh,
@@ -214,11 +273,33 @@ class MeshHarness:
         else:
             proxy.document = dataplane(name, proxy.address, mesh, service, calls, tags or {})
             if mesh in self._trust_domains:
-                refer_to_mesh_services(proxy.document)
+                for outbound in proxy.document["networking"]["outbound"]:
+                    called = outbound.pop("tags")["kuma.io/service"]
+                    outbound["backendRef"] = await self.backend_ref(cluster, called, mesh)
             proxy.token = await self.token_for(cluster, proxy.document)
         if start:
             await proxy.start()
         return proxy
+
+    async def backend_ref(self, cluster: Cluster, service: str, mesh: str = MESH) -> dict[str, Any]:
+        """Return the backendRef with which the proxies of a cluster reach all instances of a service.
+
+        In a zone of the README's style, it selects a MeshMultiZoneService, which this method writes at Global.
+        """
+        if mesh not in self._trust_domains:
+            return {"kind": "MeshService", "name": service}
+        port, protocol = inbound_of(service)
+        if cluster.issuer is cluster:
+            return {"kind": "MeshService", "name": service, "port": port}
+        labels = {"kuma.io/display-name": service}
+        spec = {
+            "selector": {"meshService": {"matchLabels": labels}},
+            "ports": [{"port": port, "appProtocol": protocol}],
+        }
+        await cluster.issuer.put(
+            {"type": "MeshMultiZoneService", "mesh": mesh, "name": service, "spec": spec}
+        )
+        return {"kind": "MeshMultiZoneService", "labels": labels, "port": port}
 
     async def token_for(self, cluster: Cluster, document: Mapping[str, Any]) -> str:
         """A token with which a proxy may register this Dataplane."""

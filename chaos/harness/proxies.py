@@ -57,19 +57,16 @@ def dataplane(
     return {"type": "Dataplane", "mesh": mesh, "name": name, "networking": networking}
 
 
-def refer_to_mesh_services(document: dict[str, Any]) -> None:
-    """Let the outbounds of a Dataplane name MeshServices instead of tags."""
+def inbound_of(service: str) -> tuple[int, str]:
+    """Return the port and the protocol of a service."""
     http_port, tcp_port = INBOUND_PORTS
-    for outbound in document["networking"]["outbound"]:
-        service = outbound.pop("tags")["kuma.io/service"]
-        port = tcp_port if service.endswith(TCP) else http_port
-        outbound["backendRef"] = {"kind": "MeshService", "name": service, "port": port}
+    return (tcp_port, "tcp") if service.endswith(TCP) else (http_port, "http")
 
 
 def service_of(outbound: Mapping[str, Any]) -> str:
-    """Return the name of an outbound's destination; "" if it selects one by labels."""
-    if "backendRef" in outbound:
-        return str(outbound["backendRef"].get("name", ""))
+    """Return the name of an outbound's destination."""
+    if reference := outbound.get("backendRef"):
+        return str(reference.get("name") or reference["labels"].get("kuma.io/display-name"))
     return str(outbound["tags"]["kuma.io/service"])
 
 

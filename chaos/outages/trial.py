@@ -22,9 +22,13 @@ Play = Callable[[Rig], Awaitable[str | None]]
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """broken: by name, builds that must violate the promise in it. is_quick: whether CI runs it for each change.
+    """An outage, and the promise that must hold during it.
 
-    needs_root: whether its proxies run as their own user, as transparent proxying requires.
+    Attributes:
+        broken: By name, the builds that must violate the promise.
+        is_quick: CI runs it for each change.
+        needs_root: Its proxies run as their own user, as transparent proxying requires.
+        styles: The meshes on which it runs. The broken builds run on the first one.
     """
 
     name: str
@@ -33,7 +37,7 @@ class Scenario:
     broken: Mapping[str, Patches]
     is_quick: bool
     needs_root: bool = False
-    style: Style = Style.README
+    styles: Sequence[Style] = (Style.README,)
 
 
 _DECLARED: dict[str, Scenario] = {}
@@ -45,13 +49,13 @@ def scenario(
     broken: Mapping[str, Patches] | None = None,
     quick: bool = False,
     needs_root: bool = False,
-    style: Style = Style.README,
+    styles: Sequence[Style] = (Style.README,),
 ) -> Callable[[Play], Play]:
     """Declare a function as a scenario; `load_balancer_away` is called load-balancer-away."""
 
     def declare(play: Play) -> Play:
         name = play.__name__.replace("_", "-")
-        _DECLARED[name] = Scenario(name, promise, play, broken or {}, quick, needs_root, style)
+        _DECLARED[name] = Scenario(name, promise, play, broken or {}, quick, needs_root, styles)
         return play
 
     return declare
@@ -70,7 +74,7 @@ def break_build(name: str, build: str) -> None:
 
 
 async def play(
-    chosen: Scenario, directory: Path, *, build: Sequence[str] = THIS_BUILD, broken: str = ""
+    chosen: Scenario, style: Style, directory: Path, *, build: Sequence[str] = THIS_BUILD, broken: str = ""
 ) -> str:
     """Run a scenario in this process, which must be isolated, and return its report.
 
@@ -85,7 +89,7 @@ async def play(
     environ = at_start(directory, break_build, chosen.name, broken) if broken else {}
     async with Network(0) as network:
         rig = Rig(directory, network, chosen.promise, environ, build)
-        rig.style = chosen.style
+        rig.style = style
         try:
             measured = await chosen.play(rig)
             return "; ".join(filter(None, (await rig.verdict(), measured)))

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from chaos.harness import kit
+from chaos.harness.mesh import Style
 from chaos.outages.promises import UpgradesFailNoRequest
 from chaos.outages.trial import Scenario, declared, play
 from tests.support.policies.opa import OPA
@@ -22,7 +23,11 @@ def marks_of(scenario: Scenario) -> list[pytest.MarkDecorator]:
 
 
 SCENARIOS = [
-    pytest.param(scenario, id=name, marks=marks_of(scenario)) for name, scenario in declared().items()
+    pytest.param(
+        scenario, style, id=name if style is Style.README else f"{name}-kuma-2", marks=marks_of(scenario)
+    )
+    for name, scenario in declared().items()
+    for style in scenario.styles
 ]
 BROKEN_BUILDS = [
     pytest.param(scenario, broken, id=f"{name}-{broken}", marks=marks_of(scenario))
@@ -37,10 +42,12 @@ def _opa_in_path(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setenv("PATH", os.path.dirname(OPA), prepend=os.pathsep)
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS)
-async def test_scenario(scenario: Scenario, machines_directory: Path, build: Sequence[str]) -> None:
+@pytest.mark.parametrize(("scenario", "style"), SCENARIOS)
+async def test_scenario(
+    scenario: Scenario, style: Style, machines_directory: Path, build: Sequence[str]
+) -> None:
     try:
-        print(await play(scenario, machines_directory, build=build))
+        print(await play(scenario, style, machines_directory, build=build))
     except kit.Unavailable as error:
         pytest.skip(str(error))
 
@@ -50,6 +57,6 @@ async def test_scenario(scenario: Scenario, machines_directory: Path, build: Seq
 async def test_broken_build(scenario: Scenario, broken: str, machines_directory: Path) -> None:
     try:
         with pytest.raises(scenario.promise):
-            await play(scenario, machines_directory, broken=broken)
+            await play(scenario, scenario.styles[0], machines_directory, broken=broken)
     except kit.Unavailable as error:
         pytest.skip(str(error))

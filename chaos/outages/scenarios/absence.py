@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import asyncio
 
-from chaos.harness.mesh import Style
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
 
 
-@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
+@scenario(UnreachableIsNotDead)
 async def all_control_planes_die(rig: Rig) -> None:
     """Global and two zones lose power for 40 s, and return one after the other, under calls between the zones."""
-    global_ = await rig.cluster("global", 1, {"mode": "global"})
-    await rig.mesh(global_)
-    east, west = await asyncio.gather(rig.zone("east", global_, 3), rig.zone("west", global_))
+    global_, east, west = await rig.two_zones(east_size=3)
     web, near, far, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["backend", "stock"]),
         rig.proxy(east, "backend-1"),

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from chaos.harness.clusters import POLL_S, START_S, Cluster
-from chaos.harness.mesh import Style
+from chaos.harness.mesh import EVEN_OVER_ZONES
 from chaos.harness.proxies import Proxy, get
 from chaos.outages.promises import BadInstancesAreAvoided
 from chaos.outages.rig import Rig
@@ -140,12 +140,11 @@ async def doctor_names_an_ejected_instance(rig: Rig) -> None:
     await _until_named(cluster, backends[0], "application-errors")
 
 
-@scenario(BadInstancesAreAvoided, broken={"ejecting-ingresses": EJECTS_INGRESSES}, style=Style.KUMA_2)
+@scenario(BadInstancesAreAvoided, broken={"ejecting-ingresses": EJECTS_INGRESSES})
 async def bad_instance_behind_an_ingress(rig: Rig) -> None:
     """A service has instances in two zones, and the remote one responds with 500. Its ingress keeps its share."""
-    global_ = await rig.cluster("global", 1, {"mode": "global"})
-    await rig.mesh(global_, skipCreatingInitialPolicies=[])
-    east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
+    global_, east, west = await rig.two_zones(skipCreatingInitialPolicies=[])
+    await global_.put(EVEN_OVER_ZONES)
     web, local, remote, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["backend"]),
         rig.proxy(east, "backend-1"),

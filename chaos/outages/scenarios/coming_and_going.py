@@ -110,22 +110,21 @@ async def sidecar_stops_after_a_failover(rig: Rig) -> None:
     await _restart(rig, second, traffic, second)
 
 
-@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
+@scenario(UnreachableIsNotDead, styles=list(Style))
 async def zone_proxies_stop(rig: Rig) -> None:
     """One of two ingresses, then one of two egresses, is restarted; then the caller's last local instance stops."""
-    global_ = await rig.cluster("global", 1, {"mode": "global"})
-    await rig.mesh(global_, routing={"zoneEgress": True})
-    east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
-    web, far, _, _, ingress, egress = await asyncio.gather(
-        rig.proxy(east, "web-1", calls=["stock"]),
-        rig.proxy(west, "stock-1"),
-        rig.proxy(west, "ingress-1"),
-        rig.proxy(east, "egress-1"),
-        rig.proxy(west, "ingress-2", start=False),
-        rig.proxy(east, "egress-2", start=False),
+    # A ZoneEgress needs Mesh.mtls.
+    has_egress = rig.style is Style.KUMA_2
+    _, east, west = await rig.two_zones(routing={"zoneEgress": has_egress})
+    web, far, _ = await asyncio.gather(
+        rig.proxy(east, "web-1", calls=["stock"]), rig.proxy(west, "stock-1"), rig.proxy(west, "ingress-1")
     )
+    restarted = [await rig.proxy(west, "ingress-2", start=False)]
+    if has_egress:
+        await rig.proxy(east, "egress-1")
+        restarted.append(await rig.proxy(east, "egress-2", start=False))
     traffic = await rig.traffic(web, "stock", far)
-    for proxy in (ingress, egress):
+    for proxy in restarted:
         for _ in range(2):
             await proxy.start()
             await gets_connections(rig, proxy)
@@ -147,12 +146,10 @@ async def gets_connections(rig: Rig, proxy: Proxy) -> None:
     await rig.watch(1)
 
 
-@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
+@scenario(UnreachableIsNotDead)
 async def kuma_dp_stops(rig: Rig) -> None:
     """A sidecar and an ingress under kuma-dp start, are stopped at once with a drain time of 8 s, and start again."""
-    global_ = await rig.cluster("global", 1, {"mode": "global"})
-    await rig.mesh(global_)
-    east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
+    _, east, west = await rig.two_zones()
     sidecar, ingress = [await rig.proxy(west, name, start=False) for name in ("stock-2", "ingress-2")]
     for proxy in (sidecar, ingress):
         run_with_kuma_dp(proxy, "8s")
@@ -211,7 +208,7 @@ async def inbound_is_refused(rig: Rig) -> None:
     await traffic.served_by(first, second)
 
 
-@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
+@scenario(UnreachableIsNotDead)
 async def kuma_dp_refuses_an_inbound(rig: Rig) -> None:
     """Under kuma-dp, one sidecar rejects an update and one starts without its inbound; the control plane restarts."""
     cluster, web, first, second = await _two_backends(rig, {"defaults": {"accessLogDirs": ["/tmp"]}})

@@ -284,27 +284,32 @@ async def denial_during_upgrade(rig: Rig) -> str:
     return f"the denied connection ended {took_s:.0f} s after the handover"
 
 
-@scenario(UpgradesFailNoRequest, style=Style.KUMA_2)
+@scenario(UpgradesFailNoRequest, styles=list(Style))
 async def gateway_and_zone_proxy_upgrades(rig: Rig) -> None:
     """Requests pass the only gateway, egress and ingress, while each of them gets a newer Envoy."""
-    global_ = await rig.cluster("global", 1, {"mode": "global"})
-    await rig.mesh(global_, routing={"zoneEgress": True})
-    await put_gateway(global_, {"port": BORDER_PORT, "protocol": "HTTP"})
-    east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
+    # A ZoneEgress needs Mesh.mtls.
+    has_egress = rig.style is Style.KUMA_2
+    global_, east, west = await rig.two_zones(routing={"zoneEgress": has_egress})
+    await put_gateway(
+        global_, {"port": BORDER_PORT, "protocol": "HTTP"}, await rig.backend_ref(east, "backend")
+    )
     edge = await _unit(rig, east, "edge-1")
     edge.proxy.document["networking"] |= {
         "inbound": [],
         "gateway": {"type": "BUILTIN", "tags": {SERVICE: "edge"}},
     }
     edge.proxy.token = await rig.token_for(east, edge.proxy.document)
-    units = [edge, await _unit(rig, east, "egress-1", cache=False), await _unit(rig, west, "ingress-1")]
+    in_east = [edge, await _unit(rig, east, "egress-1", cache=False)] if has_egress else [edge]
+    units = [*in_east, await _unit(rig, west, "ingress-1")]
     for unit in units:
         unit.proxy.document["networking"]["admin"] = {"port": ADMIN_PORT}
     backend, _ = await asyncio.gather(rig.proxy(west, "backend-1"), _start(*units))
     client = await rig.machine(Proxy, "client")
     client.virtual_ips[BORDER_PORT] = edge.proxy.address
     await rig.traffic(client, "edge", backend, ports=[BORDER_PORT])
-    rig.check(await _outdated(east) == ["edge-1", "egress-1"], "the old proxies are not listed")
+    rig.check(
+        await _outdated(east) == [unit.proxy.name for unit in in_east], "the old proxies are not listed"
+    )
     for unit in units:
         await _upgrade(rig, unit, NEW_ENVOY)
         status, _ = await get(unit.proxy, ADMIN_PORT, "/server_info")

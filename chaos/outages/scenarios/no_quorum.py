@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from chaos.harness.clusters import Cluster, Replica
-from chaos.harness.mesh import MESH, STRICT_MTLS, Style
+from chaos.harness.mesh import MESH
 from chaos.harness.proxies import Proxy
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
@@ -106,12 +106,14 @@ async def store_is_frozen(rig: Rig) -> str:
     return await _lonely_follower(rig, frozen)
 
 
-@scenario(UnreachableIsNotDead, broken=NO_CERTIFICATES, style=Style.KUMA_2)
+@scenario(UnreachableIsNotDead, broken=NO_CERTIFICATES)
 async def no_quorum_with_short_certificates(rig: Rig) -> str:
     """Two of three replicas are killed for 75 s, one of them with a proxy; certificates last 30 s."""
     cluster = await rig.cluster()
-    backend = {"name": "ca", "type": "builtin", "dpCert": {"rotation": {"expiration": f"{CERTIFICATE_S}s"}}}
-    await rig.mesh(cluster, mtls={**STRICT_MTLS, "backends": [backend]})
+    await rig.mesh(cluster)
+    identity = await cluster.call("GET", f"/meshes/{MESH}/meshidentities/main")
+    identity["spec"]["provider"]["bundled"]["certificateParameters"] = {"expiry": f"{CERTIFICATE_S}s"}
+    await cluster.put(identity)
     survivor, *others = cluster.replicas
     web, server, late = await asyncio.gather(
         rig.proxy(cluster, "web-1", calls=["backend"], via=[survivor]),

@@ -9,7 +9,7 @@ from typing import Any
 
 from chaos.commands import run
 from chaos.harness.clusters import Cluster
-from chaos.harness.mesh import HIDING_KINDS, MESH, Style
+from chaos.harness.mesh import MESH, Style
 from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, INBOUND_PORTS, TCP, Proxy
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
@@ -27,30 +27,6 @@ OUTSIDE_PORT = 8000
 
 def _of_mesh(kind: str, name: str, **spec: Any) -> Json:
     return {"type": kind, "mesh": MESH, "name": name, "spec": spec}
-
-
-async def _mesh_with_identity(cluster: Cluster) -> None:
-    """A mesh without `mtls` and retries, whose proxies get SPIFFE IDs and may all call each other."""
-    bundled = {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True}
-    everybody = [
-        {"spiffeID": {"type": "Prefix", "value": f"spiffe://{MESH}.{zone}.mesh.local"}}
-        for zone in ("default", "east")
-    ]
-    await cluster.put(
-        {
-            "type": "Mesh",
-            "name": MESH,
-            "meshServices": {"mode": "Exclusive"},
-            "skipCreatingInitialPolicies": HIDING_KINDS,
-        },
-        _of_mesh(
-            "MeshIdentity",
-            "main",
-            selector={"dataplane": {"matchLabels": {}}},
-            provider={"type": "Bundled", "bundled": bundled},
-        ),
-        _of_mesh("MeshTrafficPermission", "allow-all", rules=[{"default": {"allow": everybody}}]),
-    )
 
 
 async def _prepared(
@@ -86,10 +62,10 @@ async def _is_deleted(rig: Rig, cluster: Cluster, proxy: Proxy) -> None:
     await until(f"the Dataplane of {proxy.name} is deleted", has_gone)
 
 
-async def put_gateway(cluster: Cluster, listener: Json) -> None:
-    """Let the gateways of the service "edge" send all requests to "backend"."""
+async def put_gateway(cluster: Cluster, listener: Json, backend_ref: Json) -> None:
+    """Let the gateways of the service "edge" send all requests to one backend."""
     everything = [{"path": {"type": "PathPrefix", "value": "/"}}]
-    rule = {"matches": everything, "default": {"backendRefs": [{"kind": "MeshService", "name": "backend"}]}}
+    rule = {"matches": everything, "default": {"backendRefs": [backend_ref]}}
     await cluster.put(
         {
             "type": "MeshGateway",
@@ -107,13 +83,13 @@ async def put_gateway(cluster: Cluster, listener: Json) -> None:
     )
 
 
-@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
+@scenario(UnreachableIsNotDead, styles=[Style.KUMA_2])
 async def gateways_stop(rig: Rig) -> None:
     """One of two builtin gateways that another mesh calls is started and stopped, twice. Then a delegated one stops."""
     cluster = await rig.cluster(size=1)
     await asyncio.gather(rig.mesh(cluster), rig.mesh(cluster, "other"))
     edge, listener = {SERVICE: "edge"}, {"port": BORDER_PORT, "protocol": "HTTP", "crossMesh": True}
-    await put_gateway(cluster, listener)
+    await put_gateway(cluster, listener, await rig.backend_ref(cluster, "backend"))
     builtin = {"inbound": [], "gateway": {"type": "BUILTIN", "tags": edge}}
     delegated = {"inbound": [], "gateway": {"type": "DELEGATED", "tags": {SERVICE: "front"}}}
     outbound = [{"port": FIRST_OUTBOUND_PORT, "tags": {**edge, "kuma.io/mesh": MESH}}]
@@ -151,19 +127,11 @@ async def _with_listener(rig: Rig, zone: Cluster, name: str, kind: str) -> Proxy
 async def zone_listeners_stop(rig: Rig) -> None:
     """With a MeshIdentity, one of two Dataplanes with a ZoneIngress listener is started and stopped, twice; then one of
     two with a ZoneEgress listener."""
-    global_ = await rig.cluster("global", 1, {"mode": "global"})
-    await _mesh_with_identity(global_)
+    global_, east, west = await rig.two_zones()
     endpoints = [{"address": rig.network.client_address, "port": OUTSIDE_PORT}]
     await global_.put(
         _of_mesh("MeshExternalService", "outside", match={"port": 80, "protocol": "tcp"}, endpoints=endpoints)
     )
-    east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
-
-    async def have_cas() -> bool:
-        return len(await global_.names(f"/meshes/{MESH}/meshtrusts")) == 2
-
-    await until("both zones have a CA", have_cas, poll_s=0.5)
-    await global_.raftmesh("mesh", "trust-zones", "--yes")
     called = [("MeshService", "stock", INBOUND_PORTS[0]), ("MeshService", "stock" + TCP, INBOUND_PORTS[1])]
     outbound = [
         {
@@ -216,7 +184,7 @@ async def redirected_caller_and_unreachable_servers(rig: Rig) -> str:
     """With a MeshIdentity, a caller without declared outbounds uses virtual IPs. Of three instances, one is killed; the
     others lose their load balancer for longer than unreachable proxies are retained, and keep their requests."""
     cluster = await rig.cluster(size=1, settings={"xdsServer": {"unreachableProxies": {"retention": "5s"}}})
-    await _mesh_with_identity(cluster)
+    await rig.mesh(cluster)
     balancer = await rig.load_balancer(cluster)
     web = await _prepared(rig, cluster, "web-1", {"transparentProxying": REDIRECTION})
     dead, *living = [await _prepared(rig, cluster, f"backend-{n}", via=[balancer]) for n in (1, 2, 3)]

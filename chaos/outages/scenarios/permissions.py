@@ -69,11 +69,11 @@ async def _all_answer(rig: Rig, cluster: Cluster, method: str, path: str, body: 
     return slowest
 
 
-@scenario(TenantsAreApart, broken={"permissions-are-enumerated": {_BY_TAGS: _blocking}}, style=Style.KUMA_2)
+@scenario(TenantsAreApart, broken={"permissions-are-enumerated": {_BY_TAGS: _blocking}})
 async def large_permission_in_another_mesh(rig: Rig) -> str:
     """A mesh gets a permission with 2,000 elements. It holds; the API, another mesh and its deletion do not wait."""
     cluster = await rig.cluster()
-    await asyncio.gather(rig.mesh(cluster), rig.mesh(cluster, "tenant"))
+    await asyncio.gather(rig.mesh(cluster), rig.mesh(cluster, "tenant", style=Style.KUMA_2))
     first = cluster.replicas[:1]  # all proxies share one worker
     web, backend, guest, store = await asyncio.gather(
         rig.proxy(cluster, "web-1", calls=["backend"], via=first),
@@ -100,7 +100,7 @@ async def large_permission_in_another_mesh(rig: Rig) -> str:
     return f"the slowest response took {max(times):.1f} s"
 
 
-@scenario(TenantsAreApart, broken={"twelve-tags-at-most": {_BY_TAGS: _limited}}, style=Style.KUMA_2)
+@scenario(TenantsAreApart, broken={"twelve-tags-at-most": {_BY_TAGS: _limited}}, styles=[Style.KUMA_2])
 async def denial_beside_many_tag_keys(rig: Rig) -> None:
     """Thirteen permissions with a tag key each, and later 200; then a Deny, and a restart of the server's proxy."""
     cluster = await rig.cluster(size=1)

@@ -19,7 +19,7 @@ WAITS_FOR_NOBODY: Patches = {
 OWN_CLOCK = {"cp.runtime.view.clock:Clock.observe": lambda original: lambda self, others, asked_at: None}
 
 
-@scenario(StepsAreAcknowledged, broken={"steps-wait-for-nobody": WAITS_FOR_NOBODY}, style=Style.KUMA_2)
+@scenario(StepsAreAcknowledged, broken={"steps-wait-for-nobody": WAITS_FOR_NOBODY}, styles=[Style.KUMA_2])
 async def mtls_switch_with_a_stalled_stream(rig: Rig) -> None:
     """mTLS is switched off, and on again, each time while the stream of a server at a follower stalls for 25 s."""
     cluster = await rig.cluster()

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from chaos.harness.clusters import Cluster
-from chaos.harness.mesh import Style
+from chaos.harness.mesh import EVEN_OVER_ZONES
 from chaos.harness.proxies import Proxy
 from chaos.harness.traffic import TIMEOUT_S, Traffic
 from chaos.outages.promises import UnreachableIsNotDead
@@ -280,13 +280,12 @@ async def caller_rejects_the_checks(rig: Rig) -> str:
     return cost
 
 
-@scenario(UnreachableIsNotDead, style=Style.KUMA_2)
+@scenario(UnreachableIsNotDead)
 async def zone_becomes_unreachable(rig: Rig) -> str:
     """The ingress and the only instance of a service in another zone lose their control plane, and stay in use. Then
     the last instance there of a service that also runs in the caller's zone is killed."""
-    global_ = await rig.cluster("global", 1, {"mode": "global"})
-    await rig.mesh(global_)
-    east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
+    global_, east, west = await rig.two_zones()
+    await global_.put(EVEN_OVER_ZONES)
     balancer = await rig.load_balancer(west)
     web, near, far, stock, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["backend", "stock"]),

@@ -12,7 +12,7 @@ from typing import Any
 from chaos.commands import CommandFailed, run
 from chaos.harness import kit
 from chaos.harness.clusters import POLL_S, START_S, Cluster, Replica
-from chaos.harness.mesh import MESH, Style
+from chaos.harness.mesh import MESH
 from chaos.harness.proxies import INBOUND_PORTS, Proxy
 from chaos.outages.promises import VersionsAgree
 from chaos.outages.rig import Rig
@@ -105,22 +105,18 @@ async def rolling_upgrade_and_back(rig: Rig) -> None:
     await _is_refused(rig, cluster, first, former, (said, said, "according to cp-"))
 
 
-@scenario(VersionsAgree, style=Style.KUMA_2)
+@scenario(VersionsAgree)
 async def zones_upgrade_and_back(rig: Rig) -> None:
     """Two zones and then Global are upgraded; a zone, Global and the other zone go back; then Global is upgraded
     first. After each step, changes must cross in both directions."""
     former = await kit.former_build()
-    global_ = await rig.cluster("global", 1, {"mode": "global"}, start=False)
-    global_.replicas[0].program = former
-    await global_.start()
-    await rig.mesh(global_)
-    east, west = zones = [await rig.zone(name, global_, start=False) for name in ("east", "west")]
-    east.replicas[0].program = west.replicas[0].program = former
-    await asyncio.gather(east.start(), west.start())
-    web = await rig.proxy(east, "web-1", calls=["stock"], start=False)
-    stock, ingress = [await rig.proxy(west, name, start=False) for name in ("stock-1", "ingress-1")]
-    web.program = stock.program = ingress.program = former
-    await asyncio.gather(web.start(), stock.start(), ingress.start())
+    rig.build = former
+    global_, east, west = await rig.two_zones()
+    zones = [east, west]
+    web, stock, _ = await asyncio.gather(
+        rig.proxy(east, "web-1", calls=["stock"]), rig.proxy(west, "stock-1"), rig.proxy(west, "ingress-1")
+    )
+    rig.build = THIS_BUILD
     traffic = await rig.traffic(web, "stock", stock)
 
     async def have_crossed(steps: int) -> bool:
@@ -143,7 +139,7 @@ async def zones_upgrade_and_back(rig: Rig) -> None:
     await traffic.served_by(await rig.proxy(west, "stock-2"))
 
 
-@scenario(VersionsAgree, broken=ADMITS, style=Style.KUMA_2)
+@scenario(VersionsAgree, broken=ADMITS)
 async def older_build_after_an_upgrade(rig: Rig) -> None:
     """A successor's cluster has encryption at rest and a MeshIdentity; one replica goes back to this build."""
     cluster = await rig.cluster(settings={"encryption": {"key": new_master_key()}}, start=False)
@@ -151,33 +147,30 @@ async def older_build_after_an_upgrade(rig: Rig) -> None:
     await cluster.start()
     await rig.mesh(cluster)
     await _traffic(rig, cluster, cluster.replicas)
-    await _migrate_identity(cluster)
     cluster.replicas[0].environ = environ
     said = f"is at cluster version {build.VERSION + 1}"
     await _is_refused(rig, cluster, cluster.replicas[0], THIS_BUILD, (said, said, "according to cp-"))
 
 
-@scenario(VersionsAgree, broken=SKIPS, style=Style.KUMA_2)
-async def older_replica_after_identity_migration(rig: Rig) -> None:
+@scenario(VersionsAgree, broken=SKIPS)
+async def older_replica_with_a_newer_identity(rig: Rig) -> None:
     """A successor stores a MeshIdentity in a new form without a new cluster version; one replica goes back."""
-    await _goes_back_unchecked(rig, await rig.cluster(start=False), migrates=True)
+    await _goes_back_unchecked(rig, await rig.cluster(start=False))
 
 
 @scenario(VersionsAgree, broken=SKIPS)
 async def older_replica_with_encryption(rig: Rig) -> None:
     """A successor encrypts records in a new form without a new cluster version; one replica goes back."""
     cluster = await rig.cluster(settings={"encryption": {"key": new_master_key()}}, start=False)
-    await _goes_back_unchecked(rig, cluster, migrates=False)
+    await _goes_back_unchecked(rig, cluster)
 
 
-async def _goes_back_unchecked(rig: Rig, cluster: Cluster, *, migrates: bool) -> None:
+async def _goes_back_unchecked(rig: Rig, cluster: Cluster) -> None:
     environ = _pretend(rig, cluster, build.VERSION)
     await cluster.start()
     await rig.mesh(cluster)
     older, current, _ = cluster.replicas
     backend = await _traffic(rig, cluster, (older, current))
-    if migrates:
-        await _migrate_identity(cluster)
     await older.stop()
     older.environ = environ
     await older.start(wait=False)
@@ -289,11 +282,6 @@ def _pretend(rig: Rig, cluster: Cluster, version: int, *, changes_formats: bool 
     for replica in cluster.replicas:
         replica.environ = {**replica.environ, "PYTHONPATH": str(directory)}
     return before
-
-
-async def _migrate_identity(cluster: Cluster) -> None:
-    """Move to a MeshIdentity, after which the Mesh has no mTLS of its own."""
-    await cluster.raftmesh("mesh", "migrate-identity", "--yes")
 
 
 async def _accepts_plain_text(proxy: Proxy) -> bool:

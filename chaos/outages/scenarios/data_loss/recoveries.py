@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 
 from chaos.commands import CommandFailed, run
+from chaos.harness.clusters import Cluster
 from chaos.harness.mesh import MESH, Style
 from chaos.harness.proxies import Proxy
 from chaos.outages.promises import NeverBackwards
 from chaos.outages.rig import Rig
 from chaos.outages.scenarios.data_loss.restores import NARROWED, held, is_released, is_served, watch_until
-from chaos.outages.scenarios.data_loss.zones import two_zones
 from chaos.outages.trial import scenario
 from chaos.trials import until
 from cp.limits import RECONNECT_S
@@ -20,8 +20,26 @@ async def _is_denied(caller: Proxy, service: str) -> bool:
     return not await is_served(caller, service)
 
 
+async def _replace_lost_ca(rig: Rig, global_: Cluster, zone: Cluster) -> None:
+    """Follow the steps of docs/operations/zones.md#after-a-restore."""
+
+    async def global_has(count: int) -> bool:
+        trusts = (await global_.call("GET", f"/meshes/{MESH}/meshtrusts"))["items"]
+        own = [trust for trust in trusts if trust["labels"].get("kuma.io/zone") == zone.name]
+        return sum(len(trust["spec"]["caBundles"]) for trust in own) == count
+
+    await watch_until(rig, "Global has the lost CA and the new one", lambda: global_has(2))
+    await global_.raftmesh("mesh", "trust-zones", "--yes")
+    await rig.watch(RECONNECT_S)
+    await zone.raftmesh("confirm", "proxies", "--yes")
+    await watch_until(rig, "no proxy is held", lambda: is_released(zone))
+    await global_.raftmesh("confirm", f"zone/{zone.name}", "--yes")
+    await watch_until(rig, "Global has only the new CA", lambda: global_has(1))
+    await global_.raftmesh("mesh", "trust-zones", "--yes")
+
+
 async def _zone_comes_back(rig: Rig, *, has_backup: bool) -> None:
-    global_, east, west = await two_zones(rig)
+    global_, east, west = await rig.two_zones()
     web, former, first_ingress, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["stock"]),
         rig.proxy(west, "stock-1"),
@@ -64,20 +82,22 @@ async def _zone_comes_back(rig: Rig, *, has_backup: bool) -> None:
     await west.start()
     await watch_until(rig, "Global reports the zone", waits)
     await rig.watch(15)
-    await global_.raftmesh("confirm", "zone/west", "--yes")
+    await global_.raftmesh("confirm", "zone/west/takeover", "--yes")
+    if rig.style is Style.README:
+        await _replace_lost_ca(rig, global_, west)
     await watch_until(rig, "both sides agree", has_caught_up)
     await watch_until(rig, "no proxy is held", lambda: is_released(west))
     rig.check(await _is_denied(stock, "front"), "the wider permission has returned")
     await inward.served_by(await rig.proxy(west, "stock-3"))
 
 
-@scenario(NeverBackwards, style=Style.KUMA_2)
+@scenario(NeverBackwards, styles=list(Style))
 async def zone_is_restored(rig: Rig) -> None:
     """A zone's backup is older than its instances, its ingress, a denial and a `rotate-ca`."""
     await _zone_comes_back(rig, has_backup=True)
 
 
-@scenario(NeverBackwards, style=Style.KUMA_2)
+@scenario(NeverBackwards)
 async def zone_starts_empty(rig: Rig) -> None:
     """The same without a backup."""
     await _zone_comes_back(rig, has_backup=False)
@@ -118,7 +138,7 @@ async def quorum_is_recovered(rig: Rig) -> None:
     await traffic.served_by(await rig.proxy(cluster, "backend-3", via=[survivor]))
 
 
-@scenario(NeverBackwards, style=Style.KUMA_2)
+@scenario(NeverBackwards, styles=[Style.KUMA_2])
 async def restore_with_an_identity(rig: Rig) -> None:
     """A mesh with a MeshIdentity is restored: from a backup with it, and from one before `migrate-identity`."""
     cluster = await rig.cluster(size=1)

@@ -153,7 +153,7 @@ async def restore_after_a_replacement(rig: Rig) -> None:
     await traffic.served_by(await rig.proxy(cluster, "backend-3"))
 
 
-@scenario(NeverBackwards, style=Style.KUMA_2)
+@scenario(NeverBackwards)
 async def empty_start(rig: Rig) -> None:
     """A cluster that needs no tokens loses its data. It gets the mesh again without mTLS, and then with a new CA."""
     cluster = await rig.cluster(size=1, settings={"dpServer": {"authn": {"dpProxy": {"type": "none"}}}})
@@ -179,7 +179,7 @@ async def empty_start(rig: Rig) -> None:
     await rig.traffic(web, "backend", backend)
 
 
-@scenario(NeverBackwards, style=Style.KUMA_2)
+@scenario(NeverBackwards, styles=[Style.KUMA_2])
 async def restore_before_a_switch_of_mtls(rig: Rig) -> None:
     """Backups lack a change to strict mTLS, and then the end of mTLS. Repeating each releases the proxies."""
     cluster = await rig.cluster(size=1)

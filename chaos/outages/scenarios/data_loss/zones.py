@@ -22,13 +22,6 @@ BACKENDS = ("backend", "backend" + TCP)
 OUTBOUND_PORTS = (20000, 20001)
 
 
-async def two_zones(rig: Rig) -> tuple[Cluster, Cluster, Cluster]:
-    global_ = await rig.cluster("global", 1, {"mode": "global"})
-    await rig.mesh(global_)
-    east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
-    return global_, east, west
-
-
 async def _link(global_: Cluster, zone: str, field: str, *, has: bool = True) -> None:
     """Wait until a field of a link is set, or is not."""
 
@@ -36,6 +29,13 @@ async def _link(global_: Cluster, zone: str, field: str, *, has: bool = True) ->
         return bool((await global_.call("GET", f"/zone-links/{zone}"))[field]) is has
 
     await until(f"{field} of {zone} is {has}", is_so, 90.0, 0.5)
+
+
+async def _trusted_cas(rig: Rig, cluster: Cluster) -> set[str]:
+    if rig.style is Style.KUMA_2:
+        return {(await cluster.call("GET", CA))["data"]}
+    trusts = (await cluster.call("GET", f"/meshes/{MESH}/meshtrusts"))["items"]
+    return {bundle["pem"]["value"] for trust in trusts for bundle in trust["spec"]["caBundles"]}
 
 
 async def _is_served(caller: Proxy, service: str) -> bool:
@@ -50,7 +50,6 @@ async def _is_served(caller: Proxy, service: str) -> bool:
         }
     },
     quick=True,
-    style=Style.KUMA_2,
 )
 async def global_loses_a_permission(rig: Rig) -> None:
     """Global is restored from before a caller was allowed, and a policy is written anew."""
@@ -72,11 +71,11 @@ async def global_loses_a_permission(rig: Rig) -> None:
     await rig.watch(3)
 
 
-@scenario(NeverBackwards, style=Style.KUMA_2)
+@scenario(NeverBackwards, styles=list(Style))
 async def global_is_restored(rig: Rig) -> None:
     """Global is restored from before a rotation of the CA and a narrowed permission; one zone returns 25 s later.
-    Then the operator confirms the return to the old CA."""
-    global_, east, west = await two_zones(rig)
+    Then the operator confirms the state of the backup."""
+    global_, east, west = await rig.two_zones()
     web, stranger, stock, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["stock"]),
         rig.proxy(west, "stranger-1", calls=["stock"]),
@@ -84,13 +83,16 @@ async def global_is_restored(rig: Rig) -> None:
         rig.proxy(west, "ingress-1"),
     )
     await rig.traffic(web, "stock", stock)
-    backup, retired = await global_.backup(), (await global_.call("GET", CA))["data"]
+    backup, retired = await global_.backup(), await _trusted_cas(rig, global_)
     await global_.put(rig.permission("allow-all", {"*": "Allow", "stranger": "Deny", "stranger-tcp": "Deny"}))
     await global_.raftmesh("mesh", "rotate-ca", "--yes")
 
+    # Zones can only return to a CA whose key Global has.
+    confirmed = retired if rig.style is Style.KUMA_2 else await _trusted_cas(rig, west)
+
     async def has_gone_back() -> bool:
-        cas = [(await zone.call("GET", CA))["data"] for zone in (east, west)]
-        return retired in cas or await _is_served(stranger, "stock")
+        cas = await _trusted_cas(rig, east) | await _trusted_cas(rig, west)
+        return bool(retired & cas) or await _is_served(stranger, "stock")
 
     async def watch(seconds: float) -> None:
         end = time.monotonic() + seconds
@@ -107,7 +109,7 @@ async def global_is_restored(rig: Rig) -> None:
     await watch(3)
     await global_.raftmesh("confirm", "zone", "--yes")
     for zone in (east, west):
-        rig.check((await zone.call("GET", CA))["data"] == retired, f"{zone.name} lacks the confirmed CA")
+        rig.check(await _trusted_cas(rig, zone) == confirmed, f"{zone.name} lacks the confirmed CA")
     await rig.watch(5)
     rig.check(await _is_served(stranger, "stock"), "the confirmed permission has no effect")
 
@@ -117,11 +119,10 @@ async def global_is_restored(rig: Rig) -> None:
     broken={
         "names-belong-to-connections": {"cp.zones.claims:may_own": lambda original: lambda *_, **__: True}
     },
-    style=Style.KUMA_2,
 )
 async def zone_is_copied(rig: Rig) -> None:
     """A second cluster has the settings of a zone, and waits while the real one restarts. Then the zone is restored."""
-    global_, east, west = await two_zones(rig)
+    global_, east, west = await rig.two_zones()
     web, stock, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["stock"]), rig.proxy(west, "stock-1"), rig.proxy(west, "ingress-1")
     )
@@ -170,11 +171,11 @@ def _crowd(number: int) -> dict[str, Any]:
     }
 
 
-@scenario(TenantsAreApart, style=Style.KUMA_2)
+@scenario(TenantsAreApart)
 async def many_sets_of_tags(rig: Rig) -> None:
     """One mesh of a zone has 20,000 sets of tags. A new service of another mesh is reached from the other zone."""
-    global_, east, west = await two_zones(rig)
-    await rig.mesh(global_, "crowded")
+    global_, east, west = await rig.two_zones()
+    await rig.mesh(global_, "crowded", style=Style.KUMA_2)
     web, stock, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["stock", "late"]),
         rig.proxy(west, "stock-1"),
@@ -262,12 +263,11 @@ def _was_still_open(wire: socket.socket) -> bool:
     NamingIsUnnoticed,
     broken={"envoy-names-change": {"cp.zone_naming.transaction:_KINDS_IN_USE": lambda kinds: ()}},
     needs_root=True,
-    style=Style.KUMA_2,
 )
 async def zone_is_named(rig: Rig) -> None:
     """Three replicas are named while two proxies are cut off; then they are killed, and restored from a backup."""
     cluster = await rig.cluster(settings={"workers": 2})
-    await rig.mesh(cluster, meshServices={"mode": "Exclusive"})
+    await rig.mesh(cluster, style=Style.KUMA_2, meshServices={"mode": "Exclusive"})
     await _allow_web(cluster, "shop", await _mesh_with_identity(cluster, "shop"))
     backends = {
         MESH: await rig.proxy(cluster, "backend-1"),
