@@ -43,11 +43,15 @@ class Behavior:
         status: An HTTP status, or RESET. gRPC sends the equivalent status, and TCP closes the connection unless 200.
         delay_s: Additional time before the response.
         share: The share of the calls (0 to 1) to which the status and the delay apply.
+        body_delay_s: With HTTP/1.1, the time between the headers and the body.
+        fails_late: With gRPC, a failure is only reported in the trailers, after a message.
     """
 
     status: int = 200
     delay_s: float = 0.0
     share: float = 1.0
+    body_delay_s: float = 0.0
+    fails_late: bool = False
 
 
 class Application:
@@ -119,7 +123,10 @@ class Application:
             status = await self._process(head.split()[0].decode())
             if status == RESET:
                 return
-            writer.write(b"HTTP/1.1 %d Status\r\nContent-Length: 2\r\n\r\nok" % status)
+            writer.write(b"HTTP/1.1 %d Status\r\nContent-Length: 2\r\n\r\n" % status)
+            if self.behavior.body_delay_s:
+                await asyncio.sleep(self.behavior.body_delay_s)
+            writer.write(b"ok")
 
     async def _serve_http2(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connection = h2.connection.H2Connection(h2.config.H2Configuration(client_side=False))
@@ -132,7 +139,7 @@ class Application:
                 return
             with contextlib.suppress(h2.exceptions.ProtocolError):  # the client has left
                 if self.protocol is Protocol.GRPC:
-                    _send_grpc_response(connection, stream, status)
+                    _send_grpc_response(connection, stream, status, fails_late=self.behavior.fails_late)
                 else:
                     connection.send_headers(stream, [(":status", str(status))], end_stream=True)
                 writer.write(connection.data_to_send())
@@ -152,10 +159,12 @@ class Application:
             writer.write(b"200\n")
 
 
-def _send_grpc_response(connection: h2.connection.H2Connection, stream: int, status: int) -> None:
+def _send_grpc_response(
+    connection: h2.connection.H2Connection, stream: int, status: int, *, fails_late: bool
+) -> None:
     headers = [(":status", "200"), ("content-type", "application/grpc")]
     trailers = [("grpc-status", str(_GRPC_STATUSES[status]))]
-    if status != 200:
+    if status != 200 and not fails_late:
         connection.send_headers(stream, headers + trailers, end_stream=True)
         return
     connection.send_headers(stream, headers)

@@ -51,6 +51,7 @@ class Deployment:
     Attributes:
         cluster: The caller's cluster, to which resources are written.
         kind: The kind of the resource that describes the service.
+        has_mesh_service: False if the mesh only knows the service by its tag.
         request: The call that `client` repeats; changes apply to its next call. A proxyless caller ignores it.
         drain_s: The drain time of the proxies that are added from now on.
         gateway_chain: The key and certificates with which a gateway starts.
@@ -69,6 +70,7 @@ class Deployment:
         self.mesh = PROXYLESS_MESH if workload is Workload.PROXYLESS else MESH
         self.cluster = site.home
         self.kind = "MeshService"
+        self.has_mesh_service = True
         self.instances: list[Instance] = []
         self.request = Request(site.internet, "127.0.0.1", FIRST_OUTBOUND_PORT, protocol)
         self.gateway_chain = site.authority.issue()
@@ -169,7 +171,7 @@ class Deployment:
 
     async def start_caller(self, rate: float) -> None:
         """Start the caller, wait until a call succeeds, and start the client."""
-        if self.kind == "MeshService":
+        if self.kind == "MeshService" and self.has_mesh_service:
             await until_exists(self.cluster, f"/meshes/{self.mesh}/meshservices/{self.service}")
         request: Request | ProxylessRequest = self.request
         if self.workload is Workload.GATEWAY:
@@ -199,7 +201,9 @@ class Deployment:
 
     async def _start_sidecar(self) -> None:
         networking: Json = {"inbound": [self._inbound(self.caller_name, {})]}
-        if not self.workload.is_redirected:
+        if not self.has_mesh_service:
+            networking["outbound"] = [{"port": FIRST_OUTBOUND_PORT, "tags": {SERVICE_TAG: self.service}}]
+        elif not self.workload.is_redirected:
             networking["outbound"] = [{"port": FIRST_OUTBOUND_PORT, "backendRef": self.backend()}]
         self.caller = await self._new_proxy(self.cluster, f"{self.caller_name}-1", networking)
         await self.boot(self.caller)
@@ -267,6 +271,13 @@ class Deployment:
         target = {"kind": "Dataplane", "labels": {_WORKLOAD: self.service}}
         rules = [{"default": default}]
         return builders.policy(kind, f"{self.name}-{name}", mesh=self.mesh, targetRef=target, rules=rules)
+
+    def permission(self, action: str, caller: str) -> Json:
+        """Return a permission of the instances that lists a service under "allow" or "deny"."""
+        (identity,) = self.site.harness.spiffe_ids(caller, self.mesh)
+        return self.inbound_policy(
+            "MeshTrafficPermission", {action: [{"spiffeID": {"type": "Exact", "value": identity}}]}
+        )
 
     def route(self, default: Json | None = None, prefix: str = "/api") -> Json:
         """Return the caller's route. By default it leads to the service."""

@@ -36,11 +36,13 @@ class Cause:
         codes: The problem codes that name this cause.
         says: A regular expression that the problem's message or detail must match, ignoring case.
         effects: The codes that are true during this fault, but do not name its cause.
+        harms_calls: Whether clients notice the fault if all instances have it.
     """
 
     codes: tuple[str, ...]
     says: str = ""
     effects: tuple[str, ...] = ()
+    harms_calls: bool = True
 
 
 @dataclass(frozen=True)

@@ -57,6 +57,11 @@ class Scene(Deployment):
 
     # --- the healthy phase ------------------------------------------------------------------------
 
+    async def use_own_mesh(self, **options: Any) -> None:
+        """Move to a new mesh, with the options of `Site.add_mesh`."""
+        self.mesh = f"{self.name}-mesh"
+        await self.site.add_mesh(self.mesh, **options)
+
     async def add_instances(self, **options: Any) -> None:
         for _ in range(self.outage.share.total):
             await self.add_instance(**options)
@@ -154,10 +159,15 @@ Inject = Callable[[Scene], Awaitable[list[Expected]]]
 
 
 class Fault(NamedTuple):
-    """A kind of fault. `inject` calls `Scene.run_healthy`, causes the fault, and returns the right diagnosis."""
+    """A kind of fault.
+
+    Attributes:
+        inject: Calls `Scene.run_healthy`, causes the fault, and returns the right diagnosis.
+        scope: None if no seed draws this fault, because it only makes sense in the case that the catalogue has.
+    """
 
     inject: Inject
-    scope: Scope
+    scope: Scope | None
 
 
 FAULTS: dict[str, Fault] = {}
@@ -165,10 +175,15 @@ FAULTS: dict[str, Fault] = {}
 
 def fault(**scope: Any) -> Callable[[Inject], Inject]:
     """Register a fault as MODULE/FUNCTION, with the fields of its Scope."""
+    return lambda inject: _register(inject, Scope(**scope))
 
-    def register(inject: Inject) -> Inject:
-        place = inject.__module__.rpartition(".")[2]
-        FAULTS[f"{place}/{inject.__name__.replace('_', '-')}"] = Fault(inject, Scope(**scope))
-        return inject
 
-    return register
+def fixed_fault(inject: Inject) -> Inject:
+    """Register a fault that only the catalogue stages."""
+    return _register(inject, None)
+
+
+def _register(inject: Inject, scope: Scope | None) -> Inject:
+    place = inject.__module__.rpartition(".")[2]
+    FAULTS[f"{place}/{inject.__name__.replace('_', '-')}"] = Fault(inject, scope)
+    return inject

@@ -12,11 +12,10 @@ from typing import Any
 
 import msgspec
 
-from chaos import builders
 from chaos.harness.clusters import START_S, Cluster
 from chaos.harness.isolation import use_absent_resolver
 from chaos.harness.machines import Machine
-from chaos.harness.mesh import MESH, MeshHarness, permission
+from chaos.harness.mesh import MESH, MeshHarness
 from chaos.processes.namespaces import Network
 from chaos.trials import until
 from mesh.resource import PROXYLESS
@@ -54,12 +53,9 @@ class Site:
         self.stalled_at = 0.0
         self._polls: dict[Cluster, tuple[float, asyncio.Task[list[Diagnostic]]]] = {}
 
-    async def add_mesh(self, name: str, **settings: Any) -> None:
-        """Create a mesh with strict mTLS in which all calls are allowed."""
-        settings = {"mtls": builders.MTLS, "meshServices": {"mode": "Exclusive"}, **settings}
-        await self.home.issuer.put(
-            builders.mesh(name, **settings), permission("allow-all", {"*": "Allow"}, name)
-        )
+    async def add_mesh(self, name: str, **options: Any) -> None:
+        """Create a mesh with the default policies, and with the options of `MeshHarness.mesh`."""
+        await self.harness.mesh(self.home.issuer, name, skipCreatingInitialPolicies=[], **options)
         await until_exists(self.home, f"/meshes/{name}")
 
     async def watch_for_stalls(self) -> None:
@@ -93,11 +89,10 @@ async def until_exists(cluster: Cluster, path: str) -> None:
     await until(f"{cluster.name} has {path}", exists, START_S, 0.5)
 
 
-def _prioritize_session() -> None:
-    """Start a session with a larger share of the CPU. With Linux's autogroups, `nice` only counts within a session."""
+def _prioritize_session(pid: int) -> None:
+    """Raise the CPU share of a process's session. With autogroups, `nice` only counts within a session."""
     with contextlib.suppress(OSError):
-        os.setsid()
-        Path("/proc/self/autogroup").write_text(str(-_PRIORITY))
+        Path(f"/proc/{pid}/autogroup").write_text(str(-_PRIORITY))
 
 
 @contextlib.asynccontextmanager
@@ -109,18 +104,21 @@ async def running(
     environ: Mapping[str, str] | None = None,
     build: Sequence[str] = THIS_BUILD,
 ) -> AsyncIterator[Site]:
-    """Run a site in the block. The process must be root, inside `run_isolated`."""
+    """Run a site in the block. The process must be isolated, and root."""
     directory.chmod(0o755)  # redirected proxies do not run as root
     # This process runs all clients and applications. It and the shared control planes take precedence over the proxies,
     # because a busy machine would otherwise give each of them no more CPU than one proxy of a hundred.
     lowered = build
-    _prioritize_session()
+    if os.getsid(0) != os.getpid():
+        os.setsid()
+    _prioritize_session(os.getpid())
     with contextlib.suppress(PermissionError):
         os.nice(-_PRIORITY)
         lowered = ["nice", f"--adjustment={_PRIORITY}", *build]
     async with Network(0) as network, contextlib.AsyncExitStack() as exits:
         await use_absent_resolver(directory, network)
         harness = MeshHarness(directory, network, environ, build)
+        harness.calling_zones = ["home"]
         try:
             if is_federated:
                 home = await harness.zone("home", await harness.cluster("global", 1, {"mode": "global"}))

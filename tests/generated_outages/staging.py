@@ -14,7 +14,7 @@ from tests.generated_outages.faults import FAULTS
 from tests.generated_outages.grading import concerning
 from tests.generated_outages.outage import Outage, draw
 from tests.generated_outages.results import Result, table
-from tests.generated_outages.trial import Trial
+from tests.generated_outages.trial import Check, Trial
 from tests.support.paths import ROOT
 
 OUTAGES_AT_ONCE = 50
@@ -22,8 +22,8 @@ OUTAGES_AT_ONCE = 50
 
 def drawn(seed: int) -> dict[str, Outage]:
     """Return one outage for each fault, by name."""
-    scopes = {name: fault.scope for name, fault in FAULTS.items()}
-    return {f"o{number:02}": outage for number, outage in enumerate(draw(scopes, seed, len(FAULTS)), 1)}
+    scopes = {name: fault.scope for name, fault in FAULTS.items() if fault.scope}
+    return {f"o{number:02}": outage for number, outage in enumerate(draw(scopes, seed, len(scopes)), 1)}
 
 
 def records_directory() -> Path:
@@ -32,6 +32,22 @@ def records_directory() -> Path:
     directory.mkdir(parents=True, exist_ok=True)
     print(f"the records of misses and alarms go to {directory}", flush=True)
     return directory
+
+
+async def stage(
+    shop: site.Site, outages: Mapping[str, Outage], records: Path, check: Check | None = None
+) -> list[Result]:
+    """Stage and grade outages side by side. `check` runs during each of them, after its verdict."""
+    jobs = asyncio.Semaphore(OUTAGES_AT_ONCE)
+
+    async def run(name: str) -> Result:
+        async with jobs:
+            result = await Trial(shop, name, outages[name]).run(records, check)
+        print(result, flush=True)
+        return result
+
+    # Those with rare calls take longest, so they begin first.
+    return await asyncio.gather(*map(run, sorted(outages, key=lambda name: outages[name].calls_per_minute)))
 
 
 async def stage_all(
@@ -43,23 +59,14 @@ async def stage_all(
     environ: Mapping[str, str] | None = None,
 ) -> list[Result]:
     """Stage and grade these outages of a seed. Raises AssertionError if the noise has raised an alarm meanwhile."""
-    outages = drawn(seed)
+    outages = {name: outage for name, outage in drawn(seed).items() if name in names}
     records = records_directory()
-    jobs = asyncio.Semaphore(OUTAGES_AT_ONCE)
-
-    async def stage(name: str) -> Result:
-        async with jobs:
-            result = await Trial(shop, name, outages[name]).run(records)
-        print(result, flush=True)
-        return result
-
     async with (
         site.running(directory, is_federated=True, environ=environ, build=build) as shop,
         noise.running(shop, seed) as background,
     ):
         alarms = Alarms(shop, background, records)
-        # Those with rare calls take longest, so they begin first.
-        results = asyncio.gather(*map(stage, sorted(names, key=lambda name: outages[name].calls_per_minute)))
+        results = asyncio.create_task(stage(shop, outages, records))
         while not results.done():
             await alarms.check(concerning(noise.NAME, await shop.problems(shop.home)))
             await asyncio.sleep(site.POLL_S)

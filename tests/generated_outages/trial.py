@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +31,8 @@ RECOVERY_S = 120.0
 _RECOVERY_RATE_MIN = 1.0
 _RECENT_S = 30.0
 
+Check = Callable[[Scene], Awaitable[None]]
+
 
 class Trial:
     """One outage on a site that it shares with others."""
@@ -42,7 +44,7 @@ class Trial:
         self._timeline: list[tuple[int, list[str]]] = []
         self._record: dict[str, Any] = {"outage": str(outage), "timeline": self._timeline}
 
-    async def run(self, output: Path) -> Result:
+    async def run(self, output: Path, check: Check | None = None) -> Result:
         """Return the result. Unless it is flawless, save the problems and the traffic in the directory `output`."""
         scene = self._scene
         result = self._result
@@ -57,8 +59,10 @@ class Trial:
                 await asyncio.sleep(5)
                 await scene.write_decoy()
             await self._judge(faults)
+            if check is not None:
+                await check(scene)
             await self._repair()
-        except (RigFailed, CommandFailed, OSError) as error:
+        except (AssertionError, RigFailed, CommandFailed, OSError) as error:
             result.error = f"{type(error).__name__}: {error}"
         if not result.is_flawless:
             (output / f"{result.name}.json").write_bytes(
@@ -95,10 +99,10 @@ class Trial:
         await self._record_state("outage", problems)
         result.calls = len(self._calls())
         result.harmed = len(self._harmed())
-        if not result.harmed and not any(fault.is_partial for fault in faults):
+        if not result.harmed and all(fault.cause.harms_calls and not fault.is_partial for fault in faults):
             raise RigFailed("the fault has harmed no call")
         if self._scene.site.stalled_at > self._scene.injected_at:
-            raise RigFailed("the machine was overloaded during the fault; use fewer --jobs")
+            raise RigFailed("the machine was overloaded during the fault")
         result.verdict = verdict
         result.problems = [describe(problem) for problem in problems]
 

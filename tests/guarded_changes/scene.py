@@ -128,10 +128,6 @@ class Scene(Deployment):
     def timeout(self, milliseconds: int) -> Json:
         return self.outbound_policy("MeshTimeout", {"http": {"requestTimeout": f"{milliseconds}ms"}})
 
-    def permission(self, action: str, caller: str) -> Json:
-        identity = {"spiffeID": {"type": "Exact", "value": f"spiffe://{self.mesh}/{caller}"}}
-        return self.inbound_policy("MeshTrafficPermission", {action: [identity]})
-
     def rate_limit(self, per_second: int) -> Json:
         limit = {"requestRate": {"num": per_second, "interval": "1s"}}
         return self.inbound_policy("MeshRateLimit", {"local": {"http": limit}})

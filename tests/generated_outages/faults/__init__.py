@@ -6,9 +6,22 @@ from tests.generated_outages.faults import (
     configuration,
     external,
     network,
+    policy,
     proxy,
+    tags,
     zone,
 )
 from tests.generated_outages.scene import FAULTS
 
-__all__ = ["FAULTS", "application", "certificate", "configuration", "external", "network", "proxy", "zone"]
+__all__ = [
+    "FAULTS",
+    "application",
+    "certificate",
+    "configuration",
+    "external",
+    "network",
+    "policy",
+    "proxy",
+    "tags",
+    "zone",
+]

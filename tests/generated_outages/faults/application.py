@@ -5,7 +5,7 @@ from __future__ import annotations
 from chaos.harness.proxies import FIRST_OUTBOUND_PORT
 from chaos.workloads.dimensions import Workload
 from tests.generated_outages import causes
-from tests.generated_outages.applications import RESET, Behavior
+from tests.generated_outages.applications import APPLICATION_PORT, RESET, Behavior
 from tests.generated_outages.clients import OK, Request
 from tests.generated_outages.deployment import Instance
 from tests.generated_outages.grading import Cause, Expected
@@ -19,7 +19,7 @@ from tests.generated_outages.outage import (
     TRANSPARENT,
     Share,
 )
-from tests.generated_outages.scene import Scene, fault
+from tests.generated_outages.scene import Scene, fault, fixed_fault
 from tests.generated_outages.site import until_exists
 from tests.support.protocols.protocol import Protocol
 
@@ -118,6 +118,15 @@ async def fails_its_probe(scene: Scene) -> list[Expected]:
 
 @fault(protocols=[Protocol.HTTP2, Protocol.GRPC], shares=ALL + SOME)
 async def speaks_only_http1(scene: Scene) -> list[Expected]:
+    return await _speak(scene, Protocol.HTTP)
+
+
+@fixed_fault
+async def speaks_no_http(scene: Scene) -> list[Expected]:
+    return await _speak(scene, Protocol.TCP)
+
+
+async def _speak(scene: Scene, other: Protocol) -> list[Expected]:
     await scene.run_healthy()
 
     async def restart(protocol: Protocol) -> None:
@@ -125,7 +134,7 @@ async def speaks_only_http1(scene: Scene) -> list[Expected]:
             instance.application.protocol = protocol
             await instance.application.start()
 
-    await restart(Protocol.HTTP)
+    await restart(other)
     scene.repairs.push_async_callback(restart, scene.protocol)
     return scene.at_instances(causes.WRONG_PROTOCOL)
 
@@ -189,3 +198,21 @@ async def calls_old_host_name(scene: Scene) -> list[Expected]:
             (scene.service, scene.caller_name),
         )
     ]
+
+
+@fixed_fault
+async def fails_in_trailers(scene: Scene) -> list[Expected]:
+    return await _misbehave(scene, Behavior(500, fails_late=True), causes.SERVER_ERRORS)
+
+
+@fixed_fault
+async def stalls_in_responses(scene: Scene) -> list[Expected]:
+    return await _misbehave(scene, Behavior(body_delay_s=3600), causes.HANGS)
+
+
+@fixed_fault
+async def release_listens_elsewhere(scene: Scene) -> list[Expected]:
+    await scene.run_healthy()
+    new = await scene.add_instance(inbound={"servicePort": APPLICATION_PORT + 1})
+    scene.repairs.push_async_callback(scene.retire, new)
+    return scene.at_instances(causes.APPLICATION_DOWN, new, change=new.name)

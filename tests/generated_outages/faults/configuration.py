@@ -5,8 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from chaos import builders
-from chaos.builders import Json
-from chaos.harness.mesh import permission
 from chaos.harness.proxies import FIRST_OUTBOUND_PORT, Proxy
 from chaos.trials import merged, path_of
 from chaos.workloads.dimensions import Workload
@@ -24,23 +22,18 @@ from tests.generated_outages.outage import (
     SIDECARS,
     Share,
 )
-from tests.generated_outages.scene import Scene, fault
+from tests.generated_outages.scene import Scene, fault, fixed_fault
 from tests.support.policies.tokens import Issuer
 from tests.support.protocols.protocol import Protocol
 
 # --- policies --------------------------------------------------------------------------------------
 
 
-def _permission(scene: Scene, action: str, caller: str) -> Json:
-    identity = {"spiffeID": {"type": "Exact", "value": f"spiffe://{scene.mesh}/{caller}"}}
-    return scene.inbound_policy("MeshTrafficPermission", {action: [identity]})
-
-
 @fault()
 async def typo_in_permission(scene: Scene) -> list[Expected]:
-    await scene.run_healthy(_permission(scene, "allow", scene.caller_name))
+    await scene.run_healthy(scene.permission("allow", scene.caller_name))
     return await scene.misconfigure(
-        _permission(scene, "allow", f"{scene.name}-wbe"), Cause(("permission-denied",))
+        scene.permission("allow", f"{scene.name}-wbe"), Cause(("permission-denied",))
     )
 
 
@@ -48,16 +41,15 @@ async def typo_in_permission(scene: Scene) -> list[Expected]:
 async def caller_is_denied(scene: Scene) -> list[Expected]:
     await scene.run_healthy()
     return await scene.misconfigure(
-        _permission(scene, "deny", scene.caller_name), Cause(("permission-denied",))
+        scene.permission("deny", scene.caller_name), Cause(("permission-denied",))
     )
 
 
 @fault(workloads=ENVOYS)
 async def last_permission_deleted(scene: Scene) -> list[Expected]:
-    scene.mesh = f"{scene.name}-mesh"
-    await scene.site.add_mesh(scene.mesh)
+    await scene.use_own_mesh()
     await scene.run_healthy()
-    allow_all = permission("allow-all", {"*": "Allow"}, scene.mesh)
+    allow_all = scene.site.harness.permission("allow-all", {"*": "Allow"}, scene.mesh)
     await scene.cluster.issuer.call("DELETE", path_of(allow_all))
     scene.repairs.push_async_callback(scene.cluster.issuer.put, allow_all)
     cause = Cause(("traffic-denied", "permission-denied"))
@@ -239,3 +231,27 @@ async def wrong_outbound_port(scene: Scene) -> list[Expected]:
         scene, scene.caller, outbound=[{"port": FIRST_OUTBOUND_PORT, "backendRef": scene.backend(port=80)}]
     )
     return [Expected(Cause(("unknown-destination",)), (scene.caller_name,), change=scene.caller.name)]
+
+
+@fixed_fault
+async def outbound_removed(scene: Scene) -> list[Expected]:
+    await scene.run_healthy()
+    await _edit(scene, scene.caller, outbound=[])
+    return [
+        Expected(
+            Cause(("outbound-removed",)), (scene.caller_name,), (scene.caller.name,), change=scene.caller.name
+        )
+    ]
+
+
+@fixed_fault
+async def wrong_advertised_address(scene: Scene) -> list[Expected]:
+    await scene.run_healthy()
+    (instance,) = scene.faulty
+    await _edit(scene, instance.proxy, advertisedAddress=scene.site.internet.address)
+    return scene.at_instances(causes.NETWORK, change=instance.name)
+
+
+@fixed_fault
+async def inbound_at_foreign_address(scene: Scene) -> list[Expected]:
+    return await _edit_inbound(scene, Cause(("configuration-rejected",)), address="192.0.2.9")

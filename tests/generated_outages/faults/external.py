@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from chaos.harness.machines import Machine
+from chaos.harness.mesh import Style
+from chaos.harness.proxies import Proxy
 from tests.generated_outages import causes
 from tests.generated_outages.applications import APPLICATION_PORT, Application, Behavior
 from tests.generated_outages.grading import Cause, Expected
@@ -10,7 +12,7 @@ from tests.generated_outages.outage import (
     ENVOYS,
     REQUESTS,
 )
-from tests.generated_outages.scene import Scene, fault
+from tests.generated_outages.scene import Scene, fault, fixed_fault
 from tests.support.protocols.protocol import Protocol
 
 
@@ -76,15 +78,44 @@ async def tls_to_plain_port(scene: Scene) -> list[Expected]:
     return await scene.misconfigure(service, Cause(("tls-mismatch",)))
 
 
-@fault(workloads=ENVOYS)
-async def egress_is_killed(scene: Scene) -> list[Expected]:
+async def _add_egress(scene: Scene) -> tuple[Proxy, Application]:
+    """Move to a zone of its own, and put the server behind its egress."""
+    # A ZoneEgress needs Mesh.mtls.
+    await scene.use_own_mesh(style=Style.KUMA_2, meshServices={"mode": "Exclusive"})
     zone = await scene.add_zone()
     scene.cluster = zone
     scene.observer = zone
     egress = await scene.add_zone_proxy(zone, "egress")
-    machine, _ = await scene.add_external_server()
+    machine, application = await scene.add_external_server()
     await scene.put(scene.external_service(machine.address) | {"labels": {}})
+    return egress, application
+
+
+@fault(workloads=ENVOYS)
+async def egress_is_killed(scene: Scene) -> list[Expected]:
+    egress, _ = await _add_egress(scene)
     await scene.run_healthy()
     await scene.kill(egress)
     cause = Cause(("egress-down", "no-egress"), effects=("proxy-offline",))
-    return [Expected(cause, (zone.name, scene.service), (egress.name,))]
+    return [Expected(cause, (scene.cluster.name, scene.service), (egress.name,))]
+
+
+@fixed_fault
+async def is_down_behind_an_egress(scene: Scene) -> list[Expected]:
+    _, application = await _add_egress(scene)
+    await scene.run_healthy()
+    scene.crash(application)
+    return [Expected(causes.EXTERNAL_UNREACHABLE, (scene.service,))]
+
+
+@fixed_fault
+async def request_limit_of_egress_too_low(scene: Scene) -> list[Expected]:
+    """The limit is for all proxies, and only the caller has a higher one."""
+    _, application = await _add_egress(scene)
+    application.behavior = Behavior(delay_s=1.4)
+    await scene.run_healthy(
+        scene.outbound_policy("MeshCircuitBreaker", {"connectionLimits": {"maxRequests": 9000}})
+    )
+    policy = scene.outbound_policy("MeshCircuitBreaker", {"connectionLimits": {"maxRequests": 1}}, "for-all")
+    del policy["spec"]["targetRef"]
+    return await scene.misconfigure(policy, Cause(("circuit-breaker-open",)))

@@ -14,7 +14,7 @@ from tests.generated_outages.outage import (
     ENVOYS,
     REQUESTS,
 )
-from tests.generated_outages.scene import Scene, fault
+from tests.generated_outages.scene import Scene, fault, fixed_fault
 
 
 async def _run_multizone(scene: Scene) -> None:
@@ -28,9 +28,17 @@ async def _run_multizone(scene: Scene) -> None:
     await scene.run_healthy()
 
 
+async def _add_trusted_zone(scene: Scene) -> Cluster:
+    # A change of trust concerns all proxies of a mesh.
+    await scene.use_own_mesh()
+    zone = await scene.add_zone()
+    await scene.site.harness.trust_zones(zone.issuer, [scene.site.home, zone], scene.mesh)
+    return zone
+
+
 async def _run_remote(scene: Scene) -> tuple[Cluster, Proxy]:
     """Run the instances in another zone, and return it and its ingress."""
-    zone = await scene.add_zone()
+    zone = await _add_trusted_zone(scene)
     ingress = await scene.add_zone_proxy(zone, "ingress")
     await scene.add_instances(cluster=zone)
     await _run_multizone(scene)
@@ -54,7 +62,7 @@ async def link_is_cut(scene: Scene) -> list[Expected]:
 @fault(workloads=ENVOYS)
 async def never_had_an_ingress(scene: Scene) -> list[Expected]:
     """The service moves to a zone that the others cannot reach."""
-    zone = await scene.add_zone()
+    zone = await _add_trusted_zone(scene)
     await scene.add_instance(cluster=zone)
     local = await scene.add_instance()
     await _run_multizone(scene)
@@ -78,3 +86,17 @@ async def remote_application_responds_500(scene: Scene) -> list[Expected]:
     await _run_remote(scene)
     scene.misbehave(scene.faulty[0].application, Behavior(500))
     return scene.at_instances(causes.SERVER_ERRORS)
+
+
+@fixed_fault
+async def trust_is_deleted(scene: Scene) -> list[Expected]:
+    zone, _ = await _run_remote(scene)
+    global_ = zone.issuer
+    trusts = (await global_.call("GET", f"/meshes/{scene.mesh}/meshtrusts"))["items"]
+    of_global = [trust for trust in trusts if trust["labels"].get("kuma.io/origin") != "zone"]
+    (trust,) = (trust for trust in of_global if zone.name in trust["spec"]["trustDomain"])
+    await global_.call("DELETE", path_of(trust))
+    scene.repairs.push_async_callback(scene.site.harness.trust_zones, global_, [zone], scene.mesh)
+    return [
+        Expected(Cause(("zone-not-trusted",)), (zone.name, scene.mesh, scene.service), change=trust["name"])
+    ]

@@ -9,7 +9,7 @@ from tests.generated_outages.faults import FAULTS
 from tests.generated_outages.outage import ALL, PROTOCOLS, RATES, SOME, WORKLOADS, Decoy, Outage, draw
 from tests.support.protocols.protocol import Protocol
 
-SCOPES = {name: fault.scope for name, fault in FAULTS.items()}
+SCOPES = {name: fault.scope for name, fault in FAULTS.items() if fault.scope}
 PLACES = {"application", "proxy", "network", "configuration", "certificate", "external", "zone"}
 
 
