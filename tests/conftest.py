@@ -10,6 +10,7 @@ from __future__ import annotations
 import gc
 import os
 import sys
+from collections import Counter
 from collections.abc import Iterator
 
 import pytest
@@ -72,6 +73,15 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     elif item.path.is_relative_to(ROOT / "tests/unit"):
         markers = {marker.name for marker in item.iter_markers()}
         item.add_marker("slow" if markers & _WITH_PROCESSES else "compute" if "slow" in markers else "unit")
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Say in one line why tests were skipped, and how many for each reason."""
+    skipped = terminalreporter.stats.get("skipped", ())
+    reasons = Counter(report.longrepr[2].removeprefix("Skipped: ").partition("\n")[0] for report in skipped)
+    if reasons:
+        counted = (f"{reason} ({count})" for reason, count in reasons.most_common())
+        terminalreporter.write_line(f"skipped: {'; '.join(counted)}")
 
 
 @pytest.fixture(autouse=True)
