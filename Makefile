@@ -14,7 +14,6 @@ LINK_SEEDS ?= 40
 PROXY_SEEDS ?= 12
 JOBS ?= 0
 MINUTES ?= 30
-PROXY_MINUTES ?= $(MINUTES)
 SOAK_SEED = $(if $(filter command line,$(origin FIRST_SEED)),$(FIRST_SEED),$$(date +%s))
 COMPOSE_IN_TEST ?= kill-leader disconnect-leader full-volume
 ARGS ?=
@@ -169,7 +168,7 @@ test-demo: setup
 
 .PHONY: test-sim
 test-sim:
-	@$(MAKE) --no-print-directory sim SEEDS=20 LINK_SEEDS=2 LINK_ARGS=--only-seeds PROXY_SEEDS=1
+	@$(MAKE) --no-print-directory sim SEEDS=20 LINK_SEEDS=2 PROXY_SEEDS=1
 
 # Build the wheel, and run the demo from fresh environments of the oldest and the newest Python
 .PHONY: test-wheel test-wheel-newest
@@ -190,24 +189,14 @@ conformance: setup
 
 .PHONY: sim
 sim: setup ## simulate clusters under random faults: SEEDS=n FIRST_SEED=k [JOBS=cores]
-	$(BIN)/python -m chaos.sim --seeds $(SEEDS) --first-seed $(FIRST_SEED) --jobs $(JOBS) --stats
-	$(BIN)/python -m chaos.zones --seeds $(LINK_SEEDS) --first-seed $(FIRST_SEED) $(LINK_ARGS)
-	$(BIN)/python -m chaos.proxies --seeds $(PROXY_SEEDS) --first-seed $(FIRST_SEED)
+	$(BIN)/python -m chaos.simulate replicas --seeds $(SEEDS) --first-seed $(FIRST_SEED) --jobs $(JOBS)
+	$(BIN)/python -m chaos.simulate zones --seeds $(LINK_SEEDS) --first-seed $(FIRST_SEED) --jobs $(JOBS)
+	$(BIN)/python -m chaos.simulate proxies --seeds $(PROXY_SEEDS) --first-seed $(FIRST_SEED) --jobs $(JOBS)
 
 .PHONY: soak
 soak: setup ## simulate replicas, then proxies, for MINUTES=n each, with new seeds, or from FIRST_SEED=k on
-	$(BIN)/python -m chaos.sim --minutes $(MINUTES) --jobs $(JOBS) --stats --first-seed $(SOAK_SEED)
-	$(BIN)/python -m chaos.proxies --minutes $(PROXY_MINUTES) --jobs $(JOBS) --first-seed $(SOAK_SEED)
-
-# Check that a replica's memory levels off while services come and go under new names
-.PHONY: churn
-churn: setup
-	$(BIN)/python -m chaos.proxies.churn $(ARGS)
-
-# Compare inspection, configurations and peers in SEEDS=n random worlds, new ones or from FIRST_SEED=k on
-.PHONY: agreement
-agreement: setup
-	$(BIN)/python -m tests.agreement.check --seeds $(SEEDS) --first-seed $(SOAK_SEED) $(ARGS)
+	$(BIN)/python -m chaos.simulate replicas --minutes $(MINUTES) --jobs $(JOBS) --first-seed $(SOAK_SEED)
+	$(BIN)/python -m chaos.simulate proxies --minutes $(MINUTES) --jobs $(JOBS) --first-seed $(SOAK_SEED)
 
 $(VENV)/.mutation: $(VENV)/.ready requirements/mutation.txt
 	$(BIN)/pip install --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r requirements/mutation.txt

@@ -1,7 +1,7 @@
 """A simulation of proxies and the replicas that serve them, in virtual time (docs/development/faults.md, ADR 72).
 
-    python -m chaos.proxies --seeds 20        random schedules, and how often each situation occurred
-    python -m chaos.proxies --seed 7          one of them, with its trace
+    python -m chaos.simulate proxies --seeds 20        random schedules, and how often each situation occurred
+    python -m chaos.simulate proxies --seed 7          one of them, with its trace
 
 The workers are the real ones, from the bytes on their port for proxies to the Store interface. Simulated are processes
 and clocks (processes.py), consensus (cluster.py), connections (network.py), and Envoy with its runner (proxy.py).

@@ -1,27 +1,22 @@
 """A replica's memory levels off while services come and go under new names (ADR 173).
 
-    python -m chaos.proxies.churn             with a twentieth of each limit
-    python -m chaos.proxies.churn --scale 1   with the real limits of the history and the feed
-
 In virtual time, one service after the other starts, is called by a proxy that loads destinations on demand, and stops
 in order. Memory rises until the replica's windows of the past are full (ADR 52). From then on it must not grow, and
-nothing may contain the name of an early service. Exit status: 1 if either is violated.
+nothing may contain the name of an early service.
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import functools
 import gc
-import logging
 import math
 import re
 import resource
 import statistics
 import sys
 from collections import Counter, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from random import Random
 
 from chaos.proxies import processes
@@ -201,26 +196,3 @@ def violations(scale: int) -> list[str]:
 
     with apply({**WITHOUT_SOCKETS, **_scaled_limits(scale)}):
         return processes.run(run())
-
-
-def main(arguments: Sequence[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(
-        prog="python -m chaos.proxies.churn",
-        description="Check that memory levels off under new service names.",
-    )
-    parser.add_argument(
-        "--scale",
-        type=int,
-        default=20,
-        choices=range(1, 21),
-        metavar="N",
-        help="divide the limits by N, up to 20",
-    )
-    logging.disable(logging.WARNING)
-    violated = violations(parser.parse_args(arguments).scale)
-    print("\n".join(violated) or "memory levels off, and nothing remains of early services")
-    return int(bool(violated))
-
-
-if __name__ == "__main__":
-    sys.exit(main())

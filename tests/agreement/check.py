@@ -1,10 +1,7 @@
-"""All checks of one random world; as a command, of many: `python -m tests.agreement.check --seeds 1000`."""
+"""All checks of one random world."""
 
 from __future__ import annotations
 
-import argparse
-import json
-import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
@@ -55,33 +52,3 @@ def disagreements(world: World, seen: Seen) -> Iterator[Disagreement]:
     seen.effective |= inspector.effective
     seen.ways |= {way for _, way in network.arrivals}
     seen.calls += len(network.arrivals)
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seeds", type=int, default=1, help="how many worlds to check")
-    parser.add_argument("--first-seed", type=int, default=1)
-    parser.add_argument("--documents", action="store_true", help="print the documents of each world")
-    args = parser.parse_args()
-    seen, failed = Seen(), dict[str, list[int]]()
-    for seed in range(args.first_seed, args.first_seed + args.seeds):
-        world = complete_world(seed)
-        for place, written in world.written.items() if args.documents else ():
-            print(*(f"{place or 'Global'}: {json.dumps(each)}" for each in written), sep="\n")
-        for rule, detail in {each.rule: each.detail for each in disagreements(world, seen)}.items():
-            if rule not in failed or args.seeds == 1:
-                print(
-                    f"seed {seed} ({world.line}, {world.mode}, {world.security}): {rule}: {detail}",
-                    flush=True,
-                )
-            failed.setdefault(rule, []).append(seed)
-    for rule, seeds in failed.items():
-        print(f"{len(seeds)} worlds: {rule}; seeds {', '.join(map(str, seeds[:8]))}")
-    print(
-        f"{args.seeds} worlds from seed {args.first_seed}, {seen.calls:,} calls: {len(failed)} sorts of disagreement"
-    )
-    return bool(failed)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

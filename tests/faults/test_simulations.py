@@ -10,6 +10,7 @@ import pytest
 from chaos.kds import broken_cores, simulated_link
 from chaos.mutation_checks import of_build, of_cores
 from chaos.proxies import broken_builds as broken_workers
+from chaos.proxies import churn
 from chaos.sim import broken_builds as broken_replicas
 from chaos.sim.world.replica import REAL, Build
 from chaos.zones import broken_links, directed
@@ -50,3 +51,8 @@ def test_broken_build_of_zone_links(broken: broken_links.Build) -> None:
 @pytest.mark.parametrize("name", broken_workers.BROKEN)
 def test_broken_build_of_workers(name: str) -> None:
     assert broken_workers.BROKEN[name].violations()
+
+
+def test_memory_levels_off_under_churn(pytestconfig: pytest.Config) -> None:
+    """The history and the feed have a twentieth of their limits; `--effort 20` gives them the real ones."""
+    assert churn.violations(scale=max(1, 20 // pytestconfig.option.effort)) == []

@@ -17,7 +17,7 @@ The commands are those of commands.py, and the following. Some of them also adva
     show                          print the role, term, log and voters of each node
     heartbeats on                 also trace appends without entries, and their replies
 
-To run a script without comparing its trace: python -m chaos.sim --script FILE.
+To run a script without comparing its trace: python -m chaos.simulate replicas --script FILE.
 
     python -m chaos.sim.schedules.script tests/fixtures/raft-scenarios/*.txt       update the golden text
 """

@@ -8,7 +8,6 @@ occurs. `make sim` prints the counts, and fails if one of them is 0 after many s
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
 from enum import StrEnum
 
 # This many schedules reach every situation: the rarest occurs in one of 65.
@@ -70,13 +69,3 @@ class Reached(StrEnum):
 
 
 Coverage = Counter[Reached]
-
-
-def table(reached: Mapping[Reached, int]) -> list[str]:
-    """One line per situation."""
-    return [f"{reached.get(situation, 0):8}  {situation}" for situation in Reached]
-
-
-def missing(reached: Mapping[Reached, int]) -> list[Reached]:
-    """The situations that were never reached."""
-    return [situation for situation in Reached if not reached.get(situation, 0)]

@@ -83,8 +83,10 @@ def selected(request: pytest.FixtureRequest, test: Callable[..., object]) -> lis
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("raftmesh")
-    group.addoption("--seed", type=int, default=1, help="the seed of generated outages, changes and attacks")
-    group.addoption("--effort", type=int, default=1, help="multiplies the random examples of attacks")
+    group.addoption(
+        "--seed", type=int, default=1, help="the seed of generated outages, changes, attacks and worlds"
+    )
+    group.addoption("--effort", type=int, default=1, help="multiplies the number of random examples")
     group.addoption("--build", default="", help="run scenarios against this release or commit")
 
 

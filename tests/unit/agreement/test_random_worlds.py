@@ -1,4 +1,4 @@
-"""The parts of a control plane agree with each other in random worlds; `make agreement` tries more of them."""
+"""The parts of a control plane agree with each other in random worlds. `--seed` and `--effort` select others."""
 
 from __future__ import annotations
 
@@ -16,9 +16,11 @@ REGRESSIONS: tuple[int, ...] = ()
 
 
 @pytest.mark.slow
-def test_inspection_and_peers_agree_with_the_configuration() -> None:
+def test_inspection_and_peers_agree_with_the_configuration(pytestconfig: pytest.Config) -> None:
+    first = pytestconfig.option.seed
+    seeds = range(first, first + len(SEEDS) * pytestconfig.option.effort)
     seen = Seen()
-    found = {seed: list(disagreements(complete_world(seed), seen))[:3] for seed in (*SEEDS, *REGRESSIONS)}
+    found = {seed: list(disagreements(complete_world(seed), seen))[:3] for seed in (*seeds, *REGRESSIONS)}
     assert {seed: each for seed, each in found.items() if each} == {}
     assert {kind for kind, _ in seen.effective} == {*DEFAULTS, *ROUTES}, "each kind was in effect somewhere"
     hops = {hop for way in seen.ways for hop in way}

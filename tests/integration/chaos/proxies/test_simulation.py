@@ -71,7 +71,7 @@ def test_each_row_of_the_features_changes_the_configuration_of_a_proxy() -> None
 @pytest.mark.slow
 @pytest.mark.long
 def test_the_trace_of_a_seed_repeats() -> None:
-    command = [sys.executable, "-m", "chaos.proxies", "--seed", "4"]
+    command = [sys.executable, "-m", "chaos.simulate", "proxies", "--seed", "4"]
     first, second = (
         subprocess.run(command, capture_output=True, text=True, check=True).stdout for _ in range(2)
     )

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from chaos.sim.__main__ import main
 from chaos.sim.schedules.random_schedule import Schedule
 from chaos.sim.schedules.recording import Recording
 from chaos.sim.world.cluster import STEP_S
-from chaos.sim.world.coverage import Coverage, Reached, missing
+from chaos.sim.world.coverage import Coverage, Reached
+from chaos.simulate import main
 
 # Situations that 12 schedules need not reach; `make sim` requires all of them.
 SELDOM = {
@@ -43,12 +43,12 @@ def test_invariants_hold_under_random_faults_which_reach_the_expected_situations
         schedule = Schedule(seed)
         violation = schedule.violation()
         assert violation is None, (
-            f"python -m chaos.sim --seed {seed} --trace: {type(violation).__name__}: {violation}"
+            f"python -m chaos.simulate replicas --seed {seed}: {type(violation).__name__}: {violation}"
         )
         assert schedule.cluster.history.acknowledged
         assert all(watcher.items for watcher in schedule.cluster.watchers.values())
         reached.update(schedule.cluster.reached)
-    assert set(missing(reached)) <= SELDOM
+    assert set(Reached) - set(+reached) <= SELDOM
 
 
 @pytest.mark.slow
@@ -79,22 +79,19 @@ def test_the_result_does_not_depend_on_the_number_of_processes(
 ) -> None:
     lines = []
     for jobs in ("1", "2"):
-        assert main(["--seeds", "3", "--first-seed", "3", "--jobs", jobs]) == 0
-        lines.append(capsys.readouterr().out.strip().splitlines()[-1])
+        assert main(["replicas", "--seeds", "3", "--first-seed", "3", "--jobs", jobs]) == 0
+        lines.append(capsys.readouterr().out)
     assert lines[0] == lines[1]
-    assert lines[0].startswith("simulation: 3 schedules, ")
-    assert lines[0].endswith(" acknowledged writes, 0 violations")
+    assert lines[0].endswith("replicas: 3 schedules from seed 3, 0 violations\n")
 
 
 def test_it_runs_for_the_given_time(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--minutes", "0.001", "--first-seed", "77", "--jobs", "1"]) == 0
-    first, *_, last = capsys.readouterr().out.strip().splitlines()
-    assert "77" in first and "0.001 minutes" in first
-    assert last.startswith("simulation: 1 schedules, ")
+    assert main(["replicas", "--minutes", "0.001", "--first-seed", "77", "--jobs", "1"]) == 0
+    assert "replicas: 1 schedules from seed 77" in capsys.readouterr().out
 
 
 def test_one_seed_can_be_traced(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--seed", "3", "--trace"]) == 0
+    assert main(["replicas", "--seed", "3"]) == 0
     assert ": leader of term 1, leader " in capsys.readouterr().out
 
 
@@ -102,27 +99,27 @@ def test_a_failing_seed_is_shrunk_to_a_script_that_can_be_replayed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     broken = ["--build", "request-id-table-dropped"]
-    assert main(["--seed", "0", "--found", str(tmp_path), *broken]) == 1
+    assert main(["replicas", "--seed", "0", "--found", str(tmp_path), *broken]) == 1
     script = tmp_path / "seed-0.txt"
     output = capsys.readouterr().out
-    assert script.read_text() in output and output.strip().endswith(", 1 violations")
-    assert main(["--script", str(script), *broken]) == 1
-    assert main(["--script", str(script)]) == 0
+    assert script.read_text() in output and "no violation" not in output
+    assert main(["replicas", "--script", str(script), *broken]) == 1
+    assert main(["replicas", "--script", str(script)]) == 0
     assert len(Recording.parse(script.read_text()).lines) <= 10
 
 
 def test_invalid_scripts_are_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     script = tmp_path / "script.txt"
     script.write_text("run 1\n")
-    assert main(["--script", str(script)]) == 2
+    assert main(["replicas", "--script", str(script)]) == 2
     assert "cluster A B C" in capsys.readouterr().err
     script.write_text("cluster A\nunknown A\n")
-    assert main(["--script", str(script)]) == 2
+    assert main(["replicas", "--script", str(script)]) == 2
     script.write_text("cluster A\nfill A\n")
-    assert main(["--script", str(script)]) == 2
+    assert main(["replicas", "--script", str(script)]) == 2
     error = capsys.readouterr().err
     assert "fill A" in error and "free_bytes" in error
-    assert main(["--script", str(tmp_path / "none")]) == 2
+    assert main(["replicas", "--script", str(tmp_path / "none")]) == 2
 
 
 def test_a_recording_can_be_saved_and_parsed() -> None:

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.simulate import main
 from chaos.zones import directed
-from chaos.zones.__main__ import main
 from chaos.zones.broken_links import BROKEN, Build
 from chaos.zones.promises import NeverBackwards
 from chaos.zones.schedule import Schedule
@@ -66,9 +66,10 @@ def test_fifty_zones_come_back_at_once() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("of_global", [False, True], ids=["zone", "global"])
-def test_a_hand_over_can_be_interrupted_at_every_step(of_global: bool) -> None:
-    """The replica that holds the link dies, or all of Global; `make sim` does it after every message."""
-    assert directed.interruptions(of_global=of_global, every=9) > 20
+@pytest.mark.parametrize("every", [9, pytest.param(1, marks=pytest.mark.long)])
+def test_a_hand_over_can_be_interrupted_at_every_step(of_global: bool, every: int) -> None:
+    """The replica that holds the link dies, or all of Global, after every message or every ninth."""
+    assert directed.interruptions(of_global=of_global, every=every) > 20
 
 
 @pytest.mark.slow
@@ -79,6 +80,6 @@ def test_a_broken_build_is_detected(build: Build) -> None:
 
 @pytest.mark.slow
 def test_the_command_reports_violations(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--seed", "0", "--build", "link: resumes at the newest event"]) == 1
+    assert main(["zones", "--seed", "0", "--build", "link: resumes at the newest event"]) == 1
     assert "seed 0: EventsComplete" in capsys.readouterr().out
-    assert main(["--seed", "0", "--build", "none"]) == 2
+    assert main(["zones", "--seed", "0", "--build", "none"]) == 2

@@ -3,7 +3,7 @@
 The first line of a file names the seed and, after `with`, the broken build; the second the violation. All
 scripts pass with the production build. When the simulation finds a bug, its script is added here:
 
-    python -m chaos.sim --seed N --found tests/fixtures/raft-scenarios/found
+    python -m chaos.simulate replicas --seed N --found tests/fixtures/raft-scenarios/found
 """
 
 from __future__ import annotations

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from chaos.sim.__main__ import main
 from chaos.sim.schedules.recording import Recording, Replay
-from chaos.sim.world.coverage import Coverage, Reached, missing, table
+from chaos.sim.world.coverage import Reached
+from chaos.simulate import main
 
 STALLED = """
 cluster A B C seed 3
@@ -20,11 +20,13 @@ settle
 """
 
 
-def test_each_situation_has_a_line_and_those_never_reached_are_listed() -> None:
-    reached = Coverage({Reached.TAIL_TRUNCATED: 3})
-    assert f"{3:8}  {Reached.TAIL_TRUNCATED}" in table(reached)
-    assert len(table(reached)) == len(Reached)
-    assert set(missing(reached)) == set(Reached) - {Reached.TAIL_TRUNCATED}
+@pytest.mark.slow
+def test_a_long_run_fails_if_it_never_reaches_a_situation(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("chaos.simulate.ENOUGH_SCHEDULES", 1)
+    assert main(["replicas", "--seeds=1", "--jobs=1"]) == 1
+    assert "never reached, so not tested" in capsys.readouterr().out
 
 
 @pytest.mark.slow
@@ -37,10 +39,10 @@ def test_the_situations_that_a_script_reaches_are_counted() -> None:
 
 
 @pytest.mark.slow
-def test_stats_prints_the_counts(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_the_command_prints_the_counts(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     assert (
-        main(["--seeds", "1", "--first-seed", "4", "--jobs", "1", "--stats", "--found", str(tmp_path)]) == 0
+        main(["replicas", "--seeds", "1", "--first-seed", "4", "--jobs", "1", "--found", str(tmp_path)]) == 0
     )
     lines = capsys.readouterr().out.splitlines()
     assert sum(line.endswith(tuple(Reached)) for line in lines) == len(Reached)
-    assert lines[-1].startswith("simulation: 1 schedules, ")
+    assert lines[-1].startswith("replicas: 1 schedules ")
