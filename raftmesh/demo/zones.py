@@ -86,8 +86,6 @@ class LocalZone:
 class LocalZones:
     """Creates the files and the processes of all clusters, which the caller starts."""
 
-    DOCUMENTS: Sequence[dict[str, Any]] = (MESH_DOCUMENT, PERMISSION)
-
     def __init__(
         self, directory: Path, *, ports: Sequence[int], zones: int = 2, zone_replicas: int = ZONE_REPLICAS
     ) -> None:
@@ -121,9 +119,8 @@ class LocalZones:
     async def admit_zones(self, api: Api) -> None:
         """Create the mesh on Global, and the token with which each zone connects."""
         issuer = self.issuer().api
-        mesh, *policies = self.DOCUMENTS
-        await api.put(issuer, f"/meshes/{MESH}", mesh)
-        await api.apply(issuer, MESH, policies)
+        await api.put(issuer, f"/meshes/{MESH}", MESH_DOCUMENT)
+        await api.apply(issuer, MESH, [PERMISSION])
         for zone in self.zones:
             body = {"zone": zone.name, "scope": ["cp"], "validFor": "24h"}
             token = str(await api.post(issuer, "/tokens/zone", body))
