@@ -75,7 +75,8 @@ def dataplane(name: str, address: str, port: int, calls: str, *, is_3: bool) -> 
 async def start_mesh(harness: MeshHarness, implementation: str = RAFTMESH) -> Cluster:
     """Return a control plane whose mesh has MeshServices and no retries; it has mTLS, except under Kuma 3.0."""
     if implementation == RAFTMESH:
-        plane = await harness.cluster(size=1)
+        # The proxies share the test's machine, where they have loopback addresses.
+        plane = await harness.cluster(size=1, settings={"dpServer": {"localAddresses": "always"}})
         await harness.mesh(plane)
     else:
         settings = {"dpServer": {"hds": {"interval": "1s", "refreshInterval": "1s"}}}
