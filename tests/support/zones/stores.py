@@ -22,11 +22,12 @@ from tests.support.kds.rules.clusters import kuma_2_14, kuma_3_0
 from tests.support.zones.stories import STEP_S, Linked
 
 # Insights change all the time, and no API lists them by themselves. Keys of tokens have another form in zones.
-_LEFT_OUT = {"GlobalSecret", "Config", "ServiceInsight", "ZoneServices"}
+_LEFT_OUT = {"GlobalSecret"}
 COMPARED = tuple(
     kind.name
     for kind in KINDS.values()
     if kind.kds & (Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL)
+    and kind.path  # the API lists no internal kinds
     and not kind.name.endswith("Insight")
     and kind.name not in _LEFT_OUT
 )
