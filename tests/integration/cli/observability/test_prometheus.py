@@ -32,7 +32,7 @@ from raftmesh.demo.scenario import ScenarioFailed, until
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.pki.external.servers import environ_with, mesh_with
 from tests.support.cp.worker import ApiFactory
-from tests.support.identity.documents import DAY_S, identity, inline, permission
+from tests.support.identity.documents import DAY_S, identity, inline, permission, trust
 from tests.support.policies.refusals import BROKEN
 from tests.support.process.fixtures import ready
 
@@ -150,7 +150,10 @@ async def world(tmp_path: Path, make_api: ApiFactory) -> AsyncIterator[World]:
             await process.start()
         await ready(api, cluster.replicas)
         authority = new_ca("example.org", time.time(), 10 * DAY_S, key_type="ecdsa")
+        partner = new_ca("example.com", time.time(), 365 * DAY_S, key_type="ecdsa")
         documents = [
+            # The alert about certificates in resources only has data if a resource contains one.
+            trust("example.com", partner.certificate),
             identity(bundled=inline(authority), spiffeID=SPIFFE_ID),
             permission("spiffe://example.org/service/web"),
             mesh_service("backend", app="backend"),
