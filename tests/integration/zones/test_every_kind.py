@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from chaos.harness.clusters import Cluster
+from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
 from chaos.hostile.samples import WRITTEN, sample
 from kds.rules.receiver import Withheld
@@ -39,6 +40,10 @@ async def test_every_kind_travels(harness: MeshHarness, top: str, east: str, wes
 
 async def write(side: Cluster, kinds: list[Kind], origin: str) -> None:
     """Write a resource of each kind; with Kuma 3.0 in the form that it accepts, if it has one."""
+    if side.implementation != RAFTMESH:
+        # Kuma lacks some kinds, such as MeshGlobalRateLimit.
+        known = {kind["name"] for kind in (await side.call("GET", "/_resources"))["resources"]}
+        kinds = [kind for kind in kinds if kind.name in known]
     for kind in kinds:
         document = sample(kind, f"{origin}-{kind.name.lower()}") | {"labels": {"kuma.io/origin": origin}}
         if side.implementation == "3":
