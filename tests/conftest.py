@@ -23,6 +23,8 @@ from tests.support.paths import ROOT
 
 # readline exports it to the workers of xdist, and tables would be cut to that width.
 os.environ.pop("COLUMNS", None)
+# Images for CI often set it. Each replica and proxy of a test would then compile all modules anew.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 if worker := os.environ.get("PYTEST_XDIST_WORKER"):
     workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
     os.environ[PART] = f"{int(worker.removeprefix('gw')) % workers}/{workers}"
