@@ -10,7 +10,7 @@ from tests.support.howto.machines import Machine, Network, network, replaced
 from tests.support.howto.pages import ROOT, matches, steps
 from tests.support.howto.vm import BASE, IMAGE, booted
 
-pytestmark = pytest.mark.compose
+pytestmark = [pytest.mark.compose, pytest.mark.long]
 
 
 def installed(net: Network, name: str, *, up_to: str, first: str = "true") -> Machine:
@@ -27,7 +27,7 @@ def installed(net: Network, name: str, *, up_to: str, first: str = "true") -> Ma
     return machine
 
 
-@pytest.mark.parametrize("grows", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("grows", [False, True])
 def test_replica_backup_and_proxy_under_systemd(grows: bool) -> None:
     with network(f"raftmesh-units-{os.getpid()}") as net:
         machine = installed(net, "cp", up_to="## The container image")

@@ -14,7 +14,7 @@ from tests.support.howto.machines import Failed, Machine, Network, docker, netwo
 from tests.support.howto.vm import BASE, IMAGE, booted
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.compose
+pytestmark = [pytest.mark.compose, pytest.mark.long]
 
 GUIDE = ROOT / "docs/howto/vm.md"
 URL = "http://backend.svc.mesh.local:8080/"

@@ -89,3 +89,14 @@ def test_a_test_that_has_failed_is_flaky_until_the_cause_is_named(tmp_path: Path
 
     (tmp_path / "tests" / "test_a.py").write_text("")
     assert "commit your changes" in run(tmp_path, "--ledger").stderr
+
+
+def test_only_a_run_of_the_whole_suite_forgets_deleted_tests(tmp_path: Path) -> None:
+    repository(tmp_path, test_a=LONG)
+    (tmp_path / ledger.LEDGER).write_text(
+        '{"test": "tests/test_gone.py::test", "result": "failed", "commit": "0"}'
+    )
+    run(tmp_path, "-m", "long", "--ledger", "tests/test_a.py")
+    assert results(tmp_path) == ["passed", "failed"]
+    run(tmp_path, "-m", "long", "--ledger")
+    assert results(tmp_path) == ["passed"]

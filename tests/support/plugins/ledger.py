@@ -9,10 +9,11 @@ had failed. A skipped test has not passed.
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import subprocess
 import time
-from collections.abc import Collection, Generator
+from collections.abc import Collection, Generator, Iterator
 from pathlib import Path
 from typing import Literal
 
@@ -70,12 +71,13 @@ def read(path: Path) -> dict[str, Entry]:
     return {entry.test: entry for entry in entries}
 
 
-def _record(path: Path, run: Entry) -> None:
+@contextlib.contextmanager
+def _editing(path: Path) -> Iterator[dict[str, Entry]]:
     with path.open() as locked:
         # The workers of xdist write the same file.
         fcntl.flock(locked, fcntl.LOCK_EX)
         entries = read(path)
-        entries[run.test] = updated(entries.get(run.test), run)
+        yield entries
         path.write_bytes(msgspec.json.Encoder().encode_lines(entries[test] for test in sorted(entries)))
 
 
@@ -141,6 +143,22 @@ class _Recorder:
         self._unit = ""
         self._reports: list[pytest.TestReport] = []
 
+    @pytest.hookimpl(specname="pytest_collection_modifyitems", tryfirst=True)
+    def pytest_forget_deleted_tests(self, session: pytest.Session, items: list[pytest.Item]) -> None:
+        config = session.config
+        # Only a complete collection shows that a test is gone. Other seeds give tests other names.
+        if (
+            config.args_source is pytest.Config.ArgsSource.ARGS
+            or session.testsfailed
+            or config.option.seed != 1
+        ):
+            return
+        if config.option.markexpr != "long" or config.option.ignore or config.option.ignore_glob:
+            return
+        with _editing(self._path) as entries:
+            for test in entries.keys() - set(map(name_of, items)):
+                del entries[test]
+
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         entries = read(self._path)
@@ -183,5 +201,6 @@ class _Recorder:
                 passed_at=time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime()) if result == "passed" else "",
                 cause=self._cause,
             )
-            _record(self._path, run)
+            with _editing(self._path) as entries:
+                entries[run.test] = updated(entries.get(run.test), run)
         return handled

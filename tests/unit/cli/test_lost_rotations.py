@@ -50,6 +50,8 @@ def test_one_zone_cannot_choose_the_successor(in_west: str) -> None:
 
 
 def test_a_provided_ca_is_not_replaced_by_a_generated_one() -> None:
-    held = HeldChange("zone/east/Secret", "zone-differs", "", ("- Secret default/main-2-root-ca",), kind="Secret")
+    held = HeldChange(
+        "zone/east/Secret", "zone-differs", "", ("- Secret default/main-2-root-ca",), kind="Secret"
+    )
     with pytest.raises(CommandError, match="provided CA"):
         list(lost_rotations([MAIN], [published("east", "main-2")], [held]))
