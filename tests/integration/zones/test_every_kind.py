@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from chaos.harness.clusters import Cluster
-from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
 from chaos.hostile.samples import WRITTEN, sample
 from kds.rules.receiver import Withheld
@@ -14,7 +13,7 @@ from mesh.documents.codec import decode, to_document
 from mesh.kinds.base import Kds, Kind
 from tests.support.kds.rules.clusters import kuma_3_0
 from tests.support.zones.changes import mesh_document
-from tests.support.zones.stores import until_equal
+from tests.support.zones.stores import known_kinds, until_equal
 from tests.support.zones.stories import (
     both_ends,
     linked,
@@ -40,11 +39,10 @@ async def test_every_kind_travels(harness: MeshHarness, top: str, east: str, wes
 
 async def write(side: Cluster, kinds: list[Kind], origin: str) -> None:
     """Write a resource of each kind; with Kuma 3.0 in the form that it accepts, if it has one."""
-    if side.implementation != RAFTMESH:
-        # Kuma lacks some kinds, such as MeshGlobalRateLimit.
-        known = {kind["name"] for kind in (await side.call("GET", "/_resources"))["resources"]}
-        kinds = [kind for kind in kinds if kind.name in known]
+    known = await known_kinds(side)
     for kind in kinds:
+        if kind.name not in known:
+            continue
         document = sample(kind, f"{origin}-{kind.name.lower()}") | {"labels": {"kuma.io/origin": origin}}
         if side.implementation == "3":
             resource = rewritten(decode(document), kuma_3_0("").abilities)

@@ -43,6 +43,13 @@ def receiver_of(name: str, program: str) -> Receiver:
     return kuma_3_0(name) if program == "3" else kuma_2_14(name)
 
 
+async def known_kinds(side: Cluster) -> set[str]:
+    """Return the kinds that a control plane can store. Kuma lacks some, such as MeshJWT."""
+    if side.implementation == RAFTMESH:
+        return set(KINDS)
+    return {kind["name"] for kind in (await side.call("GET", "/_resources"))["resources"]}
+
+
 async def until_equal(world: Linked) -> None:
     """Wait until all stores are as the rules say. Raises ScenarioFailed with the differences."""
     found: Differences = {}
@@ -66,14 +73,17 @@ async def differences(world: Linked) -> Differences:
         if RAFTMESH not in (world.top.implementation, zone.implementation):
             continue
         view = await _store(zone)
+        common = await known_kinds(world.top) & await known_kinds(zone)
         rules = FromGlobal((3,) if world.top.implementation == "3" else ())
         sent = expected_copies(ToZone(receiver_of(name, zone.implementation)), rules, top, view)
         named = {"Mesh"} if "3" in (world.top.implementation, zone.implementation) else set()
-        found |= _compared(f"zone {name}", present_copies(rules, view), sent, named)
+        due = [copy for copy in sent if copy.kind in common]
+        found |= _compared(f"zone {name}", present_copies(rules, view), due, named)
         sent = expected_copies(
             ToGlobal(name, receiver_of("", world.top.implementation)), FromZone(name), view, top
         )
-        found |= _compared(f"Global, of {name}", present_copies(FromZone(name), top), sent, named)
+        due = [copy for copy in sent if copy.kind in common]
+        found |= _compared(f"Global, of {name}", present_copies(FromZone(name), top), due, named)
     return found
 
 
@@ -97,7 +107,7 @@ def _compared(
 ) -> Differences:
     """named: kinds of which only the names are compared. Meshes of Kuma 3.0 have no settings. It has no tags
     either."""
-    there, due = _documents(present, named), _documents(expected, named)
+    there, due = _documents(predue, named), _documents(expected, named)
     found = {}
     for key in there.keys() | due.keys():
         has, must = there.get(key, {}), due.get(key, {})
