@@ -29,6 +29,7 @@ from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import Process
 from raftmesh.demo.proxies import make_service, mesh_service
 from raftmesh.demo.scenario import ScenarioFailed, until
+from tests.support.cp import worker
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.pki.external.servers import environ_with, mesh_with
 from tests.support.cp.worker import ApiFactory
@@ -119,6 +120,15 @@ def install(directory: Path, cluster: Cluster, global_port: int) -> None:
     alerts.write_text(re.sub(r"for: \d+[ms]", "for: 0s", alerts.read_text()))
 
 
+async def add_silenced_zone(top: worker.Api) -> None:
+    """Add the zone west, whose disconnection must raise no alert."""
+    await top.put("/zones/west", {"type": "Zone", "name": "west"})
+    problems = (await top.get("/problems")).json["items"]
+    (problem,) = (problem for problem in problems if problem["name"] == "west")
+    body = {"problem": problem["id"], "durationSeconds": 3600, "comment": "not built yet"}
+    assert (await top.call("POST", "/silences", body)).status < 300
+
+
 @pytest.fixture
 async def world(tmp_path: Path, make_api: ApiFactory) -> AsyncIterator[World]:
     """The authority of the mesh ends in ten days, and a global control plane has a zone that never connects,
@@ -126,6 +136,7 @@ async def world(tmp_path: Path, make_api: ApiFactory) -> AsyncIterator[World]:
     top = await make_api(RAFTMESH_MODE="global", **environ_with(corp={"command": ["/bin/false"]}))
     await top.put("/meshes/default", mesh_with("command"))
     await top.put("/zones/east", {"type": "Zone", "name": "east"})
+    await add_silenced_zone(top)
     insight = {
         "subscriptions": [{"connectTime": "2026-01-01T00:00:00Z"}],
         "metadata": {"credential": {"expires": 1}},
@@ -235,6 +246,8 @@ async def test_every_query_has_data_and_faults_fire_alerts(world: World, tmp_pat
     every = list(dict.fromkeys(queries(tmp_path)))
     assert len(every) > 80
     await world.until_data(*every)
+    silenced = firing("ZoneDisconnected", 'zone="west"')
+    await world.until_data(f"absent({silenced})")
 
     await world.cluster.replicas[2].process.kill()
     await world.until_data(firing("ReplicaDown"), f"absent({firing('NoQuorum')})")
