@@ -107,7 +107,7 @@ def _compared(
 ) -> Differences:
     """named: kinds of which only the names are compared. Meshes of Kuma 3.0 have no settings. It has no tags
     either."""
-    there, due = _documents(predue, named), _documents(expected, named)
+    there, due = _documents(present, named), _documents(expected, named)
     found = {}
     for key in there.keys() | due.keys():
         has, must = there.get(key, {}), due.get(key, {})
