@@ -58,7 +58,7 @@ demo: $(VENV)/.run ## run three replicas, two services behind Envoys, and traffi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := docs conformance test-compute test-slow test-catalogue test-deployments test-side-by-side test-kubernetes
+REST := docs conformance test-compute test-slow test-deployments test-side-by-side test-kubernetes
 
 # $(call run_stages,stages)
 define run_stages
@@ -153,14 +153,7 @@ test-java: setup
 
 .PHONY: test-slow
 test-slow: setup opa
-	$(call pytest,3,slow and not (compute or compose or long),$(TIERS) --ignore $(CATALOGUE))
-
-# Its fifty Envoys need the machine for themselves.
-CATALOGUE := tests/e2e/policies/test_outages.py
-
-.PHONY: test-catalogue
-test-catalogue: setup opa
-	$(BIN)/python -m pytest $(CATALOGUE) $(ARGS)
+	$(call pytest,3,slow and not (compute or compose or long),$(TIERS))
 
 .PHONY: test-demo
 test-demo: setup

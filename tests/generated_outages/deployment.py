@@ -258,6 +258,12 @@ class Deployment:
     async def delete(self, document: Json) -> None:
         await self.cluster.call("DELETE", path_of(document))
 
+    async def delete_allow_all(self) -> Json:
+        """Delete and return the mesh's first permission, which would add to all others."""
+        allow_all = self.site.harness.permission("allow-all", {"*": "Allow"}, self.mesh)
+        await self.cluster.issuer.call("DELETE", path_of(allow_all))
+        return allow_all
+
     def backend(self, **fields: Any) -> Json:
         """Return a backendRef to the service."""
         return {**self._reference(), "port": PORT, **fields}

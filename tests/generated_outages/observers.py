@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 from collections.abc import Mapping, Sequence
@@ -11,7 +12,7 @@ from playwright.async_api import expect
 
 from chaos.fault_proxy import FaultProxy
 from chaos.harness.clusters import API_PORT, START_S, Cluster
-from chaos.trials import until
+from chaos.trials import RigFailed, until
 from raftmesh.api.problems import Diagnostic
 from tests.generated_outages.alarms import Prometheus
 from tests.generated_outages.catalogue import Case
@@ -52,7 +53,10 @@ class Observers:
         async def is_silent() -> bool:
             return not await self._prometheus.problems()
 
-        await until("all alerts have ended", is_silent, START_S, POLL_S)
+        with contextlib.suppress(RigFailed):
+            await until("all alerts have ended", is_silent, START_S, POLL_S)
+        firing = await self._prometheus.problems()
+        assert not firing, f"alerts outlast the repairs: {firing}"
 
 
 def _the_problem(case: Case, problems: Sequence[Diagnostic]) -> Diagnostic:

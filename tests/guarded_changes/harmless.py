@@ -73,7 +73,7 @@ async def rewrite_repaired(scene: Scene) -> Write:
 @HARMLESS.add(REQUESTS + TCP)
 async def permission_narrowed_to_caller(scene: Scene) -> Write:
     await scene.run()
-    return put(scene.permission("allow", scene.caller_name))
+    return put(scene.site.harness.permission("allow-all", {scene.caller_name: "Allow"}, scene.mesh))
 
 
 @HARMLESS.add()

@@ -8,6 +8,7 @@ from chaos import builders
 from chaos.harness.proxies import FIRST_OUTBOUND_PORT, Proxy
 from chaos.trials import merged, path_of
 from chaos.workloads.dimensions import Workload
+from mesh.resource import PROXYLESS
 from tests.generated_outages import causes
 from tests.generated_outages.applications import APPLICATION_PORT, Behavior
 from tests.generated_outages.clients import HOST
@@ -31,7 +32,15 @@ from tests.support.protocols.protocol import Protocol
 
 @fault()
 async def typo_in_permission(scene: Scene) -> list[Expected]:
-    await scene.run_healthy(scene.permission("allow", scene.caller_name))
+    await scene.use_own_mesh(labels={PROXYLESS: "true"} if scene.workload is Workload.PROXYLESS else {})
+    return await misspell_caller(scene)
+
+
+async def misspell_caller(scene: Scene) -> list[Expected]:
+    """Misspell the caller in the only permission of a mesh that no other outage uses."""
+    await scene.delete_allow_all()
+    await scene.put(scene.permission("allow", scene.caller_name))
+    await scene.run_healthy()
     return await scene.misconfigure(
         scene.permission("allow", f"{scene.name}-wbe"), Cause(("permission-denied",))
     )
@@ -49,8 +58,7 @@ async def caller_is_denied(scene: Scene) -> list[Expected]:
 async def last_permission_deleted(scene: Scene) -> list[Expected]:
     await scene.use_own_mesh()
     await scene.run_healthy()
-    allow_all = scene.site.harness.permission("allow-all", {"*": "Allow"}, scene.mesh)
-    await scene.cluster.issuer.call("DELETE", path_of(allow_all))
+    allow_all = await scene.delete_allow_all()
     scene.repairs.push_async_callback(scene.cluster.issuer.put, allow_all)
     cause = Cause(("traffic-denied", "permission-denied"))
     return [Expected(cause, (scene.mesh, scene.service), change="allow-all")]
@@ -197,6 +205,9 @@ async def _edit(scene: Scene, proxy: Proxy, **networking: Any) -> None:
     former = proxy.document | {"labels": stored["labels"]}
     await scene.cluster.put(merged(former, {"networking": networking}))
     scene.repairs.push_async_callback(scene.cluster.put, former)
+    # A Dataplane that a user has written outlives its proxy.
+    scene.exits.push_async_callback(scene.cluster.ask, "DELETE", path_of(former))
+    scene.exits.push_async_callback(proxy.stop)
 
 
 async def _edit_inbound(scene: Scene, cause: Cause, **fields: Any) -> list[Expected]:

@@ -22,7 +22,7 @@ async def scaled_to_zero(scene: Scene) -> list[Expected]:
 @fixed_fault
 async def typo_in_permission(scene: Scene) -> list[Expected]:
     await _use_tags(scene)
-    return await configuration.typo_in_permission(scene)
+    return await configuration.misspell_caller(scene)
 
 
 @fixed_fault
