@@ -25,7 +25,7 @@ from bench.data_path.meshes import ECHO_MODULE, BenchMesh, System
 from bench.harness import Figure, Report, digits, percentile
 from chaos.harness import kit
 from chaos.harness.isolation import isolated
-from chaos.processes.namespaces import Network
+from chaos.harness.namespaces import Network
 from raftmesh.demo.launcher import THIS_BUILD
 
 OURS = "raftmesh"

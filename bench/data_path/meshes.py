@@ -12,9 +12,9 @@ import yaml
 from chaos.fault_proxy import FaultProxy, Misbehaviour
 from chaos.harness.clusters import KDS_PORT, POLL_S, START_S, Cluster
 from chaos.harness.mesh import MESH, STRICT_MTLS, MeshHarness, permission
+from chaos.harness.namespaces import Network
 from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, INBOUND_PORTS, Proxy
 from chaos.harness.traffic import request
-from chaos.processes.namespaces import Network
 from chaos.trials import until
 
 ECHO_MODULE = Path("/usr/lib/nginx/modules/ngx_http_echo_module.so")

@@ -23,7 +23,7 @@ from bench.harness import Report, cpu_s, digits
 from bench.kubernetes.pods import ADDRESSES, INSTANCES, MESH, NAMESPACE, Pods, address_of
 from bench.xds.envoys import open_many_files
 from bench.zones.control_planes import process_tree, pss_kb
-from chaos.processes.namespaces import entered
+from chaos.harness.namespaces import entered
 from chaos.trials import RigFailed, until
 from tests.support.kubernetes import chart, images, kuma
 from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes, unavailable

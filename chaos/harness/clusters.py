@@ -13,7 +13,7 @@ from typing import Any
 
 from chaos.commands import run
 from chaos.harness.machines import Machine
-from chaos.processes.namespaces import RAFT_PORT
+from chaos.harness.namespaces import RAFT_PORT
 from chaos.trials import DEADLINE_S, RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from chaos.commands import run
-from chaos.processes.namespaces import Network
+from chaos.harness.namespaces import Network
 
 
 def isolated(command: Sequence[str], *, all_users: bool = False) -> list[str]:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from chaos.commands import COMMAND_S, run
 from chaos.fault_proxy import FaultProxy
-from chaos.processes.namespaces import DEVICE, Network
+from chaos.harness.namespaces import DEVICE, Network
 from chaos.trials import until
 from raftmesh.demo.launcher import THIS_BUILD
 from raftmesh.demo.processes import Process

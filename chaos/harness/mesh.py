@@ -11,9 +11,9 @@ from typing import Any, TypeVar
 
 from chaos.harness.clusters import KDS_PORT, POLL_S, PROXY_PORT, START_S, Cluster, Replica
 from chaos.harness.machines import LoadBalancer, Machine
+from chaos.harness.namespaces import Network
 from chaos.harness.proxies import Proxy, border, dataplane, refer_to_mesh_services
 from chaos.harness.traffic import Sender, Traffic, request
-from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, merged, until
 from raftmesh.demo.launcher import THIS_BUILD
 from raftstore.net.certificates import create_ca

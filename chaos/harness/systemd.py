@@ -14,7 +14,7 @@ from pathlib import Path
 from chaos.commands import CommandFailed, run
 from chaos.harness.clusters import START_S
 from chaos.harness.machines import Machine
-from chaos.processes.namespaces import DEVICE
+from chaos.harness.namespaces import DEVICE
 from chaos.trials import RigFailed, until
 
 CHECKOUT = Path(__file__).parents[2]

@@ -10,7 +10,7 @@ from pathlib import Path
 from chaos.guarantees import Violation
 from chaos.harness.clusters import POLL_S
 from chaos.harness.mesh import MeshHarness
-from chaos.processes.namespaces import Network
+from chaos.harness.namespaces import Network
 from raftmesh.demo.launcher import THIS_BUILD
 
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from chaos.guarantees import Violation
 from chaos.harness.mesh import Style
+from chaos.harness.namespaces import Network
 from chaos.outages import scenarios
 from chaos.outages.rig import Rig
-from chaos.processes.namespaces import Network
 from chaos.trials import Patches, RigFailed, apply, at_start
 from raftmesh.demo.launcher import THIS_BUILD
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 
 from chaos.fault_proxy import FaultProxy, Misbehaviour
-from chaos.processes.namespaces import RAFT_PORT
+from chaos.harness.namespaces import RAFT_PORT
 from chaos.processes.replicas import Replicas
 from chaos.workload.fault_effects import Ineffective, noticed
 

@@ -14,8 +14,8 @@ from types import TracebackType
 from typing import Any
 
 from chaos.commands import CommandFailed
+from chaos.harness.namespaces import RAFT_PORT, Network
 from chaos.processes.clocks import WallClock
-from chaos.processes.namespaces import RAFT_PORT, Network
 from chaos.processes.volumes import Volume
 from chaos.workload.history import Stalled, commits_of_workload
 from chaos.workload.replica_log import read_log

@@ -13,7 +13,7 @@ import pytest_asyncio
 
 from chaos.harness.isolation import use_absent_resolver
 from chaos.harness.mesh import MeshHarness
-from chaos.processes.namespaces import Network
+from chaos.harness.namespaces import Network
 from dp.control_plane import can_cap_rto
 from tests.applications.call import Call
 from tests.applications.deployment import Deployment

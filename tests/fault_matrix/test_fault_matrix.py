@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from chaos.harness.isolation import use_absent_resolver
+from chaos.harness.namespaces import Network
 from chaos.outages.rig import Rig
-from chaos.processes.namespaces import Network
 from chaos.workloads.covering import cases
 from chaos.workloads.dimensions import Case, Workload
 from chaos.workloads.features import FEATURES

@@ -8,9 +8,9 @@ import pytest
 
 from chaos.commands import missing
 from chaos.guarantees import Violation
+from chaos.harness.namespaces import Network
 from chaos.processes import preload
 from chaos.processes.faults import FAULTS
-from chaos.processes.namespaces import Network
 from chaos.processes.replicas import Replicas
 from chaos.workload.trial import Fault, trial
 

@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 from chaos.builders import Json
 from chaos.harness.clusters import Cluster
 from chaos.harness.machines import Machine
+from chaos.harness.namespaces import DEVICE
 from chaos.harness.proxies import Proxy
-from chaos.processes.namespaces import DEVICE
 from chaos.trials import RigFailed, path_of
 from chaos.workloads.dimensions import Workload
 from raftmesh.api.problems import Diagnostic

@@ -17,7 +17,7 @@ from chaos.harness.clusters import START_S, Cluster
 from chaos.harness.isolation import use_absent_resolver
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MESH, MeshHarness, permission
-from chaos.processes.namespaces import Network
+from chaos.harness.namespaces import Network
 from chaos.trials import until
 from mesh.resource import PROXYLESS
 from raftmesh.api.problems import Diagnosis, Diagnostic

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from chaos.commands import CommandFailed
-from chaos.processes.namespaces import entered
+from chaos.harness.namespaces import entered
 from chaos.trials import RigFailed
 from tests.support.kubernetes import chart, images
 from tests.support.kubernetes.cluster import Kubernetes, unavailable

@@ -13,8 +13,8 @@ from pathlib import Path
 from chaos.commands import CommandFailed
 from chaos.harness.clusters import KDS_PORT, Cluster
 from chaos.harness.machines import Machine
+from chaos.harness.namespaces import entered
 from chaos.harness.proxies import BORDER_PORT
-from chaos.processes.namespaces import entered
 from chaos.trials import until
 from dp.options import POD_WORK_DIR
 from dp.workdir import BOOTSTRAP

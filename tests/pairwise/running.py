@@ -12,8 +12,8 @@ from functools import partial
 from pathlib import Path
 
 from chaos.harness.mesh import MeshHarness
+from chaos.harness.namespaces import Network
 from chaos.harness.proxies import INBOUND_PORTS
-from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, path_of, until
 from tests.pairwise import parties
 from tests.pairwise.behaviours import BEHAVIOURS

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 
 from chaos.harness.mesh import MeshHarness
+from chaos.harness.namespaces import Network
 from chaos.hostile.promises import NamespaceContained
 from chaos.hostile.shop import Json
 from chaos.hostile.tenants.attempts import Attempt, attempts_of
@@ -18,7 +19,6 @@ from chaos.hostile.tenants.scenario import GUEST, MESH, MESH_OWNER, NAMESPACE, T
 from chaos.hostile.tenants.validator import Finding, Observation, violations
 from chaos.hostile.tenants.vocabulary import Places
 from chaos.hostile.tenants.zone import Zone
-from chaos.processes.namespaces import Network
 from chaos.trials import DEADLINE_S, RigFailed, path_of, until
 from kube.api.client import ApiFailure
 from kube.api.reference_grants import GROUP as GATEWAY_API

@@ -17,8 +17,8 @@ from chaos.commands import CommandFailed, missing
 from chaos.harness.clusters import PROXY_PORT, START_S, Cluster
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MeshHarness
+from chaos.harness.namespaces import DEVICE, Network
 from chaos.harness.systemd import SystemdMachine
-from chaos.processes.namespaces import DEVICE, Network
 from chaos.trials import until
 from tests.support.packet_filters import needs_redirection
 from tests.support.paths import ROOT

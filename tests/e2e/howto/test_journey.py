@@ -20,8 +20,8 @@ from pathlib import Path
 import pytest
 
 from chaos.commands import missing, run
+from chaos.harness.namespaces import Network
 from chaos.harness.traffic import Request, Traffic, request
-from chaos.processes.namespaces import Network
 from chaos.trials import until
 from tests.support.howto.hosts import (
     INSTALLATION,

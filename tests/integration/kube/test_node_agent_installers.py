@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.processes.namespaces import Network
+from chaos.harness.namespaces import Network
 from cp.runtime.background_tasks import BackgroundTasks
 from dp.transparent_proxy.agent_socket import READY, socket_address
 from kube.api.objects import Ref

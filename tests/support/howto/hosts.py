@@ -12,7 +12,7 @@ from pathlib import Path
 
 from chaos.commands import run
 from chaos.harness.machines import Machine
-from chaos.processes.namespaces import Network
+from chaos.harness.namespaces import Network
 from chaos.trials import RigFailed, until
 from tests.support.howto.pages import BLOCK_S, command_in, matches
 

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from chaos.processes.namespaces import entered
+from chaos.harness.namespaces import entered
 from tests.support.kubernetes.cluster import BUSYBOX, SECOND_NODE
 from tests.support.kubernetes.images import APP, APP_PORT
 from tests.support.kubernetes.pods import NO_RESPONSE, Json, Pod

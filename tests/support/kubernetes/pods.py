@@ -17,7 +17,7 @@ import dns.message
 import dns.rdatatype
 from aiohttp.abc import AbstractResolver, ResolveResult
 
-from chaos.processes.namespaces import entered
+from chaos.harness.namespaces import entered
 from chaos.trials import RigFailed
 
 Json = dict[str, Any]

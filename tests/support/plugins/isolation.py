@@ -243,7 +243,7 @@ def build(request: pytest.FixtureRequest) -> Sequence[str]:
 async def harness(machines_directory: Path, build: Sequence[str]) -> AsyncIterator[MeshHarness]:
     """A private network without machines, and the harness that adds them."""
     from chaos.harness.mesh import MeshHarness
-    from chaos.processes.namespaces import Network
+    from chaos.harness.namespaces import Network
 
     async with Network(0) as network, contextlib.AsyncExitStack() as stack:
         made = MeshHarness(machines_directory, network, build=build)
