@@ -15,12 +15,15 @@ from chaos.commands import run
 from chaos.harness.machines import Machine
 from chaos.harness.namespaces import RAFT_PORT
 from chaos.trials import DEADLINE_S, RigFailed, merged, path_of, until
+from chaos.workload.history import commits_of_workload
+from chaos.workload.replica_log import read_log
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
 from raftmesh.api.headers import REQUEST_ID_HEADER
 from raftmesh.api.transport.responses import ApiResponse
 from raftmesh.demo.launcher import THIS_BUILD, replica_process
 from raftstore.net.certificates import create_ca, issue
+from raftstore.types import Commit
 
 API_PORT, PROXY_PORT, KDS_PORT, DIAGNOSTICS_PORT = 5681, 5678, 5685, 5680
 START_S = 180.0
@@ -71,6 +74,11 @@ class Replica(Machine):
             return await self.client.ask(method, self.url + path, body=body, headers=headers)
         return None
 
+    async def status(self, path: str = "/cluster") -> dict[str, Any]:
+        """Return a status document of its API, which is empty if the replica does not serve it."""
+        answer = await self.ask("GET", path)
+        return dict(answer.body) if answer is not None and answer.status == 200 else {}
+
 
 class Cluster:
     """The replicas of a zone, of Global, or of a standalone control plane.
@@ -82,12 +90,14 @@ class Cluster:
         self, name: str, replicas: Sequence[Replica], directory: Path, settings: Mapping[str, Any]
     ) -> None:
         self.name, self.replicas, self.issuer = name, list(replicas), self
+        self.network = replicas[0].network
         self.ca_path = directory / "ca" / "ca.pem"  # of the ports for proxies and zones, in all clusters
         self._peers_dir = directory / f"{name}-peers"
         key = new_key()
         claims = user_claims("operator", ["mesh-system:admin"])
         self.token = sign(key, "rig", claims, int(time.time()) - _TOKEN_S, 2 * _TOKEN_S)
-        self.client = ApiClient(headers={"Authorization": f"Bearer {self.token}"}, timeout_s=30.0)
+        self.headers = {"Authorization": f"Bearer {self.token}"}
+        self.client = ApiClient(headers=self.headers, timeout_s=30.0)
         self._issue_for_peers()
         for replica in replicas:
             issue(self.ca_path.parent, replica.name, [replica.address, replica.network.client_address])
@@ -133,21 +143,37 @@ class Cluster:
 
         async def found() -> Replica | None:
             for replica in self.replicas:
-                answer = await replica.ask("GET", "/cluster") if replica.process.running else None
-                if (
-                    answer
-                    and answer.status == 200
-                    and answer.body["role"] == "leader"
-                    and answer.body["hasQuorum"]
-                ):
+                status = await replica.status() if replica.process.running else {}
+                if status and status["role"] == "leader" and status["hasQuorum"]:
                     return replica
             return None
 
         return await until(f"{self.name} has a leader", found, poll_s=POLL_S)
 
     async def followers(self) -> list[Replica]:
-        leader = await self.leader()
-        return [each for each in self.replicas if each is not leader]
+        return self.others(await self.leader())
+
+    def others(self, than: Replica) -> list[Replica]:
+        return [replica for replica in self.replicas if replica is not than]
+
+    @property
+    def urls(self) -> dict[str, str]:
+        """The base URL of each replica's API, by its name."""
+        return {replica.name: replica.url for replica in self.replicas}
+
+    async def settled(self) -> None:
+        """Wait until every replica accepts writes. Raises RigFailed."""
+
+        async def are_writable() -> bool:
+            statuses = [await replica.status("/ready") for replica in self.replicas]
+            return all(status.get("writable") for status in statuses)
+
+        await until(f"all replicas of {self.name} accept writes", are_writable, START_S, POLL_S)
+
+    async def logs(self, after: int, upto: int) -> dict[str, list[Commit]]:
+        """Return the commits of chaos/workload in a range of indexes, from each replica that still has them."""
+        logs = {replica.name: await read_log(replica.directory, after, upto) for replica in self.replicas}
+        return {name: commits_of_workload(log) for name, log in logs.items() if log is not None}
 
     async def ask(
         self, method: str, path: str, body: Any = None, within_s: float = DEADLINE_S

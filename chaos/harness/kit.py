@@ -18,7 +18,7 @@ from pathlib import Path
 from chaos.commands import CommandFailed, cli_module, run
 from chaos.harness.machines import Machine
 from chaos.processes import preload
-from chaos.processes.clocks import AHEAD_S, WallClock
+from chaos.processes.clocks import AHEAD_S, CLOCK_FILE, WallClock
 from raftmesh.demo.launcher import THIS_BUILD
 
 ROOT = Path(__file__).parents[2]
@@ -50,7 +50,7 @@ async def clock_library() -> Path:
 
 async def own_clock(machine: Machine) -> WallClock:
     """Give the machine a clock of its own from its next start on, which is right until `jump`. Raises Unavailable."""
-    clock = WallClock(machine.directory / "clock")
+    clock = WallClock(machine.directory / CLOCK_FILE)
     clock.jump(-AHEAD_S)
     machine.environ |= {**clock.environ, "LD_PRELOAD": str(await clock_library())}
     return clock

@@ -20,7 +20,7 @@ import ctypes
 import itertools
 import json
 import os
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from types import TracebackType
 
 from chaos.commands import CommandFailed, run
@@ -28,8 +28,6 @@ from chaos.commands import CommandFailed, run
 PREFIX = "rmx"
 RAFT_PORT = "5683"
 DEVICE = "eth0"
-PEERS_CLASS = "1:2"
-TBF_LEAST = ("rate", "1gbit", "burst", "1mb", "latency", "1s")
 
 
 class Network:
@@ -127,75 +125,23 @@ class Network:
         return sum(int(line.split()[0]) for each in listings for line in each.splitlines()[2:])
 
     async def redirect(self, sender: int, receiver: int, port: int) -> None:
-        """Redirect new connections from `sender` to `receiver` to `port` at the client's address."""
+        """Redirect Raft from `sender` to `receiver` to `port` at the client's address, until `heal`."""
         target = f"{self.client_address}:{port}"
         await self._rule(
             *(sender, "-t", "nat", "-A", "OUTPUT", "-p", "tcp", "-d", self.address(receiver)),
             *("--dport", RAFT_PORT, "-j", "DNAT", "--to-destination", target),
         )
-
-    @contextlib.asynccontextmanager
-    async def resetting(self) -> AsyncIterator[None]:
-        """In the `with` block, every packet between replicas is answered with a reset."""
-        rules = [(end, number) for number in self.numbers for end in ("--dport", "--sport")]
-        for end, number in rules:
-            await self._rule(
-                *(number, "-A", "INPUT", "-p", "tcp", end, RAFT_PORT),
-                *("-j", "REJECT", "--reject-with", "tcp-reset"),
-            )
-        try:
-            yield
-        finally:
-            for number in self.numbers:
-                await self._rule(number, "-F", "INPUT")
-
-    async def shape(self, *discipline: str) -> None:
-        """Apply a queueing discipline of the kernel to the traffic between replicas.
-
-        It has its own traffic class (htb), so that clients are not affected.
-        """
-        for number in self.numbers:
-            await self._tc(
-                number, "qdisc", "add", "dev", DEVICE, "root", "handle", "1:", "htb", "default", "1"
-            )
-            for name in ("1:1", PEERS_CLASS):
-                rate = ("htb", "rate", "10gbit", "quantum", "60000")
-                await self._tc(number, "class", "add", "dev", DEVICE, "parent", "1:", "classid", name, *rate)
-            await self._tc(
-                number, "qdisc", "add", "dev", DEVICE, "parent", PEERS_CLASS, "handle", "2:", *discipline
-            )
-            for other in self.numbers:
-                await self._rule(
-                    *(number, "-t", "mangle", "-A", "POSTROUTING", "-d", self.address(other)),
-                    *("-j", "CLASSIFY", "--set-class", PEERS_CLASS),
-                )
-
-    async def shaped_bytes(self) -> int:
-        """Number of bytes that passed the queueing discipline of `shape`."""
-        total = 0
-        for number in self.numbers:
-            found = json.loads(await self._tc(number, "-s", "-j", "qdisc", "show", "dev", DEVICE))
-            total += sum(each["bytes"] for each in found if each["handle"] == "2:")
-        return total
-
-    async def can_shape(self, discipline: str) -> bool:
-        """Whether this kernel has the queueing discipline of that name."""
-        arguments = TBF_LEAST if discipline == "tbf" else ()
-        try:
-            await self._tc(1, "qdisc", "add", "dev", DEVICE, "root", discipline, *arguments)
-        except CommandFailed:
-            return False
-        await self._tc(1, "qdisc", "del", "dev", DEVICE, "root")
-        return True
+        # The next packet of a direct connection gets a reset. Resets themselves must pass, or neither end learns of it.
+        await self._rule(
+            *(receiver, "-A", "INPUT", "-p", "tcp", "-s", self.address(sender), "--dport", RAFT_PORT),
+            *("--tcp-flags", "RST", "NONE", "-j", "REJECT", "--reject-with", "tcp-reset"),
+        )
 
     async def heal(self) -> None:
         """Remove all faults."""
         for number in self.numbers:
             await self._rule(number, "-F", "INPUT")
             await self._rule(number, "-t", "nat", "-F", "OUTPUT")
-            await self._rule(number, "-t", "mangle", "-F", "POSTROUTING")
-            with contextlib.suppress(CommandFailed):  # it did not exist
-                await self._tc(number, "qdisc", "del", "dev", DEVICE, "root")
 
     @property
     def numbers(self) -> range:
@@ -203,9 +149,6 @@ class Network:
 
     async def _rule(self, number: int, *rule: str) -> str:
         return await run(*self.inside(number, ["iptables", "-w", *rule]))
-
-    async def _tc(self, number: int, *command: str) -> str:
-        return await run(*self.inside(number, ["tc", *command]))
 
     # --- making and removing ----------------------------------------------------------------------
 

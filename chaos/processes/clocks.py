@@ -16,6 +16,7 @@ import time
 from pathlib import Path
 
 AHEAD_S = 24 * 3600.0
+CLOCK_FILE = "clock"  # in the directory of a machine
 _NS = 1_000_000_000
 _FORMAT = "=q"
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from chaos.processes.replicas import Replica, Replicas
+from chaos.harness.clusters import Cluster, Replica
 from chaos.processes.volumes import Volume
 from chaos.workload.fault_effects import noticed
 
@@ -14,23 +15,22 @@ SLOW_S, FAST_S = 0.2, 0.05  # how long the disk is frozen, and how long it is no
 
 
 @asynccontextmanager
-async def full_disk(rig: Replicas) -> AsyncIterator[None]:
-    victim = await rig.leader()
+async def full_disk(cluster: Cluster) -> AsyncIterator[None]:
+    victim = await cluster.leader()
 
     async def says_so() -> bool:
-        status = await rig.status(victim)
-        return bool(status and status["readOnlyReason"])
+        return bool((await victim.status()).get("readOnlyReason"))
 
-    victim.volume.fill()
+    Volume(victim.data_dir).fill()
     try:
         await noticed("the status shows the full disk", says_so)
         yield
     finally:
-        victim.volume.drain()
+        Volume(victim.data_dir).drain()
 
 
 @asynccontextmanager
-async def slow_disks(rig: Replicas) -> AsyncIterator[None]:
+async def slow_disks(cluster: Cluster) -> AsyncIterator[None]:
     """Slow down all disks: most writes wait, but never as long as on a stalled disk."""
 
     async def pulse(volume: Volume) -> None:
@@ -40,7 +40,7 @@ async def slow_disks(rig: Replicas) -> AsyncIterator[None]:
             await volume.thaw()
             await asyncio.sleep(FAST_S)
 
-    pulses = [asyncio.create_task(pulse(member.volume)) for member in rig]
+    pulses = [asyncio.create_task(pulse(Volume(replica.data_dir))) for replica in cluster.replicas]
     try:
         yield
         for each in pulses:
@@ -50,54 +50,53 @@ async def slow_disks(rig: Replicas) -> AsyncIterator[None]:
         for each in pulses:
             each.cancel()
         await asyncio.gather(*pulses, return_exceptions=True)
-        for member in rig:
-            await member.volume.thaw()
+        for replica in cluster.replicas:
+            await Volume(replica.data_dir).thaw()
 
 
-async def another_leads(rig: Replicas, than: Replica) -> None:
+async def another_leads(cluster: Cluster, than: Replica) -> None:
     async def leads() -> bool:
-        return (await rig.leader()) is not than
+        return (await cluster.leader()) is not than
 
     await noticed("another replica leads", leads)
 
 
 @asynccontextmanager
-async def stalled_disk(rig: Replicas) -> AsyncIterator[None]:
+async def stalled_disk(cluster: Cluster) -> AsyncIterator[None]:
     """fsync of the leader does not return: another replica must become the leader."""
-    victim = await rig.leader()
-    await victim.volume.freeze()
+    victim = await cluster.leader()
+    await Volume(victim.data_dir).freeze()
     try:
-        await another_leads(rig, victim)
+        await another_leads(cluster, victim)
         yield
     finally:
-        await victim.volume.thaw()
+        await Volume(victim.data_dir).thaw()
 
 
 @asynccontextmanager
-async def broken_disk(rig: Replicas) -> AsyncIterator[None]:
+async def broken_disk(cluster: Cluster) -> AsyncIterator[None]:
     """Every access to the leader's disk fails. At the end, the disk has what was synced."""
-    victim = await rig.leader()
-    victim.volume.cut()
+    victim = await cluster.leader()
+    Volume(victim.data_dir).cut()
     try:
-        await another_leads(rig, victim)
+        await another_leads(cluster, victim)
         yield
     finally:
-        if victim.process.running:
-            await victim.kill()
-        await victim.remount()
+        await victim.kill()
+        await Volume(victim.data_dir).remount()
         await victim.start()
 
 
 @asynccontextmanager
-async def power_loss(rig: Replicas) -> AsyncIterator[None]:
+async def power_loss(cluster: Cluster) -> AsyncIterator[None]:
     """All replicas lose power at once, and lose everything that was not synced."""
-    for member in rig:
-        member.pause()  # from now on, no write is acknowledged
-    for member in rig:
-        member.volume.cut()
-    await asyncio.gather(*(member.kill() for member in rig))
-    for member in rig:
-        await member.remount()
-        await member.start()
-    await rig.settled()
+    for replica in cluster.replicas:
+        replica.send(signal.SIGSTOP)  # from now on, no write is acknowledged
+    for replica in cluster.replicas:
+        Volume(replica.data_dir).cut()
+    await cluster.kill()
+    for replica in cluster.replicas:
+        await Volume(replica.data_dir).remount()
+    await cluster.start()
+    await cluster.settled()
     yield

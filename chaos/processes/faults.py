@@ -40,8 +40,6 @@ FAULTS = (
     Fault("packet-loss", SLOW, network.packet_loss),
     Fault("delay", SLOW, network.delay),
     Fault("throttle", SLOW, network.throttle),
-    Fault("throttle-by-kernel", SLOW, network.throttle_by_kernel, needs="tbf"),
-    Fault("netem", SLOW, network.netem, needs="netem"),
     Fault("resets", ANEW, network.resets),
     Fault("full-disk", FULL, disks.full_disk),
     Fault("slow-disks", SLOW, disks.slow_disks),

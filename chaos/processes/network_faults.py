@@ -3,71 +3,69 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 
 from chaos.fault_proxy import FaultProxy, Misbehaviour
+from chaos.harness.clusters import Cluster
 from chaos.harness.namespaces import RAFT_PORT
-from chaos.processes.replicas import Replicas
 from chaos.workload.fault_effects import Ineffective, noticed
 
 RESET_EACH_S = 0.5
-RESETTING_S = 1.5  # two followers only exchange a ping every half second
 LOSS = 0.15
 DELAY_S = 0.04
 BYTES_PER_S = 100_000.0
-TBF = ("tbf", "rate", "800kbit", "burst", "16kb", "latency", "400ms")
-NETEM = ("netem", "delay", "40ms", "20ms", "reorder", "25%", "loss", "2%", "duplicate", "2%")
 
 
 @asynccontextmanager
-async def partition(rig: Replicas, *, hears: bool, is_heard: bool) -> AsyncIterator[Sequence[str]]:
+async def partition(cluster: Cluster, *, hears: bool, is_heard: bool) -> AsyncIterator[Sequence[str]]:
     """Disconnect the leader from all others; `hears` and `is_heard` keep one direction."""
-    victim = await rig.leader()
-    term = (await rig.status(victim) or {}).get("term", 0)
-    rest = [member.number for member in await rig.others(victim)]
+    victim = await cluster.leader()
+    term = (await victim.status()).get("term", 0)
+    rest = [replica.number for replica in cluster.others(victim)]
 
     async def succeeded() -> bool:
-        found = [await rig.status(rig.members[number - 1]) for number in rest]
+        found = [await replica.status() for replica in cluster.others(victim)]
         return any(status and status["role"] == "leader" and status["term"] > term for status in found)
 
     try:
         if not hears:
-            await rig.network.cut(rest, [victim.number])
+            await cluster.network.cut(rest, [victim.number])
         if not is_heard:
-            await rig.network.cut([victim.number], rest)
+            await cluster.network.cut([victim.number], rest)
         await noticed("another replica leads", succeeded)
         yield [victim.name]
     finally:
-        await rig.network.heal()
+        await cluster.network.heal()
 
 
-def partition_leader(rig: Replicas) -> AbstractAsyncContextManager[Sequence[str]]:
-    return partition(rig, hears=False, is_heard=False)
+def partition_leader(cluster: Cluster) -> AbstractAsyncContextManager[Sequence[str]]:
+    return partition(cluster, hears=False, is_heard=False)
 
 
-def deaf_leader(rig: Replicas) -> AbstractAsyncContextManager[Sequence[str]]:
-    return partition(rig, hears=False, is_heard=True)
+def deaf_leader(cluster: Cluster) -> AbstractAsyncContextManager[Sequence[str]]:
+    return partition(cluster, hears=False, is_heard=True)
 
 
-def mute_leader(rig: Replicas) -> AbstractAsyncContextManager[Sequence[str]]:
-    return partition(rig, hears=True, is_heard=False)
+def mute_leader(cluster: Cluster) -> AbstractAsyncContextManager[Sequence[str]]:
+    return partition(cluster, hears=True, is_heard=False)
 
 
 @asynccontextmanager
-async def partition_all(rig: Replicas) -> AsyncIterator[Sequence[str]]:
+async def partition_all(cluster: Cluster) -> AsyncIterator[Sequence[str]]:
     """Disconnect all replicas from each other, so that none has a quorum."""
     try:
-        for member in rig:
-            await rig.network.cut([member.number], [other.number for other in await rig.others(member)])
-        yield list(rig.replicas)
+        for replica in cluster.replicas:
+            await cluster.network.cut([replica.number], [other.number for other in cluster.others(replica)])
+        yield list(cluster.urls)
     finally:
-        await rig.network.heal()
+        await cluster.network.heal()
 
 
-async def bites(rig: Replicas) -> None:
+async def bites(cluster: Cluster) -> None:
     """Raises Ineffective if no packet was dropped."""
-    if not await rig.network.dropped():
+    if not await cluster.network.dropped():
         raise Ineffective("no packet was dropped")
 
 
@@ -86,88 +84,68 @@ def ring_cuts(ring: Sequence[int]) -> list[tuple[int, int]]:
 
 
 @asynccontextmanager
-async def majority_ring(rig: Replicas) -> AsyncIterator[None]:
+async def majority_ring(cluster: Cluster) -> AsyncIterator[None]:
     """Each replica reaches a different majority."""
-    leader = await rig.leader()
-    ring = [leader.number, *(member.number for member in await rig.others(leader))]
+    leader = await cluster.leader()
+    ring = [leader.number, *(replica.number for replica in cluster.others(leader))]
     try:
         for pair in ring_cuts(ring):
-            await rig.network.cut(pair, pair)
+            await cluster.network.cut(pair, pair)
         yield
-        await bites(rig)
+        await bites(cluster)
     finally:
-        await rig.network.heal()
+        await cluster.network.heal()
 
 
 @asynccontextmanager
-async def packet_loss(rig: Replicas) -> AsyncIterator[None]:
+async def packet_loss(cluster: Cluster) -> AsyncIterator[None]:
     try:
-        await rig.network.lose(LOSS)
+        await cluster.network.lose(LOSS)
         yield
-        await bites(rig)
+        await bites(cluster)
     finally:
-        await rig.network.heal()
+        await cluster.network.heal()
 
 
 @asynccontextmanager
-async def shaped(rig: Replicas, *discipline: str) -> AsyncIterator[None]:
-    """Traffic between replicas passes a queueing discipline of the kernel."""
-    try:
-        await rig.network.shape(*discipline)
-        yield
-        if not await rig.network.shaped_bytes():
-            raise Ineffective(f"no traffic passed {' '.join(discipline)}")
-    finally:
-        await rig.network.heal()
-
-
-def throttle_by_kernel(rig: Replicas) -> AbstractAsyncContextManager[None]:
-    return shaped(rig, *TBF)
-
-
-def netem(rig: Replicas) -> AbstractAsyncContextManager[None]:
-    return shaped(rig, *NETEM)
-
-
-@asynccontextmanager
-async def proxied(rig: Replicas, how: Misbehaviour) -> AsyncIterator[list[FaultProxy]]:
+async def proxied(cluster: Cluster, how: Misbehaviour) -> AsyncIterator[list[FaultProxy]]:
     """Route all connections between replicas through fault proxies."""
     async with AsyncExitStack() as stack:
         proxies = []
-        stack.push_async_callback(rig.network.heal)
-        for sender in rig:
-            for receiver in await rig.others(sender):
-                address = rig.network.address(receiver.number)
-                proxy = FaultProxy((address, int(RAFT_PORT)), how)
+        stack.push_async_callback(cluster.network.heal)
+        for sender in cluster.replicas:
+            for receiver in cluster.others(sender):
+                proxy = FaultProxy((receiver.address, int(RAFT_PORT)), how)
                 stack.push_async_callback(proxy.close)
-                port = await proxy.start(rig.network.client_address)
-                await rig.network.redirect(sender.number, receiver.number, port)
+                port = await proxy.start(cluster.network.client_address)
+                await cluster.network.redirect(sender.number, receiver.number, port)
                 proxies.append(proxy)
-        async with rig.network.resetting():
-            await asyncio.sleep(RESETTING_S)
+        # Each pair of replicas has one connection.
+        pairs = math.comb(len(cluster.replicas), 2)
         await noticed(
-            "replicas communicate through the proxies", lambda: sum(p.carried > 0 for p in proxies) >= 3
+            "replicas communicate through the proxies",
+            lambda: sum(proxy.carried > 0 for proxy in proxies) >= pairs,
         )
         yield proxies
-        await rig.network.heal()  # new connections bypass the proxies before these close the old ones
+        await cluster.network.heal()  # new connections bypass the proxies before these close the old ones
 
 
 @asynccontextmanager
-async def delay(rig: Replicas) -> AsyncIterator[None]:
-    async with proxied(rig, Misbehaviour(delay_s=DELAY_S)):
+async def delay(cluster: Cluster) -> AsyncIterator[None]:
+    async with proxied(cluster, Misbehaviour(delay_s=DELAY_S)):
         yield
 
 
 @asynccontextmanager
-async def throttle(rig: Replicas) -> AsyncIterator[None]:
-    async with proxied(rig, Misbehaviour(bytes_per_s=BYTES_PER_S)):
+async def throttle(cluster: Cluster) -> AsyncIterator[None]:
+    async with proxied(cluster, Misbehaviour(bytes_per_s=BYTES_PER_S)):
         yield
 
 
 @asynccontextmanager
-async def resets(rig: Replicas) -> AsyncIterator[None]:
+async def resets(cluster: Cluster) -> AsyncIterator[None]:
     """Reset one connection after the other."""
-    async with proxied(rig, Misbehaviour()) as proxies:
+    async with proxied(cluster, Misbehaviour()) as proxies:
 
         async def reset_on() -> None:
             while True:

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import random
+import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from email.utils import parsedate_to_datetime
 
-from chaos.processes.replicas import Replica, Replicas
+from chaos.harness.clusters import Cluster, Replica
+from chaos.processes.clocks import CLOCK_FILE, WallClock
 from chaos.workload.fault_effects import noticed
 
 PAUSE_S = 1.5
@@ -16,118 +19,118 @@ JUMP_S = 6 * 3600.0
 
 
 @asynccontextmanager
-async def kill_leader(rig: Replicas) -> AsyncIterator[None]:
-    victim = await rig.leader()
+async def kill_leader(cluster: Cluster) -> AsyncIterator[None]:
+    victim = await cluster.leader()
     await victim.kill()
     yield
     await victim.start()
 
 
 @asynccontextmanager
-async def kill_follower(rig: Replicas) -> AsyncIterator[None]:
-    victim = (await rig.others(await rig.leader()))[0]
+async def kill_follower(cluster: Cluster) -> AsyncIterator[None]:
+    victim = (await cluster.followers())[0]
     await victim.kill()
     yield
     await victim.start()
 
 
 @asynccontextmanager
-async def kill_all(rig: Replicas) -> AsyncIterator[None]:
-    await asyncio.gather(*(member.kill() for member in rig))
+async def kill_all(cluster: Cluster) -> AsyncIterator[None]:
+    await cluster.kill()
     yield
-    for member in rig:
-        await member.start()
+    await cluster.start()
 
 
 @asynccontextmanager
-async def pause_leader(rig: Replicas) -> AsyncIterator[None]:
+async def pause_leader(cluster: Cluster) -> AsyncIterator[None]:
     """Pause the leader three times: when it continues, it believes for a moment that it still leads."""
     for _ in range(3):
-        victim = await rig.leader()
-        victim.pause()
+        victim = await cluster.leader()
+        victim.send(signal.SIGSTOP)
         try:
             await asyncio.sleep(PAUSE_S)
         finally:
-            victim.resume()
+            victim.send(signal.SIGCONT)
         await asyncio.sleep(PAUSE_S)
     yield
 
 
 @asynccontextmanager
-async def pause_follower(rig: Replicas) -> AsyncIterator[None]:
-    victim = (await rig.others(await rig.leader()))[0]
-    victim.pause()
+async def pause_follower(cluster: Cluster) -> AsyncIterator[None]:
+    victim = (await cluster.followers())[0]
+    victim.send(signal.SIGSTOP)
     try:
         yield
     finally:
-        victim.resume()
+        victim.send(signal.SIGCONT)
 
 
 @asynccontextmanager
-async def rolling_restart(rig: Replicas) -> AsyncIterator[None]:
-    for member in rig:
-        await member.stop()
-        await member.start()
-        await rig.settled()
+async def rolling_restart(cluster: Cluster) -> AsyncIterator[None]:
+    for replica in cluster.replicas:
+        await replica.stop()
+        await replica.start()
+        await cluster.settled()
     yield
 
 
 @asynccontextmanager
-async def clock_jumps(rig: Replicas) -> AsyncIterator[None]:
+async def clock_jumps(cluster: Cluster) -> AsyncIterator[None]:
     """Shift the leader's clock first: six hours forwards, twelve back, then to its start; the others in reverse."""
-    leader = await rig.leader()
-    rest = await rig.others(leader)
-    try:
-        for seconds in (JUMP_S, -2 * JUMP_S, JUMP_S):
-            await _jump(rig, leader, seconds)
-            for member in rest:
-                await _jump(rig, member, -seconds)
-            await asyncio.sleep(PAUSE_S)
-        await _jump(rig, leader, -JUMP_S)
-        yield
-    finally:
-        for member in rig:
-            member.clock.reset()
+    leader = await cluster.leader()
+    clocks = {replica: WallClock(replica.directory / CLOCK_FILE) for replica in cluster.replicas}
+    for seconds in (JUMP_S, -2 * JUMP_S, JUMP_S):
+        await _jump(leader, clocks[leader], seconds)
+        for replica in cluster.others(leader):
+            await _jump(replica, clocks[replica], -seconds)
+        await asyncio.sleep(PAUSE_S)
+    await _jump(leader, clocks[leader], -JUMP_S)
+    yield
+    clocks[leader].reset()
 
 
-async def _jump(rig: Replicas, member: Replica, seconds: float) -> None:
+async def _jump(replica: Replica, clock: WallClock, seconds: float) -> None:
     """Shift a clock, and verify that the replica uses the new time."""
-    member.clock.jump(seconds)
+    clock.jump(seconds)
 
     async def told() -> bool:
-        date = await rig.date(member)
-        return date is not None and abs(date - member.clock.now()) < JUMP_S / 2
+        answer = await replica.ask("GET", "/ready")
+        if answer is None:
+            return False
+        return abs(parsedate_to_datetime(answer.headers["Date"]).timestamp() - clock.now()) < JUMP_S / 2
 
-    await noticed(f"{member.name} uses the time of its clock", told)
+    await noticed(f"{replica.name} uses the time of its clock", told)
 
 
-async def _kill_some(rig: Replicas, victim: Replica) -> None:
+async def _kill_some(cluster: Cluster, victim: Replica) -> None:
     await victim.kill()
     await asyncio.sleep(1.0)
-    await victim.start()
+    await victim.start(wait=False)
 
 
-async def _pause_some(rig: Replicas, victim: Replica) -> None:
-    victim.pause()
+async def _pause_some(cluster: Cluster, victim: Replica) -> None:
+    victim.send(signal.SIGSTOP)
     await asyncio.sleep(1.0)
-    victim.resume()
+    victim.send(signal.SIGCONT)
 
 
-async def _isolate_some(rig: Replicas, victim: Replica) -> None:
-    rest = [member.number for member in await rig.others(victim)]
-    await rig.network.cut(rest, [victim.number])
-    await rig.network.cut([victim.number], rest)
+async def _isolate_some(cluster: Cluster, victim: Replica) -> None:
+    rest = [replica.number for replica in cluster.others(victim)]
+    await cluster.network.cut(rest, [victim.number])
+    await cluster.network.cut([victim.number], rest)
     await asyncio.sleep(1.0)
-    await rig.network.heal()
+    await cluster.network.heal()
 
 
 @asynccontextmanager
-async def mixed(rig: Replicas) -> AsyncIterator[None]:
+async def mixed(cluster: Cluster) -> AsyncIterator[None]:
     """Kill, pause and disconnect one replica after the other, without time to recover."""
     draw = random.Random(ROUNDS)
     try:
         for _ in range(ROUNDS):
-            await draw.choice([_kill_some, _pause_some, _isolate_some])(rig, draw.choice(rig.members))
+            await draw.choice([_kill_some, _pause_some, _isolate_some])(
+                cluster, draw.choice(cluster.replicas)
+            )
         yield
     finally:
-        await rig.network.heal()
+        await cluster.network.heal()

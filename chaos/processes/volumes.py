@@ -3,7 +3,7 @@
 fill    a file takes all free space, so that writes fail with ENOSPC
 freeze  `fsfreeze`: every write and fsync waits until `thaw`
 cut     EXT4_IOC_SHUTDOWN without flushing the journal: from now on nothing reaches the device, as in a power
-        cut, and unsynced data is lost after `mount_copy` (Linux's own file system tests simulate power cuts so)
+        cut, and unsynced data is lost after `remount` (Linux's own file system tests simulate power cuts so)
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ _FILL_CHUNK = 1 << 16
 
 
 class Volume:
-    """An image file and its mount point."""
+    """A mount point, and the image file beside it."""
 
-    def __init__(self, image: Path, mounted_at: Path) -> None:
-        self.image, self.path = image, mounted_at
-        self._frozen = False
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.image = path.with_suffix(".img")
 
     async def make(self) -> None:
         self.path.mkdir(parents=True, exist_ok=True)
@@ -38,35 +38,25 @@ class Volume:
     async def mount(self) -> None:
         await run("mount", "-o", "loop", str(self.image), str(self.path))
 
-    async def mount_copy(self) -> None:
+    async def remount(self) -> None:
         """Mount what was on the device at `cut`, which recovers the journal.
 
         The image is replaced by a copy: each mount namespace that was created meanwhile, by any program, keeps the
         old file system alive, and mounting the same image would return that one, still shut down.
         """
+        await self.unmount()
         copy = self.image.with_suffix(".copy")
         await run("cp", "--sparse=always", str(self.image), str(copy))
         copy.replace(self.image)
         await self.mount()
 
     async def unmount(self) -> None:
+        """Unmount the file system, even if it is in use."""
         await self.thaw()
-        if self.mounted:
-            await run("umount", str(self.path))
+        await run("umount", "--lazy", str(self.path))
 
-    async def remove(self) -> None:
-        """Unmount the file system, even if it is in use, and delete the image."""
-        await self.thaw()
-        while self.mounted:
-            await run("umount", "--lazy", str(self.path))
-        self.image.unlink(missing_ok=True)
-
-    @property
-    def mounted(self) -> bool:
-        """Whether the kernel lists it as mounted; after `cut`, the file system itself does not answer."""
-        return any(
-            line.split()[1] == str(self.path) for line in Path("/proc/mounts").read_text().splitlines()
-        )
+    async def sync(self) -> None:
+        await run("sync", "--file-system", str(self.path))
 
     # --- faults -----------------------------------------------------------------------------------
 
@@ -86,13 +76,11 @@ class Volume:
         (self.path / "filler").unlink(missing_ok=True)
 
     async def freeze(self) -> None:
-        self._frozen = True
         await run("fsfreeze", "--freeze", str(self.path))
 
     async def thaw(self) -> None:
-        if self._frozen:
-            await run("fsfreeze", "--unfreeze", str(self.path))
-            self._frozen = False
+        # The command fails if the file system is not frozen.
+        await run("fsfreeze", "--unfreeze", str(self.path), check=False)
 
     def cut(self) -> None:
         """Cut the power: nothing more reaches the device, and pending writes are lost."""

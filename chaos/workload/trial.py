@@ -35,7 +35,7 @@ class Rig(Protocol):
     """A test environment: a running cluster into which faults can be injected."""
 
     @property
-    def replicas(self) -> Mapping[str, str]:
+    def urls(self) -> Mapping[str, str]:
         """Name -> base URL of the API."""
         ...
 
@@ -113,7 +113,7 @@ async def trial(rig: Rig, fault: Fault, seconds: float, label: str, progress_s: 
 
 
 async def _run(rig: Rig, report: Report, seconds: float, label: str, progress_s: float) -> None:
-    workload = Workload(rig.replicas, label, headers=rig.headers)
+    workload = Workload(rig.urls, label, headers=rig.headers)
     report.history = workload.history
     try:
         await workload.start()
@@ -136,7 +136,7 @@ async def _run(rig: Rig, report: Report, seconds: float, label: str, progress_s:
         await workload.close()
         report.longest_gap_s = workload.longest_gap_s
     logs = await rig.logs(history.start, history.end)
-    report.violations += judge(history, logs) + await wrong_views(rig.replicas, rig.headers)
+    report.violations += judge(history, logs) + await wrong_views(rig.urls, rig.headers)
 
 
 async def _progress(workload: Workload, since: int, within_s: float) -> bool:

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 
 import pytest
 
 from chaos.commands import missing
 from chaos.guarantees import Violation
-from chaos.harness.namespaces import Network
+from chaos.harness.kit import own_clock
+from chaos.harness.mesh import MeshHarness
 from chaos.processes import preload
 from chaos.processes.faults import FAULTS
-from chaos.processes.replicas import Replicas
+from chaos.processes.volumes import Volume
 from chaos.workload.trial import Fault, trial
+from cp.runtime.settings.schema import Config
 
 LACKING = missing(["mkfs.ext4", "fsfreeze", preload.COMPILER])
 pytestmark = [
@@ -22,6 +25,10 @@ pytestmark = [
 ]
 FAULT_S = 3.0
 IN_CI = {("kill-leader", 3), ("deaf-leader", 3), ("power-loss", 3)}
+# These faults elect a leader, form majorities or overlap differently among five replicas than among three.
+WITH_FIVE = {"kill-leader", "majority-ring", "mixed"}
+# The guarantee Fenced is judged by the default election timeout, which the harness would lengthen.
+SETTINGS = {"raft": {"electionTimeout": f"{Config().raft.election_timeout}s"}}
 CASES = [
     pytest.param(
         fault,
@@ -31,30 +38,39 @@ CASES = [
     )
     for size in (3, 5)
     for fault in FAULTS
+    if size == 3 or fault.name in WITH_FIVE
 ]
 
 
-async def violations_of(fault: Fault, size: int, directory: Path, library: str = "") -> list[Violation]:
-    """Inject a fault into a new cluster, whose processes preload the library."""
-    async with Network(size) as network:
-        if fault.needs == preload.COMPILER:
-            library = preload.WALL_CLOCK
-        elif fault.needs and (missing(["tc"]) or not await network.can_shape(fault.needs)):
-            pytest.skip(f"needs tc, and the kernel's {fault.needs}")
-        preloaded = await preload.build(library, directory) if library else None
-        async with Replicas(directory, network, preloaded) as replicas:
-            report = await trial(replicas, fault, FAULT_S, "t0")
+async def violations_of(fault: Fault, size: int, harness: MeshHarness) -> list[Violation]:
+    """Inject a fault into a new cluster, in which each replica has its own disk."""
+    cluster = await harness.cluster(size=size, settings=SETTINGS, start=False)
+    if fault.needs == preload.COMPILER:
+        for replica in cluster.replicas:
+            (await own_clock(replica)).reset()
+    volumes = [Volume(replica.data_dir) for replica in cluster.replicas]
+    async with contextlib.AsyncExitStack() as stack:
+        for volume in volumes:
+            await volume.make()
+            stack.push_async_callback(volume.unmount)
+        await cluster.start()
+        await harness.mesh(cluster)
+        # A build that does not sync must lose the writes of the workload, but not the mesh that they need.
+        for volume in volumes:
+            await volume.sync()
+        report = await trial(cluster, fault, FAULT_S, "t0")
     print(report.line())
     return list(report.violations)
 
 
 @pytest.mark.parametrize(("fault", "size"), CASES)
-async def test_fault(fault: Fault, size: int, machines_directory: Path) -> None:
-    assert await violations_of(fault, size, machines_directory) == []
+async def test_fault(fault: Fault, size: int, harness: MeshHarness) -> None:
+    assert await violations_of(fault, size, harness) == []
 
 
 @pytest.mark.long
-async def test_broken_build_that_does_not_sync(machines_directory: Path) -> None:
+async def test_broken_build_that_does_not_sync(harness: MeshHarness) -> None:
     (power_loss,) = (fault for fault in FAULTS if fault.name == "power-loss")
-    violations = await violations_of(power_loss, 3, machines_directory, preload.UNSYNCED)
+    harness.environ = {"LD_PRELOAD": str(await preload.build(preload.UNSYNCED, harness.directory))}
+    violations = await violations_of(power_loss, 3, harness)
     assert "Durable" in {type(violation).__name__ for violation in violations}

@@ -26,7 +26,7 @@ SYSTEM_PROGRAMS = {
     "glewlwyd": ("glewlwyd",),
     "golang-go": ("go",),
     "groff-base": ("groff",),
-    "iproute2": ("ip", "ss", "tc"),
+    "iproute2": ("ip", "ss"),
     "iptables": ("iptables", "iptables-nft"),
     "nftables": ("nft",),
     "nginx": ("nginx",),

@@ -23,7 +23,7 @@ class Rig:
     """The right servers of the mutation checks, as a rig."""
 
     def __init__(self, cluster: servers.Cluster) -> None:
-        self.cluster, self.replicas = cluster, cluster.replicas
+        self.cluster, self.urls = cluster, cluster.replicas
         self.headers: dict[str, str] = {}  # they take this machine for an administrator
 
     async def settled(self) -> None:
@@ -61,7 +61,7 @@ async def impossible(rig: Rig) -> AsyncIterator[None]:
 @asynccontextmanager
 async def no_quorum_at_the_first(rig: Rig) -> AsyncIterator[Sequence[str]]:
     """So it says; but all of them go on serving."""
-    yield list(rig.replicas)[:1]
+    yield list(rig.urls)[:1]
 
 
 @asynccontextmanager
