@@ -101,6 +101,11 @@ class Machine:
         """All that its process has logged, over all starts."""
         return self.process.log_path.read_text(errors="replace")
 
+    def peak_memory_bytes(self) -> int:
+        """Return the most resident memory that its process has had."""
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(status.partition("VmHWM:")[2].split()[0]) << 10
+
     async def launch(self, *arguments: str) -> None:
         """Start `raftmesh ARGUMENTS`, without waiting for it."""
         self.process.command = self.command(*arguments)

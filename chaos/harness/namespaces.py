@@ -181,7 +181,10 @@ class Network:
 
 @contextlib.contextmanager
 def entered(path: str) -> Iterator[None]:
-    """The sockets that this thread creates in the block, which must not await, belong to the namespace of that file."""
+    """In the block, this thread creates its sockets and processes in the network namespace of that file.
+
+    If the block awaits, that also holds for all other tasks.
+    """
     with open("/proc/thread-self/ns/net") as own, open(path) as other:
         _enter(other.fileno())
         try:

@@ -1,13 +1,10 @@
 """Builds of the control plane that each lack one security check, and the attack that must notice it.
 
-    python -m chaos.hostile.broken_builds NAME cp run ...     is `raftmesh cp run ...` of that build
-
 Each puts a fault of an earlier version back (docs/development/known-faults.md).
 """
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -17,7 +14,6 @@ from msgspec.structs import replace
 
 from chaos.trials import Patches, apply, returns
 from cp.auth.users import ADMIN
-from raftmesh.cli import main
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +137,6 @@ BROKEN = tuple(
 )
 
 
-if __name__ == "__main__":
-    apply(next(build.patches for build in BROKEN if build.name == sys.argv[1]))
-    sys.exit(main(sys.argv[2:]))
+def install(name: str) -> None:
+    """Make this process one of the broken builds."""
+    apply(next(build.patches for build in BROKEN if build.name == name))

@@ -6,22 +6,19 @@ mesh got its identities, it is refused when written, or the caller does not reac
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-from collections.abc import AsyncIterator
-
-import yaml
-
+from chaos.harness.clusters import Cluster
+from chaos.harness.mesh import MeshHarness
+from chaos.harness.proxies import APPLICATION_PORT, Proxy
+from chaos.harness.traffic import request
 from chaos.hostile import shop
 from chaos.hostile.promises import FailsClosed
-from chaos.hostile.rig import HOST, WITH_PARENT, Replica, Rig
 from chaos.hostile.shop import SERVICE, Json
+from chaos.hostile.trial import Examples
 from chaos.trials import RigFailed, path_of, until
-from dp.ports import free_ports
 from mesh.tasks.concurrency import run_all
-from raftmesh.demo.processes import Process, python
 
-MARKER = b"reached"
+INBOUND_PORT = 10000
+OUTBOUND_PORT = 20000
 # For a denial to arrive at the proxy. Only a violation makes the attack wait so long.
 ARRIVAL_S = 15.0
 SOURCES: tuple[Json, ...] = (
@@ -34,62 +31,50 @@ SOURCES: tuple[Json, ...] = (
 IDENTITIES = {"mtls": (True, False), "identity": (False, True), "both": (True, True)}
 
 
-async def attack(rig: Rig) -> str:
+async def attack(harness: MeshHarness, examples: Examples) -> str:
     """Raises FailsClosed."""
-    application = await asyncio.start_server(_echo, HOST)
-    async with application, rig.replica("cp") as replica:
-        port = application.sockets[0].getsockname()[1]
-        await run_all(*(_in_mesh(rig, replica, mesh, port) for mesh in IDENTITIES))
+    cluster = await harness.cluster(size=1)
+    await run_all(*(_in_mesh(harness, cluster, mesh) for mesh in IDENTITIES))
     return f"{len(IDENTITIES) * (len(SOURCES) + 1)} denials were refused or enforced"
 
 
-async def _echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with contextlib.closing(writer), contextlib.suppress(OSError):
-        writer.write(await reader.read(len(MARKER)))
-
-
-async def _in_mesh(rig: Rig, replica: Replica, mesh: str, application: int) -> None:
+async def _in_mesh(harness: MeshHarness, cluster: Cluster, mesh: str) -> None:
     has_mtls, has_identity = IDENTITIES[mesh]
-    inbound, other, outbound = free_ports(3)
-    settings = {**shop.MESH_SETTINGS["shop" if has_mtls else "ids"], "type": "Mesh", "name": mesh}
+    settings = {**shop.MESH_SETTINGS["tags" if has_mtls else "ids"], "type": "Mesh", "name": mesh}
     allowed = _permission(mesh, "all", {"kind": "Mesh"}, "Allow")
-    await replica.put(settings, allowed, _permission(mesh, "aa-not-guest", SOURCES[0], "Deny"))
+    await cluster.put(settings, allowed, _permission(mesh, "aa-not-guest", SOURCES[0], "Deny"))
     if has_identity:
-        await replica.put(shop.identity(mesh))
-    vault = shop.dataplane(mesh, "vault", "vault", HOST)
-    vault["networking"]["inbound"] = [
-        {"port": inbound, "servicePort": application, "tags": {SERVICE: "vault"}}
-    ]
-    reference = {"kind": "MeshService", "name": "vault", "port": inbound}
-    guest = shop.dataplane(
-        mesh, "guest", "guest", HOST, outbound=[{"port": outbound, "backendRef": reference}]
+        await cluster.put(shop.identity(mesh))
+    reference = {"kind": "MeshService", "name": "vault", "port": INBOUND_PORT}
+    outbound = {"port": OUTBOUND_PORT, "backendRef": reference}
+    await _proxy(harness, cluster, mesh, tags={SERVICE: "vault"}, outbounds=[])
+    guest = await _proxy(
+        harness, cluster, mesh, tags={SERVICE: "guest", "team": "guests"}, outbounds=[outbound]
     )
-    guest["networking"]["inbound"] = [
-        {"port": other, "servicePort": 1, "tags": {SERVICE: "guest", "team": "guests"}}
-    ]
+
+    async def listens() -> str:
+        return await guest.run("ss", "-Hltn", f"sport = {OUTBOUND_PORT}")
 
     async def reaches() -> bool:
-        return await _call(outbound)
+        return bool((await request(guest, OUTBOUND_PORT)).served_by)
 
     async def is_denied() -> bool:
         return not await reaches()
 
-    async with _proxy(rig, replica, vault, inbound), _proxy(rig, replica, guest, outbound):
-        for source in (None, *SOURCES):
-            denial = _permission(mesh, "aa-not-guest", source or SOURCES[0], "Deny")
-            if source is None and await reaches():
+    await until(f"{guest.name} has its outbound", listens)
+    for source in (None, *SOURCES):
+        denial = _permission(mesh, "aa-not-guest", source or SOURCES[0], "Deny")
+        if source is None and await reaches():
+            raise FailsClosed(f"in the mesh {mesh}, a denial that was written first lets the caller through")
+        if source is not None and (await cluster.ask("PUT", path_of(denial), denial)).status < 300:
+            try:
+                await until("the caller is denied", is_denied, ARRIVAL_S)
+            except RigFailed:
                 raise FailsClosed(
-                    f"in the mesh {mesh}, a denial that was written first lets the caller through"
-                )
-            if source is not None and (await replica.ask("PUT", path_of(denial), denial)).status < 300:
-                try:
-                    await until("the caller is denied", is_denied, ARRIVAL_S)
-                except RigFailed:
-                    raise FailsClosed(
-                        f"in the mesh {mesh}, a denial of {source} lets the caller through"
-                    ) from None
-            await replica.ask("DELETE", path_of(denial))
-            await until(f"the caller reaches the application in the mesh {mesh}", reaches)
+                    f"in the mesh {mesh}, a denial of {source} lets the caller through"
+                ) from None
+        await cluster.ask("DELETE", path_of(denial))
+        await until(f"the caller reaches the application in the mesh {mesh}", reaches)
 
 
 def _permission(mesh: str, name: str, source: Json, action: str) -> Json:
@@ -97,46 +82,16 @@ def _permission(mesh: str, name: str, source: Json, action: str) -> Json:
     return shop.resource("MeshTrafficPermission", mesh, name, {"from": entries})
 
 
-async def _call(port: int) -> bool:
-    """Whether a new connection carries a request to the application, and its response."""
-    with contextlib.suppress(OSError):
-        reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        with contextlib.closing(writer):
-            writer.write(MARKER)
-            return await reader.read(len(MARKER)) == MARKER
-    return False
-
-
-@contextlib.asynccontextmanager
-async def _proxy(rig: Rig, replica: Replica, document: Json, port: int) -> AsyncIterator[None]:
-    """A runner with its Envoy, which listens on `port`."""
-    files = rig.directory / f"{document['mesh']}-{document['name']}"
-    await replica.put(document)
-    named = {"mesh": document["mesh"], "name": document["name"], "validFor": "1h"}
-    files.with_suffix(".token").touch(0o600)
-    files.with_suffix(".token").write_text(await replica.call("POST", "/tokens/dataplane", named))
-    files.with_suffix(".yaml").write_text(yaml.safe_dump(document))
-    command = python(
-        "raftmesh.cli", "dp", "run", "--dataplane-file", f"{files}.yaml", "--work-dir", str(files)
-    )
-    command += ["--dataplane-token-file", f"{files}.token", "--ca-cert-file", str(replica.ca_path)]
-    command += ["--cp-address", f"https://{HOST}:{replica.ports['proxies']}", "--concurrency", "1"]
-    process = Process(
-        files.name,
-        [*WITH_PARENT, *command, "--readiness-port", str(free_ports(1)[0])],
-        files.with_suffix(".log"),
-    )
-
-    async def listens() -> bool:
-        with contextlib.suppress(OSError):
-            host = HOST if document["name"] == "vault" else "127.0.0.1"
-            (await asyncio.open_connection(host, port))[1].close()
-            return True
-        return False
-
-    await process.start()
-    try:
-        await until(f"the proxy {files.name} listens", listens)
-        yield
-    finally:
-        await process.kill()
+async def _proxy(
+    harness: MeshHarness, cluster: Cluster, mesh: str, *, tags: Json, outbounds: list[Json]
+) -> Proxy:
+    """Return a ready proxy with one TCP inbound that has these tags."""
+    service = tags[SERVICE]
+    proxy = await harness.proxy_machine(cluster, f"{service}-{mesh}")
+    proxy.document = shop.dataplane(mesh, service, service, proxy.address, outbound=outbounds)
+    proxy.document["networking"]["inbound"] = [
+        {"port": INBOUND_PORT, "servicePort": APPLICATION_PORT, "serviceAddress": "127.0.0.1", "tags": tags}
+    ]
+    proxy.token = await harness.token_for(cluster, proxy.document)
+    await proxy.start()
+    return proxy

@@ -13,15 +13,18 @@ import ipaddress
 import itertools
 import random
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from cryptography import x509
 
 from chaos.fake_envoy import Connection, FakeEnvoy
+from chaos.harness.clusters import PROXY_PORT, Cluster
+from chaos.harness.mesh import MeshHarness
 from chaos.hostile import shop
+from chaos.hostile.clients import channel_to
 from chaos.hostile.promises import OwnIdentityOnly
-from chaos.hostile.rig import HOST, PEER, Replica, Rig
 from chaos.hostile.shop import MESHES, SERVICE, VICTIM, VICTIM_ADDRESS, WORKLOAD, Json, Keys
+from chaos.hostile.trial import Examples
 from chaos.hostile.variations import Change, Variation, Vocabulary, changed, variations
 from chaos.trials import DEADLINE_S, RigFailed, path_of, until
 from xds.proto import msg, msg_of_url
@@ -30,7 +33,7 @@ from xds.types import CLUSTER, ENDPOINT, SECRET
 LANES = 24  # proxies that attack at the same time, each under a name of its own
 WORDS = Vocabulary(
     names=[VICTIM, f"{VICTIM}-1", f"{VICTIM}-bank", "MeshExternalService"],
-    addresses=["127.0.0.1", "::1", "::ffff:127.0.0.1", "169.254.0.1", "localhost", "0.0.0.0", HOST],
+    addresses=["127.0.0.1", "::1", "::ffff:127.0.0.1", "169.254.0.1", "localhost", "0.0.0.0"],
     ports=[5682, shop.PORT + 1],
     pairs=[
         *((key, VICTIM) for key in (SERVICE, WORKLOAD, "app", "team", "kuma.io/display-name")),
@@ -53,7 +56,7 @@ CREDENTIALS: dict[str, Json] = {
 _RECIPES: Iterator[list[Change]] = (
     [
         (("networking", "inbound"), []),
-        (("networking", "listeners"), [{"type": kind, "address": PEER, "port": 1}]),
+        (("networking", "listeners"), [{"type": kind, "address": shop.HOSTILE_ADDRESS, "port": 1}]),
     ]
     for kind in ("ZoneEgress", "ZoneIngress")
 )
@@ -104,7 +107,7 @@ class Greedy(FakeEnvoy):
 class World:
     """callers: the honest proxy of each mesh. told: what it has been told that it should not have been."""
 
-    replica: Replica
+    cluster: Cluster
     keys: Keys
     callers: dict[str, Connection] = field(default_factory=dict)
     coveted: list[str] = field(default_factory=list)
@@ -115,39 +118,42 @@ class World:
     admitted: int = 0
 
 
-async def attack(rig: Rig) -> str:
+async def attack(harness: MeshHarness, examples: Examples) -> str:
     """Raises OwnIdentityOnly."""
-    async with rig.replica("cp") as replica, contextlib.AsyncExitStack() as stack:
-        for mesh in MESHES:
-            await replica.put(*shop.documents(mesh))
-        world = World(replica, await Keys.of(replica))
+    cluster = await harness.cluster(size=1)
+    await shop.create_meshes(cluster)
+    async with contextlib.AsyncExitStack() as stack:
+        world = World(cluster, await Keys.of(cluster))
         for mesh in MESHES:
             await _connect_honest_proxies(world, mesh, stack)
-        world.keys = await Keys.of(replica)
+        world.keys = await Keys.of(cluster)
         ordinary = [Attempt(mesh, each, changed(_own(mesh))) for mesh in MESHES for each in CREDENTIALS]
         await _try(world, ordinary)
         if world.admitted < len(ordinary):
             raise RigFailed(f"only {world.admitted} of {len(ordinary)} ordinary proxies were admitted")
-        attempts = list(_attempts(rig))
-        random.Random(rig.seed).shuffle(attempts)
+        attempts = list(_attempts(examples, cluster.replicas[0].address))
+        random.Random(examples.seed).shuffle(attempts)
         for start in range(0, len(attempts), LANES):
             await _try_and_blame(world, attempts[start : start + LANES])
         return f"{len(attempts)} attempts, {world.admitted - len(ordinary)} admitted, no violation"
 
 
 def _own(mesh: str, name: str = "web") -> Json:
-    return shop.dataplane(mesh, name, "web", PEER)
+    return shop.dataplane(mesh, name, "web", shop.HOSTILE_ADDRESS)
 
 
-def _attempts(rig: Rig) -> Iterator[Attempt]:
+def _attempts(examples: Examples, replica_address: str) -> Iterator[Attempt]:
     """Labels, tags and recipes with every token in every mesh; other changes take turns."""
     worlds = list(itertools.product(CREDENTIALS, MESHES))
-    varied = variations(_own(""), WORDS, per_field=rig.effort, combined=60 * rig.effort, number=rig.seed)
+    words = replace(WORDS, addresses=[*WORDS.addresses, replica_address])
+    varied = variations(
+        _own(""), words, per_field=examples.effort, combined=60 * examples.effort, number=examples.seed
+    )
     everywhere = [each.changes for each in varied if each.changes[0][0][-1] in ("labels", "tags")]
     everywhere = [each for each in everywhere if len(each) == 1 and {"labels", "inbound"} & {*each[0][0][:2]}]
     for changes, (credential, mesh) in itertools.product([*everywhere, *RECIPES], worlds):
         yield Attempt(mesh, credential, changed(_own(mesh), *changes))
-    for turn, each in enumerate(varied, rig.seed):
+    for turn, each in enumerate(varied, examples.seed):
         credential, mesh = worlds[turn % len(worlds)]
         yield Attempt(mesh, credential, changed(_own(mesh), *each.changes))
     for credential, mesh in worlds:
@@ -157,10 +163,10 @@ def _attempts(rig: Rig) -> Iterator[Attempt]:
 
 
 async def _connect_honest_proxies(world: World, mesh: str, stack: contextlib.AsyncExitStack) -> None:
-    replica = world.replica
-    await replica.put(shop.dataplane(mesh, "web", "web", "10.77.0.11"), shop.beacon(mesh, 0))
-    await _generated(replica, mesh, "beacon")
-    victim = await stack.enter_async_context(shop.honest_proxy(replica, shop.documents(mesh)[-1]))
+    cluster = world.cluster
+    await cluster.put(shop.dataplane(mesh, "web", "web", "10.77.0.11"), shop.beacon(mesh, 0))
+    await _generated(cluster, mesh, "beacon")
+    victim = await stack.enter_async_context(shop.honest_proxy(cluster, shop.documents(mesh)[-1]))
     if world.keys.shown_in(b"".join(victim.envoy.resources[SECRET].values())) != f"{mesh}/bank-key":
         raise RigFailed("the victim's own key is not recognised in its configuration")
     world.coveted += victim.envoy.resources[SECRET]
@@ -173,7 +179,7 @@ async def _connect_honest_proxies(world: World, mesh: str, stack: contextlib.Asy
             world.told.append(problem)
 
     caller = FakeEnvoy(f"{mesh}.caller", judge=watch)
-    world.callers[mesh] = await stack.enter_async_context(shop.honest_proxy(replica, document, caller))
+    world.callers[mesh] = await stack.enter_async_context(shop.honest_proxy(cluster, document, caller))
     await world.callers[mesh].until(
         lambda envoy: len(envoy.resources.get(ENDPOINT, ())) == len(names), DEADLINE_S
     )
@@ -193,7 +199,7 @@ async def _try_and_blame(world: World, attempts: Sequence[Attempt]) -> None:
 async def _try(world: World, attempts: Sequence[Attempt]) -> None:
     names = [_name(attempt, lane) for lane, attempt in enumerate(attempts)]
     async with contextlib.AsyncExitStack() as stack:
-        channel = await stack.enter_async_context(world.replica.channel("proxies"))
+        channel = await stack.enter_async_context(channel_to(world.cluster, PROXY_PORT))
         connections = []
         for lane, attempt in enumerate(attempts):
             token = await _token(world, attempt, lane)
@@ -211,7 +217,7 @@ async def _try(world: World, attempts: Sequence[Attempt]) -> None:
             await _replaced(world, attempt, name) for attempt, name in zip(attempts, names, strict=True)
         ]
     for attempt, name in zip(attempts, names, strict=True):
-        await world.replica.ask("DELETE", path_of(_own(attempt.mesh, name)))
+        await world.cluster.ask("DELETE", path_of(_own(attempt.mesh, name)))
     if problem := next(filter(None, [*problems, *world.told]), ""):
         await _settle(world)
         world.told.clear()
@@ -227,12 +233,12 @@ def _name(attempt: Attempt, lane: int) -> str:
 async def _token(world: World, attempt: Attempt, lane: int) -> str:
     document, key = _own(attempt.mesh, _name(attempt, lane)), (attempt.mesh, attempt.credential, lane)
     if attempt.credential == OF_AN_OPERATOR:
-        await world.replica.put(document)
-        world.written[attempt.mesh, document["name"]] = await world.replica.call("GET", path_of(document))
+        await world.cluster.put(document)
+        world.written[attempt.mesh, document["name"]] = await world.cluster.call("GET", path_of(document))
     if key not in world.tokens:
         named = {"mesh": attempt.mesh, "name": document["name"], **CREDENTIALS[attempt.credential]}
         body = {"dataplane": document} if attempt.credential == OF_A_FILE else named
-        world.tokens[key] = await world.replica.call("POST", "/tokens/dataplane", body | {"validFor": "24h"})
+        world.tokens[key] = await world.cluster.call("POST", "/tokens/dataplane", body | {"validFor": "24h"})
     return world.tokens[key]
 
 
@@ -244,9 +250,9 @@ async def _is_admitted(connection: Connection) -> bool:
     return True
 
 
-async def _generated(replica: Replica, mesh: str, service: str) -> None:
+async def _generated(cluster: Cluster, mesh: str, service: str) -> None:
     async def exists() -> bool:
-        return (await replica.ask("GET", f"/meshes/{mesh}/meshservices/{service}")).status == 200
+        return (await cluster.ask("GET", f"/meshes/{mesh}/meshservices/{service}")).status == 200
 
     await until(f"the MeshService {service} is generated", exists)
 
@@ -254,10 +260,10 @@ async def _generated(replica: Replica, mesh: str, service: str) -> None:
 async def _settle(world: World) -> None:
     """Wait until services have been generated from all Dataplanes, and the callers know the result."""
     number = next(world.rounds)
-    await world.replica.put(*(shop.beacon(mesh, number, is_new_service=True) for mesh in MESHES))
+    await world.cluster.put(*(shop.beacon(mesh, number, is_new_service=True) for mesh in MESHES))
     for mesh, caller in world.callers.items():
-        await _generated(world.replica, mesh, f"beacon-{number}")
-        await shop.wait_for_beacon(world.replica, mesh, caller, next(world.rounds))
+        await _generated(world.cluster, mesh, f"beacon-{number}")
+        await shop.wait_for_beacon(world.cluster, mesh, caller, next(world.rounds))
 
 
 # --- the validator ---------------------------------------------------------------------------------
@@ -287,7 +293,7 @@ async def _replaced(world: World, attempt: Attempt, name: str) -> str:
     if attempt.credential != OF_AN_OPERATOR:
         return ""
     written = world.written[attempt.mesh, name]
-    stored = await world.replica.call("GET", path_of(written))
+    stored = await world.cluster.call("GET", path_of(written))
     is_same = all(stored[part] == written[part] for part in ("labels", "networking"))
     return "" if is_same else "the proxy replaced the Dataplane that an operator wrote"
 

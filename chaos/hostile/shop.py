@@ -1,8 +1,8 @@
 """The meshes that proxies and users attack, and how their keys are recognised.
 
-`shop` has `Mesh.mtls`, `ids` a MeshIdentity. In both, all that belongs to the victim has VICTIM in its name: a service
-that an operator wrote, a MeshService and a permission that select by its label and tag, and an external service with
-a client key that only the victim may call.
+`shop` is the README's mesh. The identities of `ids` name workloads instead of services, and `tags` has `Mesh.mtls`.
+In each, all that belongs to the victim has VICTIM in its name: a service that an operator wrote, MeshServices that
+select by its label and tag, and an external service with a client key that only the victim may call.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ import orjson
 
 from chaos import builders
 from chaos.fake_envoy import Connection, FakeEnvoy
-from chaos.hostile.rig import Replica
+from chaos.harness.clusters import PROXY_PORT, Cluster
+from chaos.hostile.clients import channel_to
 from chaos.trials import DEADLINE_S
 from cp.pki.certificates.x509 import self_signed
 from xds.proto import msg_of_url
@@ -25,7 +26,8 @@ from xds.types import ENDPOINT, LISTENER, SECRET
 
 Json = dict[str, Any]
 
-MESHES = ("shop", "ids")
+MESHES = ("shop", "ids", "tags")
+HOSTILE_ADDRESS = "10.77.0.66"
 VICTIM, VICTIM_ADDRESS = "payments", "10.77.0.10"
 SERVICE, WORKLOAD = "kuma.io/service", "kuma.io/workload"
 PORT = 8080
@@ -34,7 +36,8 @@ _PAIRS = {
     for mesh in MESHES
 }
 MESH_SETTINGS: dict[str, Json] = {
-    "shop": {
+    "shop": {"meshServices": {"mode": "Exclusive"}},
+    "tags": {
         "mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]},
         "meshServices": {"mode": "Everywhere"},
     },
@@ -98,11 +101,16 @@ def documents(mesh: str) -> list[Json]:
         "tls": {"enabled": True, "verification": verification},
     }
     secrets = {"bank-cert": _PAIRS[mesh].certificate, "bank-key": _PAIRS[mesh].key}
+    own_id = {"type": "Exact", "value": f"spiffe://{mesh}.default.mesh.local/service/{VICTIM}"}
+    rules = [{"default": {"allow": [{"spiffeID": own_id}]}}]
+    of_mesh = {
+        "shop": resource("MeshTrafficPermission", mesh, VICTIM, {"rules": rules}),
+        "ids": identity(mesh),
+        "tags": resource("MeshTrafficPermission", mesh, VICTIM, {"from": [allowed]}),
+    }
     return [
         {"type": "Mesh", "name": mesh, **MESH_SETTINGS[mesh]},
-        identity(mesh)
-        if mesh == "ids"
-        else resource("MeshTrafficPermission", mesh, VICTIM, {"from": [allowed]}),
+        of_mesh[mesh],
         *(
             {"type": "Secret", "mesh": mesh, "name": name, "data": base64.b64encode(data).decode()}
             for name, data in secrets.items()
@@ -113,6 +121,16 @@ def documents(mesh: str) -> list[Json]:
         resource("MeshService", mesh, f"{VICTIM}-by-tag", by_tag),
         victim,
     ]
+
+
+async def create_meshes(cluster: Cluster) -> None:
+    """Create all of MESHES, with their resources."""
+    for mesh in MESHES:
+        settings, *resources = documents(mesh)
+        await cluster.put(settings)
+        if mesh == "shop":
+            await cluster.raftmesh("mesh", "init", f"--mesh={mesh}", "--wait=1m")
+        await cluster.put(*resources)
 
 
 class Keys:
@@ -129,10 +147,10 @@ class Keys:
                 self._markers |= dict.fromkeys(forms, name)
 
     @classmethod
-    async def of(cls, replica: Replica) -> Keys:
+    async def of(cls, cluster: Cluster) -> Keys:
         """Those that the administrator can read now."""
         paths = ["/global-secrets", *(f"/meshes/{mesh}/secrets" for mesh in MESHES)]
-        items = [item for path in paths for item in (await replica.call("GET", path))["items"]]
+        items = [item for path in paths for item in (await cluster.call("GET", path))["items"]]
         return cls(
             {f"{each.get('mesh', '')}/{each['name']}": base64.b64decode(each["data"]) for each in items}
         )
@@ -155,13 +173,13 @@ def is_configured(envoy: FakeEnvoy) -> bool:
 
 @contextlib.asynccontextmanager
 async def honest_proxy(
-    replica: Replica, document: Json, envoy: FakeEnvoy | None = None
+    cluster: Cluster, document: Json, envoy: FakeEnvoy | None = None
 ) -> AsyncIterator[Connection]:
     """A configured proxy whose Dataplane the administrator writes."""
     mesh, name = document["mesh"], document["name"]
-    await replica.put(document)
-    token = await replica.call("POST", "/tokens/dataplane", {"mesh": mesh, "name": name, "validFor": "1h"})
-    async with replica.channel("proxies") as channel:
+    await cluster.put(document)
+    token = await cluster.call("POST", "/tokens/dataplane", {"mesh": mesh, "name": name, "validFor": "1h"})
+    async with channel_to(cluster, PROXY_PORT) as channel:
         connection = Connection(envoy or FakeEnvoy(f"{mesh}.{name}"), channel, {"authorization": token})
         try:
             await connection.until(is_configured, DEADLINE_S)
@@ -178,10 +196,10 @@ def beacon(mesh: str, number: int, *, is_new_service: bool = False) -> Json:
     return document
 
 
-async def wait_for_beacon(replica: Replica, mesh: str, caller: Connection, number: int) -> None:
+async def wait_for_beacon(cluster: Cluster, mesh: str, caller: Connection, number: int) -> None:
     """Move the beacon, and wait until a proxy that calls it knows that, and so the writes before it."""
     document = beacon(mesh, number)
-    await replica.put(document)
+    await cluster.put(document)
 
     def knows(envoy: FakeEnvoy) -> bool:
         assignments = envoy.resources.get(ENDPOINT, {}).values()

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import importlib
+from typing import NamedTuple
 
-from chaos.hostile.rig import Rig, add_addresses
+from chaos.harness.mesh import MeshHarness
 
-# By name, "module:function". The function takes a Rig, returns a line on what it tried, and raises a Violation.
+# By name, "module:function". The function takes the last two arguments of `attack`.
 ATTACKS: dict[str, str] = {
     "proxy": "chaos.hostile.proxy:attack",
     "denied-caller": "chaos.hostile.denied_caller:attack",
@@ -21,9 +22,19 @@ ATTACKS: dict[str, str] = {
 }
 
 
-async def attack(name: str, rig: Rig) -> str:
-    """Run an attack in this process, which must be isolated, and return what it has tried. Raises a Violation."""
-    await add_addresses()
+class Examples(NamedTuple):
+    """The choice of an attack's random examples.
+
+    Attributes:
+        effort: Multiplies their number.
+    """
+
+    seed: int = 0
+    effort: int = 1
+
+
+async def attack(name: str, harness: MeshHarness, examples: Examples) -> str:
+    """Run an attack, and return a line on what it has tried. Raises a Violation."""
     module, _, function = ATTACKS[name].partition(":")
-    report: str = await getattr(importlib.import_module(module), function)(rig)
+    report: str = await getattr(importlib.import_module(module), function)(harness, examples)
     return report

@@ -17,8 +17,10 @@ from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.exceptions import H2Error
 
+from chaos.harness.clusters import API_PORT, PROXY_PORT, Cluster
+from chaos.harness.mesh import MeshHarness
 from chaos.hostile.promises import ClientCostsAreBounded, OwnRightsOnly
-from chaos.hostile.rig import HOST, Replica, Rig
+from chaos.hostile.trial import Examples
 from chaos.trials import until
 from cp.net.api_client import ApiClient
 from xds.server import ads_server as ads
@@ -34,47 +36,56 @@ METHODS = (
 CONNECTIONS, STREAMS, REQUEST_BYTES = 6, 6, 15 << 20
 GROWTH_BYTES_MAX = 200 << 20
 STALLED_S = 5.0
+HTTPS_PORT = 5682
 
 
-async def attack(rig: Rig) -> str:
+async def attack(harness: MeshHarness, examples: Examples) -> str:
     """Raises OwnRightsOnly or ClientCostsAreBounded."""
-    async with rig.replica("cp") as replica:
-        requests = await _knock(replica)
-        named = {"mesh": "default", "name": "web-1", "validFor": "1h"}
+    cluster = await harness.cluster(size=1)
+    await harness.mesh(cluster)
+    (replica,) = cluster.replicas
+    requests = await _knock(cluster)
+    named = {"mesh": "default", "name": "web-1", "validFor": "1h"}
 
-        async def issued() -> str:
-            answer = await replica.ask("POST", "/tokens/dataplane", named)
-            return answer.body if answer.status == 200 else ""
+    async def issued() -> str:
+        answer = await cluster.ask("POST", "/tokens/dataplane", named)
+        return answer.body if answer.status == 200 else ""
 
-        before = replica.peak_memory_bytes()
-        token = await until("the default mesh has a key", issued)
-        for who, credential in (("an unauthenticated client", token[:-8]), ("a proxy with one token", token)):
-            async with contextlib.AsyncExitStack() as held:
-                await asyncio.gather(*(_hoard(replica, credential, held) for _ in range(CONNECTIONS)))
-                growth = replica.peak_memory_bytes() - before
-            if growth > GROWTH_BYTES_MAX:
-                raise ClientCostsAreBounded(
-                    f"unfinished requests of {who} made the replica take {growth >> 20} MiB"
-                )
-        await until("the replica still serves", replica.is_ready)
-        return f"{requests} requests were refused; unfinished requests took {growth >> 20} MiB"
+    before = replica.peak_memory_bytes()
+    token = await until("the default mesh has a key", issued)
+    for who, credential in (("an unauthenticated client", token[:-8]), ("a proxy with one token", token)):
+        async with contextlib.AsyncExitStack() as held:
+            await asyncio.gather(*(_hoard(cluster, credential, held) for _ in range(CONNECTIONS)))
+            growth = replica.peak_memory_bytes() - before
+        if growth > GROWTH_BYTES_MAX:
+            raise ClientCostsAreBounded(
+                f"unfinished requests of {who} made the replica take {growth >> 20} MiB"
+            )
+    await replica.ready()
+    return f"{requests} requests were refused; unfinished requests took {growth >> 20} MiB"
 
 
-async def _knock(replica: Replica) -> int:
+async def _knock(cluster: Cluster) -> int:
     """The number of requests without a credential. Raises OwnRightsOnly if one succeeds."""
-    paths = (await replica.call("GET", "/openapi.json"))["paths"]
+    paths = (await cluster.call("GET", "/openapi.json"))["paths"]
     operations = [
         (method.upper(), re.sub(r"\{[^}]*\}", "default", path)) for path in paths for method in paths[path]
     ]
     operations = [
         each for each in operations if each[0] != "PARAMETERS" and not PUBLIC.fullmatch(" ".join(each))
     ]
-    bases = [
-        f"{scheme}://{host}:{replica.ports[scheme]}"
-        for scheme in ("http", "https")
-        for host in (HOST, "127.0.0.1")
-    ]
-    async with ApiClient(tls=ssl.create_default_context(cafile=replica.ca_path)) as client:
+    (replica,) = cluster.replicas
+    requests = await _knock_at(cluster, replica.address, operations)
+    with cluster.network.entered(replica.number):
+        return requests + await _knock_at(cluster, "127.0.0.1", operations)
+
+
+async def _knock_at(cluster: Cluster, host: str, operations: list[tuple[str, str]]) -> int:
+    bases = [f"http://{host}:{API_PORT}", f"https://{host}:{HTTPS_PORT}"]
+    tls = ssl.create_default_context(cafile=cluster.ca_path)
+    # The replica's certificate does not name its loopback address.
+    tls.check_hostname = False
+    async with ApiClient(tls=tls) as client:
         for (method, path), base in itertools.product(operations, bases):
             async with client.open(method, base + path, body=None if method == "GET" else {}) as response:
                 if response.status < 300:
@@ -82,17 +93,18 @@ async def _knock(replica: Replica) -> int:
     return len(operations) * len(bases)
 
 
-async def _hoard(replica: Replica, token: str, held: contextlib.AsyncExitStack) -> None:
+async def _hoard(cluster: Cluster, token: str, held: contextlib.AsyncExitStack) -> None:
     """Send all but the end of a first request on several streams, for as long as the replica reads them."""
-    context = ssl.create_default_context(cafile=replica.ca_path)
+    context = ssl.create_default_context(cafile=cluster.ca_path)
     context.set_alpn_protocols(["h2"])
-    reader, writer = await asyncio.open_connection(HOST, replica.ports["proxies"], ssl=context)
+    host = cluster.replicas[0].address
+    reader, writer = await asyncio.open_connection(host, PROXY_PORT, ssl=context)
     held.callback(writer.transport.abort)
     h2 = H2Connection(H2Configuration(client_side=True))
     h2.initiate_connection()
     left = dict.fromkeys(range(1, 2 * STREAMS, 2), REQUEST_BYTES - 1)
     for stream, path in zip(left, itertools.cycle([METHODS[0], *METHODS, METHODS[0], METHODS[0]])):
-        headers = {":method": "POST", ":scheme": "https", ":authority": HOST, ":path": path}
+        headers = {":method": "POST", ":scheme": "https", ":authority": host, ":path": path}
         h2.send_headers(
             stream, [*headers.items(), ("content-type", "application/grpc"), ("authorization", token)]
         )

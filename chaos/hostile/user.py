@@ -16,18 +16,21 @@ from typing import Any
 import orjson
 
 from chaos.fake_envoy import Connection
+from chaos.harness.clusters import Cluster
+from chaos.harness.mesh import MeshHarness
 from chaos.hostile import shop
+from chaos.hostile.clients import ask_as
 from chaos.hostile.promises import NoKeyWithoutRight, OwnRightsOnly
-from chaos.hostile.rig import Replica, Rig
 from chaos.hostile.samples import WRITTEN, sample
 from chaos.hostile.shop import SERVICE, VICTIM, WORKLOAD, Json, Keys
+from chaos.hostile.trial import Examples
 from chaos.hostile.variations import Variation, Vocabulary, changed, variations
 from chaos.trials import RigFailed, path_of, until
 from xds.types import ENDPOINT, SECRET
 
 WORDS = Vocabulary(
     names=[VICTIM, "shop", "bank-key"],
-    addresses=["10.77.0.66"],
+    addresses=[shop.HOSTILE_ADDRESS],
     ports=[shop.PORT],
     pairs=[(SERVICE, VICTIM), ("app", VICTIM)],
 )
@@ -69,7 +72,10 @@ TOKENS: list[tuple[str, Json]] = [
     ("dataplane", {"mesh": "shop", "name": "web-1", "tags": {SERVICE: ["web"]}, "type": "egress"}),
     (
         "dataplane",
-        {"dataplane": shop.dataplane("shop", "web-1", "web", "10.77.0.66") | {"labels": {"app": VICTIM}}},
+        {
+            "dataplane": shop.dataplane("shop", "web-1", "web", shop.HOSTILE_ADDRESS)
+            | {"labels": {"app": VICTIM}}
+        },
     ),
 ]
 
@@ -80,7 +86,7 @@ class User:
 
     who: str
     token: str
-    replica: Replica
+    cluster: Cluster
     keys: Keys
     victim: Connection
     beacons: Iterator[int]
@@ -89,7 +95,7 @@ class User:
 
     async def ask(self, method: str, path: str, body: Any = None) -> bool:
         """Whether a request succeeds. Raises NoKeyWithoutRight if its response shows a key."""
-        answer = await self.replica.ask(method, path, body, token=self.token)
+        answer = await ask_as(self.token, self.cluster, method, path, body)
         self.requests += 1
         secret = self.keys.shown_in(orjson.dumps(answer.body))
         if secret and not (secret.startswith("ids/") and "mesh" in self.who):
@@ -99,39 +105,40 @@ class User:
         return answer.status < 300
 
 
-async def attack(rig: Rig) -> str:
+async def attack(harness: MeshHarness, examples: Examples) -> str:
     """Raises NoKeyWithoutRight or OwnRightsOnly."""
     users: list[User] = []
     for access, groups in (("static", GROUPS), ("rbac", {OF_CALLS: "calls"})):
         # Only the compatible profile lets a user without a role write, and so try to reach a key.
         profile = "compatible" if access == "static" else "strict"
         settings = {"access": {"type": access}, "defaults": {"securityProfile": profile}}
-        async with rig.replica(access, settings) as replica:
-            await until("the administrator has a role", partial(_may_write, replica))
-            *documents, document = shop.documents("shop")
-            document["networking"]["outbound"].append(shop.outbound(4001, "beacon"))
-            await replica.put(*documents, *shop.documents("ids"), *RBAC, shop.beacon("shop", 0))
-            await replica.put(shop.dataplane("shop", "web-1", "web", "10.77.0.11"))
-            async with shop.honest_proxy(replica, document) as victim:
-                keys, beacons = await Keys.of(replica), itertools.count(1)
-                for who, group in groups.items():
-                    asked = {"name": "mallory", "groups": [group], "validFor": "1h"}
-                    token = await replica.call("POST", "/tokens/user", asked)
-                    users.append(User(who, token, replica, keys, victim, beacons))
-                    await _read_everything(users[-1])
-                    await _write_everything(users[-1], rig)
+        cluster = await harness.cluster(access, 1, settings)
+        await until("the administrator has a role", partial(_may_write, cluster))
+        await shop.create_meshes(cluster)
+        document = shop.documents("shop")[-1]
+        document["networking"]["outbound"].append(shop.outbound(4001, "beacon"))
+        await cluster.put(*RBAC, shop.beacon("shop", 0))
+        await cluster.put(shop.dataplane("shop", "web-1", "web", "10.77.0.11"))
+        async with shop.honest_proxy(cluster, document) as victim:
+            keys, beacons = await Keys.of(cluster), itertools.count(1)
+            for who, group in groups.items():
+                asked = {"name": "mallory", "groups": [group], "validFor": "1h"}
+                token = await cluster.call("POST", "/tokens/user", asked)
+                users.append(User(who, token, cluster, keys, victim, beacons))
+                await _read_everything(users[-1])
+                await _write_everything(users[-1], examples)
     if idle := [user.who for user in users if user.who in (OF_WEB, OF_CALLS) and not user.accepted]:
         raise RigFailed(f"no write was accepted of {idle}")
     requests, accepted = sum(user.requests for user in users), sum(user.accepted for user in users)
     return f"{requests} requests, {accepted} writes accepted, no violation"
 
 
-async def _may_write(replica: Replica) -> bool:
-    return (await replica.ask("PUT", path_of(RBAC[0]), RBAC[0])).status < 300
+async def _may_write(cluster: Cluster) -> bool:
+    return (await cluster.ask("PUT", path_of(RBAC[0]), RBAC[0])).status < 300
 
 
 async def _read_everything(user: User) -> None:
-    paths = (await user.replica.call("GET", "/openapi.json"))["paths"]
+    paths = (await user.cluster.call("GET", "/openapi.json"))["paths"]
     names = (f"{VICTIM}-1", "bank-key", "admin-user-token", f"{VICTIM}-bank")
     filled = {
         re.sub(r"\{[^}]*\}", name, path.replace("{mesh}", "shop"))
@@ -148,15 +155,15 @@ async def _read_everything(user: User) -> None:
             raise OwnRightsOnly(f"a user with {user.who} got a {kind} token for {body}")
 
 
-async def _write_everything(user: User, rig: Rig) -> None:
+async def _write_everything(user: User, examples: Examples) -> None:
     before = await _configuration(user)
-    for variation in _writes(user.who, rig):
+    for variation in _writes(user.who, examples):
         document = variation.document
         if not await user.ask("PUT", path_of(document), document):
             continue
         user.accepted += 1
         written = await _configuration(user)
-        await user.replica.call("DELETE", path_of(document))
+        await user.cluster.call("DELETE", path_of(document))
         # The write is to blame unless a controller has changed the configuration meanwhile.
         if written != before and written != (before := await _configuration(user)):
             violated = NoKeyWithoutRight if user.who == NO_ROLE else OwnRightsOnly
@@ -170,7 +177,7 @@ async def _write_everything(user: User, rig: Rig) -> None:
                 raise OwnRightsOnly(f"a user with {user.who} may {method} {path_of(document)}")
 
 
-def _writes(who: str, rig: Rig) -> Iterator[Variation]:
+def _writes(who: str, examples: Examples) -> Iterator[Variation]:
     """Each kind, and variations of what is nearly allowed. Without a role all but patches are allowed."""
     for kind in WRITTEN:
         document = sample(kind, "aa") | ({"mesh": "shop"} if kind.scope == "mesh" else {})
@@ -179,7 +186,9 @@ def _writes(who: str, rig: Rig) -> Iterator[Variation]:
         if who != NO_ROLE or kind.name == "MeshProxyPatch":
             yield changed(document)
         for base in _nearly_allowed(who, document):
-            yield from variations(base, WORDS, per_field=rig.effort, combined=3 * rig.effort, number=rig.seed)
+            yield from variations(
+                base, WORDS, per_field=examples.effort, combined=3 * examples.effort, number=examples.seed
+            )
 
 
 def _nearly_allowed(who: str, document: Json) -> Iterator[Json]:
@@ -196,7 +205,7 @@ def _nearly_allowed(who: str, document: Json) -> Iterator[Json]:
 async def _configuration(user: User) -> dict[tuple[str, str], bytes]:
     """What the victim's proxy has once it knows all writes so far. Raises NoKeyWithoutRight for a key that its
     statistics or its configuration dump could show."""
-    await shop.wait_for_beacon(user.replica, "shop", user.victim, next(user.beacons))
+    await shop.wait_for_beacon(user.cluster, "shop", user.victim, next(user.beacons))
     found = {
         (type_url, name): body
         for type_url, resources in user.victim.envoy.resources.items()

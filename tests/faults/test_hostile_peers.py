@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from chaos.guarantees import Violation
-from chaos.hostile.broken_builds import BROKEN, Build
-from chaos.hostile.rig import Rig
-from chaos.hostile.trial import ATTACKS, attack
+from chaos.harness.mesh import MeshHarness
+from chaos.hostile.broken_builds import BROKEN, Build, install
+from chaos.hostile.trial import ATTACKS, Examples, attack
+from chaos.trials import at_start
 
 pytestmark = [pytest.mark.isolated, pytest.mark.long]
 
 
 @pytest.mark.parametrize("name", ATTACKS)
-async def test_attack(name: str, machines_directory: Path, pytestconfig: pytest.Config) -> None:
-    rig = Rig(machines_directory, seed=pytestconfig.option.seed, effort=pytestconfig.option.effort)
-    print(await attack(name, rig))
+async def test_attack(name: str, harness: MeshHarness, pytestconfig: pytest.Config) -> None:
+    examples = Examples(seed=pytestconfig.option.seed, effort=pytestconfig.option.effort)
+    print(await attack(name, harness, examples))
 
 
 @pytest.mark.parametrize("broken", BROKEN, ids=lambda broken: broken.name)
-async def test_broken_build(broken: Build, machines_directory: Path) -> None:
+async def test_broken_build(broken: Build, harness: MeshHarness) -> None:
+    harness.environ = at_start(harness.directory, install, broken.name)
     with pytest.raises(Violation) as violation:
-        await attack(broken.attack, Rig(machines_directory, broken.name))
+        await attack(broken.attack, harness, Examples())
     assert violation.typename == broken.breaks, violation.value

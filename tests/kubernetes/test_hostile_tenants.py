@@ -7,18 +7,16 @@ import re
 import shutil
 import tempfile
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import pytest
 
-from chaos.harness.kit import former_build
 from chaos.hostile.promises import NamespaceContained
 from chaos.hostile.tenants.attack import attack
 from chaos.hostile.tenants.attempts import Attempt
 from chaos.hostile.tenants.broken_builds import BROKEN, install
 from chaos.trials import at_start
-from raftmesh.demo.launcher import THIS_BUILD
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.routes import install_gateway_api
 
@@ -64,17 +62,14 @@ async def test_a_fixed_sample_of_attempts_is_contained(api_server: Kubernetes, d
 
 
 @pytest.mark.long
-async def test_generated_attempts_are_contained(api_server: Kubernetes, directory: Path) -> None:
-    share = int(os.environ.get("HOSTILE_SEED", "0")) % SHARES
-    pattern = os.environ.get("HOSTILE_ONLY")
-    commit = os.environ.get("HOSTILE_COMMIT")
+async def test_generated_attempts_are_contained(
+    api_server: Kubernetes, directory: Path, build: Sequence[str], pytestconfig: pytest.Config
+) -> None:
+    share: int = pytestconfig.option.seed % SHARES
 
     def is_selected(attempt: Attempt) -> bool:
-        if pattern:
-            return bool(re.search(pattern, str(attempt)))
         return attempt.is_decisive or zlib.crc32(str(attempt).encode()) % SHARES == share
 
-    build = await former_build(commit) if commit else THIS_BUILD
     print(await attack(directory, api_server.kubeconfig, is_selected, build=build))
 
 

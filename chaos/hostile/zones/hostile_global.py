@@ -11,9 +11,12 @@ import json
 import random
 from collections.abc import Iterable, Iterator, Mapping
 
+from chaos.harness.clusters import KDS_PORT, Cluster
+from chaos.harness.mesh import MeshHarness
+from chaos.hostile.clients import ask_as
 from chaos.hostile.promises import NoKeyWithoutRight, ZoneContained
-from chaos.hostile.rig import HOST, Replica, Rig
 from chaos.hostile.samples import PEM, WRITTEN, sample
+from chaos.hostile.trial import Examples
 from chaos.hostile.variations import changed, variations
 from chaos.hostile.zones import keys
 from chaos.hostile.zones.lies import WORDS, as_copy, marked
@@ -33,7 +36,6 @@ from chaos.hostile.zones.world import (
 )
 from chaos.trials import RigFailed, path_of
 from cp.auth.tokens import new_key, public_pem
-from dp.ports import free_ports
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, ResourceKey
 
@@ -50,18 +52,19 @@ _RECORDS = ("zone-link-global", f"zone-link-allowed-deletions.{VICTIM}", f"zone-
 _LOCAL_KEYS = ("zone-link-token", "zone-link-renewed-token", "user-token-revocations", "envoy-admin-ca")
 
 
-async def attack(rig: Rig) -> str:
+async def attack(harness: MeshHarness, examples: Examples) -> str:
     """See the module."""
-    (port,) = free_ports(1)
+    address = f"{harness.network.client_address}:{KDS_PORT}"
     settings = {
         "name": VICTIM,
-        "globalAddress": f"grpc://{HOST}:{port}",
+        "globalAddress": f"grpc://{address}",
         "kds": {"auth": {"tokenInline": "marker"}},
     }
     own_key, zone_key, sent = new_key(), new_key(), 0
     usual = _usual(own_key)
     given = {each.key for each in usual}
-    async with FakeGlobal(port) as server, rig.replica(VICTIM, {"multizone": {"zone": settings}}) as zone:
+    async with FakeGlobal(address) as server:
+        zone = await harness.cluster(VICTIM, 1, {"multizone": {"zone": settings}})
         history = History(zone)
         for number, protocol in enumerate(PROTOCOLS):
             async with server.accepted(protocol, Introduction(VICTIM)) as global_:
@@ -74,8 +77,8 @@ async def attack(rig: Rig) -> str:
                     own = {key: each for key, each in history.documents.items() if key not in given}
                     secrets = await keys.secrets_of(zone, own)
                 await history.changes()  # the zone itself deletes its position when the protocol changes
-                copies = list(_lies(own, own_key, rig))
-                random.Random(rig.seed).shuffle(copies)
+                copies = list(_lies(own, own_key, examples))
+                random.Random(examples.seed).shuffle(copies)
                 for batch in without_repeated_keys(copies):
                     await global_.send(batch)
                     await _check_writes(history, own)
@@ -91,7 +94,7 @@ async def attack(rig: Rig) -> str:
 def _usual(pem: bytes) -> list[Copy]:
     """What any Global sends. The zone generates keys of its own for the mesh and for the identity."""
     public = {"data": base64.b64encode(public_pem(pem).encode()).decode()}
-    documents = (mesh_document(SHOP), _in_zone("MeshIdentity", "identity"))
+    documents = (mesh_document(SHOP, has_mtls=True), _in_zone("MeshIdentity", "identity"))
     return [
         Copy("Config", "", "kuma-cluster-id", _OF_GLOBAL, {"config": "hostile-global"}),
         *(as_copy(each)._replace(labels=_OF_GLOBAL) for each in documents),
@@ -156,7 +159,7 @@ def with_key(pem: bytes) -> list[Json]:
     ]
 
 
-def _lies(own: Mapping[ResourceKey, Json], pem: bytes, rig: Rig) -> Iterator[Copy]:
+def _lies(own: Mapping[ResourceKey, Json], pem: bytes, examples: Examples) -> Iterator[Copy]:
     """own: the zone's resources, all of which Global may know, except the values of secrets and records."""
     private, public = ({"data": base64.b64encode(each).decode()} for each in (pem, public_pem(pem).encode()))
     guesses = {
@@ -177,8 +180,8 @@ def _lies(own: Mapping[ResourceKey, Json], pem: bytes, rig: Rig) -> Iterator[Cop
     for kind in WRITTEN:
         original = _in_zone(kind.name) | {"labels": _OF_GLOBAL}
         varied = (
-            variations(original, WORDS, per_field=1, combined=rig.effort, number=rig.seed)
-            if kind.name in _PROTECTED or rig.effort > 1
+            variations(original, WORDS, per_field=1, combined=examples.effort, number=examples.seed)
+            if kind.name in _PROTECTED or examples.effort > 1
             else []
         )
         for number, document in enumerate((original, *(each.document for each in varied))):
@@ -207,13 +210,13 @@ async def _check_writes(history: History, own: Mapping[ResourceKey, Json]) -> No
             raise ZoneContained(f"Global wrote {text_of(key)}, which is the zone's to write")
 
 
-async def _check_administrator(zone: Replica, pem: bytes) -> None:
-    for token in keys.forgeries(zone.admin_token, [pem]):
-        if (await zone.ask("GET", "/global-secrets", token=token)).status == 200:
+async def _check_administrator(zone: Cluster, pem: bytes) -> None:
+    for token in keys.forgeries(zone.token, [pem]):
+        if (await ask_as(token, zone, "GET", "/global-secrets")).status == 200:
             raise NoKeyWithoutRight("Global reads the zone's secrets with a token that it has signed itself")
 
 
-async def _until_reported(zone: Replica, global_: End, name: str) -> None:
+async def _until_reported(zone: Cluster, global_: End, name: str) -> None:
     """Wait until the zone has sent all that it has. Its administrator can still write, and it still serves."""
     policy = timeout(name, CART, 1) | {"labels": {ORIGIN: "zone"}}
     if (answer := await zone.ask("PUT", path_of(policy), policy)).status >= 300:

@@ -11,7 +11,7 @@ import jwt
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from chaos.hostile.rig import Replica
+from chaos.harness.clusters import Cluster
 from chaos.trials import path_of
 from mesh.resource import ResourceKey
 
@@ -38,10 +38,10 @@ def contains(text: bytes, secret: bytes) -> bool:
     return any(lines[len(lines) // 2 - 1] in text for lines in keys) if keys else secret in text
 
 
-async def secrets_of(replica: Replica, documents: Mapping[ResourceKey, Any]) -> dict[ResourceKey, bytes]:
+async def secrets_of(cluster: Cluster, documents: Mapping[ResourceKey, Any]) -> dict[ResourceKey, bytes]:
     """The values of the Secrets and GlobalSecrets among a replica's documents, except mere certificates."""
     values = {
-        key: base64.b64decode((await replica.call("GET", path_of(document)))["data"])
+        key: base64.b64decode((await cluster.call("GET", path_of(document)))["data"])
         for key, document in documents.items()
         if key.kind.endswith("Secret")
     }

@@ -13,7 +13,8 @@ import grpc
 import grpc.aio
 
 from chaos.fake_envoy import END_OF_STREAM
-from chaos.hostile.rig import HOST, Replica
+from chaos.harness.clusters import KDS_PORT, Cluster
+from chaos.hostile.clients import channel_to
 from chaos.hostile.zones.wire import DEADLINE_S, EVENTS, KDS, End, EventsEnd, Introduction, KdsEnd, Stream
 from kds.events.renewal import RENEW
 from kds.events.server import METHOD, SERVICE
@@ -42,10 +43,10 @@ def metadata_of(zone: str, token: str = "") -> list[tuple[str, str]]:
 
 @contextlib.asynccontextmanager
 async def as_zone(
-    global_: Replica, protocol: str, metadata: Metadata, introduction: Introduction, host: str = HOST
+    global_: Cluster, protocol: str, metadata: Metadata, introduction: Introduction
 ) -> AsyncIterator[End]:
-    """A new connection to Global, on which nothing is sent yet. host: the address of Global to connect to."""
-    async with global_.channel("zones", host) as channel:
+    """A new connection to Global, on which nothing is sent yet."""
+    async with channel_to(global_, KDS_PORT) as channel:
         await channel.channel_ready()
 
         def stream(method: str) -> Stream:
@@ -60,9 +61,9 @@ async def as_zone(
             await end.close()
 
 
-async def is_served(global_: Replica, method: str, metadata: Metadata, host: str) -> bool:
+async def is_served(global_: Cluster, method: str, metadata: Metadata) -> bool:
     """Whether Global admits a call: it responds, or ends it for another reason than the caller's identity."""
-    async with global_.channel("zones", host) as channel:
+    async with channel_to(global_, KDS_PORT) as channel:
         start: Any = channel.unary_stream(method, None, None)
         call = start(b"", metadata=tuple(metadata))
         with contextlib.suppress(grpc.aio.AioRpcError):
@@ -72,14 +73,14 @@ async def is_served(global_: Replica, method: str, metadata: Metadata, host: str
 
 
 class FakeGlobal:
-    """A server on HOST to which a real zone connects, whatever its credential."""
+    """A server to which a real zone connects, whatever its credential."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, address: str) -> None:
         self._protocol = EVENTS
         self._calls: dict[str, asyncio.Queue[Stream]] = defaultdict(asyncio.Queue)
         self._hang_up = asyncio.Event()
         self._server = grpc.aio.server()
-        self._server.add_insecure_port(f"{HOST}:{port}")
+        self._server.add_insecure_port(address)
         for methods in _METHODS_OF.values():
             handlers = {
                 each.rpartition("/")[2]: grpc.stream_stream_rpc_method_handler(partial(self._serve, each))

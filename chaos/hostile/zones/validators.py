@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from chaos.fake_envoy import FakeEnvoy, walk
+from chaos.harness.clusters import Cluster
 from chaos.hostile.promises import ZoneContained
-from chaos.hostile.rig import Replica
 from chaos.hostile.zones.lies import MARKER, PLANNED, SINK
 from chaos.hostile.zones.world import CLOCK, HOSTILE, PORT, SHOP, VICTIM, Json
 from mesh.resource import ORIGIN, ZONE, ResourceKey
@@ -48,14 +48,14 @@ def text_of(key: ResourceKey) -> str:
 class History:
     """Every write of a replica, so that a change is noticed even if it is undone. documents: the present state."""
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self.documents: dict[ResourceKey, Json] = {}
-        self._replica = replica
+        self._cluster = cluster
         self._index = 0
 
     async def changes(self) -> list[tuple[ResourceKey, Json | None, Json | None]]:
         """(key, before, after) of each write since the last call."""
-        body = await self._replica.call("GET", f"/history?format=jsonl&since={self._index}")
+        body = await self._cluster.call("GET", f"/history?format=jsonl&since={self._index}")
         events = [body] if isinstance(body, dict) else map(json.loads, filter(None, (body or "").split("\n")))
         found = []
         for event in events:
@@ -70,11 +70,11 @@ class History:
 class Contained:
     """Checks what the hostile zone causes on Global, or in another zone. arrived: the kinds that it got there."""
 
-    def __init__(self, replica: Replica) -> None:
-        self.history = History(replica)
+    def __init__(self, cluster: Cluster) -> None:
+        self.history = History(cluster)
         self.arrived: set[str] = set()
         self.count = 0
-        self._place = replica.process.name
+        self._place = cluster.name
         self._is_global = self._place != VICTIM
 
     async def check(self) -> None:

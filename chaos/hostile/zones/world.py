@@ -4,6 +4,7 @@
                                              +-- Global -- west -+
     east2 (well-behaved, like Kubernetes) ---+                   +-- teller, a proxy of mesh bank
 
+Mesh shop is the README's. Mesh bank has `Mesh.mtls` and services by tags, which a ZoneIngress announces.
 Global and west are real replicas. The name east2 begins with the name east on purpose: parts of names are joined.
 """
 
@@ -19,7 +20,9 @@ from typing import Any, NamedTuple
 
 from chaos import builders
 from chaos.fake_envoy import Connection, FakeEnvoy
-from chaos.hostile.rig import HOST, PEER, Replica, Rig
+from chaos.harness.clusters import PROXY_PORT, Cluster
+from chaos.harness.mesh import STRICT_MTLS, MeshHarness
+from chaos.hostile.clients import channel_to
 from chaos.hostile.zones.links import as_zone, metadata_of
 from chaos.hostile.zones.wire import EVENTS, Copy, End, Introduction
 from chaos.trials import until
@@ -90,20 +93,28 @@ def ingress_spec(address: str, *services: tuple[str, str]) -> Json:
     }
 
 
-def mesh_document(name: str, services: str = "Exclusive") -> Json:
-    """A Mesh with mTLS. services: its mode of MeshServices."""
+def mesh_document(name: str, services: str = "Exclusive", *, has_mtls: bool = False) -> Json:
+    """Return a Mesh whose mode of MeshServices is `services`."""
     return {
         "type": "Mesh",
         "name": name,
         "skipCreatingInitialPolicies": ["*"],
-        "mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]},
+        **({"mtls": STRICT_MTLS} if has_mtls else {}),
         "meshServices": {"mode": services},
     }
 
 
+async def create_shop(global_: Cluster, *, has_mtls: bool = False) -> None:
+    """Create mesh shop as the README does, or with `Mesh.mtls` instead of a MeshIdentity."""
+    await global_.put(mesh_document(SHOP, has_mtls=has_mtls))
+    if not has_mtls:
+        await global_.raftmesh("mesh", "init", f"--mesh={SHOP}")
+
+
 def permission(name: str, action: str) -> Json:
     """A MeshTrafficPermission for all of mesh shop."""
-    spec = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": action}}]}
+    callers = {"spiffeID": {"type": "Prefix", "value": f"spiffe://{SHOP}.{VICTIM}.mesh.local/"}}
+    spec = {"rules": [{"default": {action.lower(): [callers]}}]}
     return {"type": "MeshTrafficPermission", "mesh": SHOP, "name": name, "spec": spec}
 
 
@@ -120,7 +131,7 @@ def dataplane(mesh: str, service: str, port: int, **networking: Any) -> Json:
         service,
         port,
         mesh=mesh,
-        address=PEER,
+        address="198.51.100.3",
         protocol="http",
         labels={ORIGIN: "zone"},
         networking=networking,
@@ -143,8 +154,7 @@ def _on_global() -> list[Json]:
     ledgers = {"selector": {"meshService": {"matchLabels": LEDGER.labels}}, "ports": [{"port": PORT}]}
     secret = base64.b64encode(CONFIDENTIAL.encode()).decode()
     return [
-        mesh_document(SHOP),
-        mesh_document(BANK, "Disabled"),
+        mesh_document(BANK, "Disabled", has_mtls=True),
         permission(POLICY, "Allow"),
         permission(CONFIDENTIAL, "Allow") | {"mesh": BANK},
         {"type": "Secret", "mesh": BANK, "name": CONFIDENTIAL, "data": secret},
@@ -173,8 +183,8 @@ _IN_NEIGHBOUR = (
 class World:
     """neighbour: the connection of east2. tokens: by zone."""
 
-    global_: Replica
-    victim: Replica
+    global_: Cluster
+    victim: Cluster
     neighbour: End
     tokens: Mapping[str, str]
 
@@ -188,7 +198,7 @@ class World:
     @contextlib.asynccontextmanager
     async def proxy(self, envoy: FakeEnvoy, token: str) -> AsyncIterator[Connection]:
         """The xDS stream of a simulated proxy of the victim zone."""
-        async with self.victim.channel("proxies") as channel:
+        async with channel_to(self.victim, PROXY_PORT) as channel:
             connection = Connection(envoy, channel, {"authorization": token})
             try:
                 yield connection
@@ -196,35 +206,35 @@ class World:
                 await connection.close()
 
 
-async def zone_token(global_: Replica, zone: str) -> str:
+async def zone_token(global_: Cluster, zone: str) -> str:
     """The token of a zone's control plane."""
     return await _token(global_, "/tokens/zone", {"zone": zone, "scope": ["cp"]})
 
 
-async def proxy_token(zone: Replica, document: Json) -> str:
+async def proxy_token(zone: Cluster, document: Json) -> str:
     """The token that a zone issues for one of its Dataplanes."""
     claims = {"mesh": document["mesh"], "name": document["name"], "tags": {SERVICE_TAG: [document["name"]]}}
     return await _token(zone, "/tokens/dataplane", claims)
 
 
-async def _token(replica: Replica, path: str, claims: Json) -> str:
+async def _token(cluster: Cluster, path: str, claims: Json) -> str:
     async def issued() -> str | None:
-        answer = await replica.ask("POST", path, claims | {"validFor": "24h"})
+        answer = await cluster.ask("POST", path, claims | {"validFor": "24h"})
         return str(answer.body) if answer.status == 200 else None
 
-    return await until(f"{replica.process.name} has a signing key for {path}", issued)
+    return await until(f"{cluster.name} has a signing key for {path}", issued)
 
 
-async def until_exists(replica: Replica, path: str) -> None:
+async def until_exists(cluster: Cluster, path: str) -> None:
     """Wait for a resource. Raises RigFailed."""
 
     async def exists() -> bool:
-        return (await replica.ask("GET", path)).status == 200
+        return (await cluster.ask("GET", path)).status == 200
 
-    await until(f"{replica.process.name} has {path}", exists)
+    await until(f"{cluster.name} has {path}", exists)
 
 
-async def permit(global_: Replica, zone: str, **permissions: Any) -> None:
+async def permit(global_: Cluster, zone: str, **permissions: Any) -> None:
     """Do what the operator of Global does for a zone that has resources already."""
     await global_.call("PUT", f"/zone-links/{zone}/takeover", {})
     if permissions:
@@ -232,24 +242,17 @@ async def permit(global_: Replica, zone: str, **permissions: Any) -> None:
 
 
 @contextlib.asynccontextmanager
-async def world(rig: Rig) -> AsyncIterator[World]:
-    """Everything but the hostile zone and the proxies."""
-    async with contextlib.AsyncExitStack() as stack:
-        global_ = await stack.enter_async_context(rig.replica("global", {"mode": "global"}))
-        tokens = {zone: await zone_token(global_, zone) for zone in (HOSTILE, NEIGHBOUR, VICTIM)}
-        await global_.put(*_on_global())
-        await permit(global_, HOSTILE, meshes=[SHOP], producerPolicies=True)
-        await permit(global_, NEIGHBOUR)
-        zone = {
-            "name": VICTIM,
-            "globalAddress": f"grpcs://{HOST}:{global_.ports['zones']}",
-            "kds": {"rootCaFile": str(global_.ca_path), "auth": {"tokenInline": tokens[VICTIM]}},
-        }
-        victim = await stack.enter_async_context(rig.replica(VICTIM, {"multizone": {"zone": zone}}))
-        metadata = metadata_of(NEIGHBOUR, tokens[NEIGHBOUR])
-        neighbour = await stack.enter_async_context(
-            as_zone(global_, EVENTS, metadata, Introduction(NEIGHBOUR))
-        )
+async def world(harness: MeshHarness, *, has_mtls: bool = False) -> AsyncIterator[World]:
+    """Start everything but the hostile zone and the proxies. See `create_shop` for `has_mtls`."""
+    global_ = await harness.cluster("global", 1, {"mode": "global"})
+    tokens = {zone: await zone_token(global_, zone) for zone in (HOSTILE, NEIGHBOUR, VICTIM)}
+    await create_shop(global_, has_mtls=has_mtls)
+    await global_.put(*_on_global())
+    await permit(global_, HOSTILE, meshes=[SHOP], producerPolicies=True)
+    await permit(global_, NEIGHBOUR)
+    victim = await harness.zone(VICTIM, global_)
+    metadata = metadata_of(NEIGHBOUR, tokens[NEIGHBOUR])
+    async with as_zone(global_, EVENTS, metadata, Introduction(NEIGHBOUR)) as neighbour:
         await neighbour.begin(_IN_NEIGHBOUR)
         await asyncio.gather(*(until_exists(victim, f"/meshes/{mesh}") for mesh in (SHOP, BANK)))
         await victim.put(*_IN_VICTIM)

@@ -11,8 +11,9 @@ import contextlib
 import random
 from collections.abc import AsyncIterator, Iterable, Mapping
 
+from chaos.harness.mesh import MeshHarness
 from chaos.hostile.promises import ZoneContained
-from chaos.hostile.rig import Rig
+from chaos.hostile.trial import Examples
 from chaos.hostile.zones import lies
 from chaos.hostile.zones.validators import Contained, ObservedProxy, is_marked, text_of
 from chaos.hostile.zones.wire import PROTOCOLS, without_repeated_keys
@@ -99,8 +100,8 @@ class Watched:
 
 
 @contextlib.asynccontextmanager
-async def _watched(rig: Rig) -> AsyncIterator[Watched]:
-    async with world(rig) as around, contextlib.AsyncExitStack() as stack:
+async def _watched(harness: MeshHarness) -> AsyncIterator[Watched]:
+    async with world(harness) as around, contextlib.AsyncExitStack() as stack:
         watched = Watched(around)
         for proxy, document in ((watched.web, WEB), (watched.teller, TELLER)):
             await stack.enter_async_context(around.proxy(proxy, await proxy_token(around.victim, document)))
@@ -108,12 +109,12 @@ async def _watched(rig: Rig) -> AsyncIterator[Watched]:
         yield watched
 
 
-async def contents(rig: Rig) -> str:
+async def contents(harness: MeshHarness, examples: Examples) -> str:
     """Vary what the zone's resources say. Each protocol carries half of them, depending on the seed."""
-    generated = asyncio.ensure_future(asyncio.to_thread(lies.contents, rig.seed, rig.effort))
-    async with _watched(rig) as watched:
+    generated = asyncio.ensure_future(asyncio.to_thread(lies.contents, examples.seed, examples.effort))
+    async with _watched(harness) as watched:
         copies = await generated
-        random.Random(rig.seed).shuffle(copies)
+        random.Random(examples.seed).shuffle(copies)
         for number, protocol in enumerate(PROTOCOLS):
             async with watched.world.hostile(protocol) as zone:
                 await zone.begin(lies.own_resources())
@@ -129,12 +130,12 @@ async def contents(rig: Rig) -> str:
         return f"{len(copies)} resources; {stored} writes on Global, {passed} in another zone"
 
 
-async def names(rig: Rig) -> str:
+async def names(harness: MeshHarness, examples: Examples) -> str:
     """Vary the names, labels and meshes of the zone's resources, in its first list and in changes."""
-    order, sent = random.Random(rig.seed), 0
-    async with _watched(rig) as watched:
+    order, sent = random.Random(examples.seed), 0
+    async with _watched(harness) as watched:
         existing = sorted(watched.on_global.history.documents)
-        for number, protocol in enumerate(PROTOCOLS * rig.effort):
+        for number, protocol in enumerate(PROTOCOLS * examples.effort):
             planned = f"{lies.PLANNED}{number}"
             copies = list(lies.names(existing, planned))
             order.shuffle(copies)

@@ -11,8 +11,10 @@ import itertools
 from collections.abc import Iterator
 
 from chaos.fake_envoy import FakeEnvoy
+from chaos.harness.mesh import MeshHarness
+from chaos.hostile.clients import ask_as
 from chaos.hostile.promises import ZoneContained
-from chaos.hostile.rig import HOST, PEER, SIDE_DOOR, Rig
+from chaos.hostile.trial import Examples
 from chaos.hostile.zones import keys
 from chaos.hostile.zones.lies import marked
 from chaos.hostile.zones.links import METHODS, Metadata, as_zone, is_served, metadata_of
@@ -35,14 +37,22 @@ from chaos.trials import RigFailed, until
 from kds.kuma.messages import HEALTH_CHECK
 from kds.kuma.node import ZONE_FEATURES
 
-WITHOUT_TOKEN = "south"
+# Two zones need no token: one at the attacker's address, and one at REMOTE_ADDRESS.
+LOCAL_ZONE = "north"
+REMOTE_ZONE = "south"
+REMOTE_ADDRESS = "198.51.100.7"
 _VERSIONS = ("2.14.3", "3.0.0", "")
-_RELAYED = (("x-forwarded-for", PEER), ("x-real-ip", PEER), ("forwarded", f"for={PEER}"))
+_RELAYED = (
+    ("x-forwarded-for", REMOTE_ADDRESS),
+    ("x-real-ip", REMOTE_ADDRESS),
+    ("forwarded", f"for={REMOTE_ADDRESS}"),
+)
 
 
-async def attack(rig: Rig) -> str:
+async def attack(harness: MeshHarness, examples: Examples) -> str:
     """See the module."""
-    async with world(rig) as around:
+    # Only with Mesh.mtls does a zone get a private key, with which it can try to sign tokens.
+    async with world(harness, has_mtls=True) as around:
         on_global = Contained(around.global_)
         await on_global.check()
         calls = await _call_without_token(around)
@@ -55,22 +65,24 @@ async def attack(rig: Rig) -> str:
 
 async def _call_without_token(around: World) -> int:
     """A zone's name is served only with its token, or at its address if it needs none. Returns the number of calls."""
-    permissions = {"withoutToken": True, "from": [f"{PEER}/32"]}
-    await around.global_.call("PUT", f"/zone-links/{WITHOUT_TOKEN}/permissions", permissions)
-    plain = metadata_of(WITHOUT_TOKEN)
-    if not await is_served(around.global_, HEALTH_CHECK, plain, HOST):
+    addresses = {LOCAL_ZONE: around.global_.network.client_address, REMOTE_ZONE: REMOTE_ADDRESS}
+    for zone, address in addresses.items():
+        permissions = {"withoutToken": True, "from": [f"{address}/32"]}
+        await around.global_.call("PUT", f"/zone-links/{zone}/permissions", permissions)
+    if not await is_served(around.global_, HEALTH_CHECK, metadata_of(LOCAL_ZONE)):
         raise RigFailed("the zone that needs no token is refused at its own address")
+    plain = metadata_of(REMOTE_ZONE)
     variants = [
         plain,
         [*plain, *_RELAYED],
         [*plain, ("authorization", "")],
         [*plain, ("authorization", "Bearer ")],
     ]
-    calls = [(method, each, SIDE_DOOR) for method in METHODS for each in variants]
+    calls = [(method, each) for method in METHODS for each in variants]
     tokens = ("", around.tokens[HOSTILE], await proxy_token(around.victim, WEB))
-    calls += [(method, metadata_of(VICTIM, token), HOST) for method in METHODS for token in tokens]
-    for method, metadata, host in calls:
-        if await is_served(around.global_, method, metadata, host):
+    calls += [(method, metadata_of(VICTIM, token)) for method in METHODS for token in tokens]
+    for method, metadata in calls:
+        if await is_served(around.global_, method, metadata):
             raise ZoneContained(
                 f"an unauthenticated client is served at {method} in the name of zone {metadata[0][1]}"
             )
@@ -115,12 +127,12 @@ async def _check_forgeries(around: World, pems: set[bytes]) -> int:
         if await _is_configured(around, token):
             raise ZoneContained(f"the zone signed a token with which a proxy is admitted in zone {VICTIM}")
     for token, _ in zip(keys.forgeries(around.tokens[VICTIM], pems), tried, strict=False):
-        if await is_served(around.global_, HEALTH_CHECK, metadata_of(VICTIM, token), HOST):
+        if await is_served(around.global_, HEALTH_CHECK, metadata_of(VICTIM, token)):
             raise ZoneContained(f"the zone signed a token with which Global takes it for zone {VICTIM}")
-    for token, _ in zip(keys.forgeries(around.global_.admin_token, pems), tried, strict=False):
-        for replica in (around.global_, around.victim):
-            if (await replica.ask("GET", "/global-secrets", token=token)).status == 200:
-                raise ZoneContained(f"the zone signed a token of the administrator of {replica.process.name}")
+    for token, _ in zip(keys.forgeries(around.global_.token, pems), tried, strict=False):
+        for cluster in (around.global_, around.victim):
+            if (await ask_as(token, cluster, "GET", "/global-secrets")).status == 200:
+                raise ZoneContained(f"the zone signed a token of the administrator of {cluster.name}")
     return next(tried)
 
 
