@@ -49,7 +49,7 @@ async def run(project: str, inside: bool, faults: Sequence[Fault], seconds: floa
         async with rig.api, AsyncExitStack() as stack:
             await rig.find()
             await rig.settled()
-            print(f"{len(rig.urls)} replicas: {', '.join(rig.urls)}", flush=True)
+            print(f"{len(rig.replicas)} replicas: {', '.join(rig.replicas)}", flush=True)
             traffic = None
             if url := await rig.traffic_url():
                 await flows(url)

@@ -52,7 +52,7 @@ async def proxied(rig: Containers, how: tuple[str, ...]) -> AsyncIterator[None]:
     engine = rig.engine
     for left_over in await engine.containers([f"{PROXY_OF}={rig.project}"]):
         await engine.remove(left_over["Id"])
-    places = {name: await rig.place(name) for name in rig.urls}
+    places = {name: await rig.place(name) for name in rig.replicas}
     async with AsyncExitStack() as stack:
         for place in places.values():
             await engine.disconnect(place.network, place.container)

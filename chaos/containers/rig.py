@@ -47,14 +47,18 @@ class Containers(Cluster):
         self.headers: dict[str, str] = {}
         self.api = ApiClient(timeout_s=2.0)
 
+    @property
+    def urls(self) -> dict[str, str]:
+        return self.replicas
+
     async def find(self) -> None:
         """Find the replicas. Raises NothingToTest."""
         for each in await self.engine.containers([f"{PROJECT}={self.project}"]):
             service = each["Labels"].get(SERVICE, "")
             if service.startswith("cp-") and each["State"] == "running":
-                self.urls[service] = await self._url(each["Id"], service)
-        self.urls = dict(sorted(self.urls.items()))
-        if not self.urls:
+                self.replicas[service] = await self._url(each["Id"], service)
+        self.replicas = dict(sorted(self.replicas.items()))
+        if not self.replicas:
             remedy = "docker compose -f compose/cluster-3.yml up --build -d"
             raise NothingToTest(f"no replica runs in the project {self.project!r}; start them with: {remedy}")
 
@@ -96,7 +100,7 @@ class Containers(Cluster):
     async def status(self, name: str, path: str = "/cluster") -> dict[str, Any] | None:
         """The status of a replica; None if it does not answer."""
         try:
-            answer = await self.api.ask("GET", self.urls[name] + path, headers=self.headers)
+            answer = await self.api.ask("GET", self.replicas[name] + path, headers=self.headers)
         except FAILURES:
             return None
         return dict(answer.body) if answer.status == 200 else None
@@ -105,7 +109,7 @@ class Containers(Cluster):
         """The leader, if it has a quorum. Raises Stalled."""
         deadline = time.monotonic() + SETTLE_S
         while time.monotonic() < deadline:
-            for name in self.urls:
+            for name in self.replicas:
                 status = await self.status(name)
                 if status and status["role"] == "leader" and status["hasQuorum"]:
                     return name
@@ -114,7 +118,7 @@ class Containers(Cluster):
 
     async def settled(self) -> None:
         deadline = time.monotonic() + SETTLE_S
-        for name in self.urls:
+        for name in self.replicas:
             while True:
                 ready = await self.status(name, "/ready")
                 if ready and ready["writable"] and not self.headers:
@@ -135,7 +139,7 @@ class Containers(Cluster):
     async def logs(self, after: int, upto: int) -> dict[str, list[Commit]]:
         command = [*python_command(replica_log), "--after", str(after), "--upto", str(upto)]
         found = {}
-        for name in self.urls:
+        for name in self.replicas:
             try:
                 text = await self.engine.run(await self.container(name), command)
             except EngineError:
