@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import shutil
+import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -41,6 +42,14 @@ async def run(
         said = (err or out).decode(errors="replace").strip()
         raise CommandFailed(f"{' '.join(command)}: status {process.returncode}: {said[-2000:]}")
     return out.decode(errors="replace")
+
+
+def run_blocking(*command: str) -> str:
+    """Return the command's standard output, without an event loop. Raises CommandFailed."""
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=COMMAND_S)
+    if done.returncode:
+        raise CommandFailed(f"{' '.join(command)}: status {done.returncode}: {done.stderr or done.stdout}")
+    return done.stdout
 
 
 def missing(commands: Sequence[str]) -> list[str]:

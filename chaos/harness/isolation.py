@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from chaos.commands import run
@@ -31,6 +31,18 @@ def isolated(command: Sequence[str], *, all_users: bool = False) -> list[str]:
         "-c",
         " && ".join(steps) + "; exit $?",
     ]
+
+
+def with_mounts(mounts: Mapping[str, Path], command: Sequence[str], *, hostname: str = "") -> list[str]:
+    """Return the command that runs `command` with files, and perhaps a host name, that only it sees.
+
+    Args:
+        mounts: The file or directory to bind at each path, in this order.
+    """
+    steps = [shlex.join(["mount", "-n", "--bind", str(source), path]) for path, source in mounts.items()]
+    if hostname:
+        steps.append(shlex.join(["hostname", hostname]))
+    return ["unshare", "--mount", "--uts", "sh", "-ec", "; ".join([*steps, 'exec "$@"']), "sh", *command]
 
 
 async def use_absent_resolver(directory: Path, network: Network) -> None:

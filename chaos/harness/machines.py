@@ -12,7 +12,8 @@ from pathlib import Path
 
 from chaos.commands import COMMAND_S, run
 from chaos.fault_proxy import FaultProxy
-from chaos.harness.namespaces import DEVICE, Network
+from chaos.harness.isolation import with_mounts
+from chaos.harness.namespaces import CLIENT_ADDRESS_V6, DEVICE, Network
 from chaos.trials import until
 from raftmesh.demo.launcher import THIS_BUILD
 from raftmesh.demo.processes import Process
@@ -37,6 +38,7 @@ class Machine:
     ) -> None:
         self.name, self.network, self.number = name, network, number
         self.address = network.address(number)
+        self.address_v6 = f"fd77::{number}"
         self.directory = directory / name
         self.directory.mkdir()
         self.program: Sequence[str] = THIS_BUILD
@@ -44,18 +46,40 @@ class Machine:
         self.process = Process(name, [], directory / f"{name}.log")
         self.virtual_ips: dict[int, str] = {}  # by port, if its requests are redirected
         self.applications: dict[str, Process] = {}
+        self._mounts: dict[str, Path] = {}
         self._is_unplugged = False
+
+    def inside(self, command: Sequence[str]) -> list[str]:
+        """Return the command that runs `command` on this machine."""
+        if self._mounts:
+            command = with_mounts(self._mounts, command)
+        return self.network.inside(self.number, command)
+
+    def entered(self) -> contextlib.AbstractContextManager[None]:
+        """In the block, this thread creates its sockets and processes in the machine's network."""
+        return self.network.entered(self.number)
+
+    def private(self, path: str) -> Path:
+        """Return the file or directory that the machine's future processes see at `path`. The caller creates it."""
+        return self._mounts.setdefault(path, self.directory / Path(path).name)
+
+    async def add_default_routes(self) -> None:
+        """Configure `address_v6`, and make the test's own machine the router for IPv4 and IPv6."""
+        await run("ip", "address", "replace", f"{CLIENT_ADDRESS_V6}/64", "dev", self.network.tag, "nodad")
+        await self.run("ip", "address", "add", f"{self.address_v6}/64", "dev", DEVICE, "nodad")
+        for router in (self.network.client_address, CLIENT_ADDRESS_V6):
+            await self.run("ip", "route", "add", "default", "via", router)
 
     def command(self, *arguments: str) -> list[str]:
         """The command that runs `raftmesh ARGUMENTS` on this machine."""
         variables = [f"{name}={value}" for name, value in self.environ.items()]
-        return self.network.inside(self.number, ["env", *variables, *self.program, *arguments])
+        return self.inside(["env", *variables, *self.program, *arguments])
 
     def new_socket(
         self, kind: socket.SocketKind = socket.SOCK_STREAM, family: socket.AddressFamily = socket.AF_INET
     ) -> socket.socket:
         """A non-blocking socket of this machine."""
-        with self.network.entered(self.number):
+        with self.entered():
             made = socket.socket(family, kind)
         made.setblocking(False)
         return made
@@ -73,11 +97,11 @@ class Machine:
 
     async def run(self, *command: str, check: bool = True, timeout_s: float = COMMAND_S) -> str:
         """Run a command on this machine, and return its standard output. Raises CommandFailed."""
-        return await run(*self.network.inside(self.number, command), check=check, timeout_s=timeout_s)
+        return await run(*self.inside(command), check=check, timeout_s=timeout_s)
 
     async def spawn(self, name: str, *command: str) -> Process:
         """Start an application in the background. It has its own log file, and ends with the machine."""
-        process = Process(name, self.network.inside(self.number, command), self.directory / f"{name}.log")
+        process = Process(name, self.inside(command), self.directory / f"{name}.log")
         self.applications[name] = process
         await process.start()
         return process

@@ -28,15 +28,20 @@ from chaos.commands import CommandFailed, run
 PREFIX = "rmx"
 RAFT_PORT = "5683"
 DEVICE = "eth0"
+SUBNET = f"10.77.{os.getpid() % 250}"
+# The addresses of the test's own machine. See `Machine.add_default_routes` for IPv6.
+CLIENT_ADDRESS = f"{SUBNET}.254"
+CLIENT_ADDRESS_V6 = "fd77::254"
+CLIENT_NAMESPACE = "/proc/1/ns/net"  # only in an isolated test
 
 
 class Network:
     """`size` namespaces; `address(n)` is the address of replica n, starting with 1."""
 
-    def __init__(self, size: int) -> None:
+    def __init__(self, size: int, subnet: str = SUBNET) -> None:
         self.size = size
         self.tag = f"{PREFIX}{os.getpid()}"
-        self.subnet = f"10.77.{os.getpid() % 250}"
+        self.subnet = subnet
         self.client_address = f"{self.subnet}.254"
 
     def address(self, number: int) -> str:

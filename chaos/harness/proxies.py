@@ -121,6 +121,7 @@ class Proxy(Machine):
     registers_itself = True  # otherwise its Dataplane must be written beforehand
     token_option = "--dataplane-token-file"  # the option that names the file with `token`
     status = 200  # of the responses of its application
+    application_address = "127.0.0.1"
     _application: asyncio.Server | None = None
 
     async def redirect(
@@ -133,14 +134,18 @@ class Proxy(Machine):
             options += ("--preserve-client-address",)
         common = ("--redirect-all-dns-traffic", f"--kuma-dp-user={PROXY_UID}", "--ip-family-mode=ipv4")
         await run(*self.command("install", "transparent-proxy", *common, *options))
+        self.use_own_user(net_admin=preserve_client_address)
+
+    def use_own_user(self, *, net_admin: bool = False) -> None:
+        """Run `raftmesh` as the user whose traffic is not redirected, from now on."""
         os.chown(self.directory, PROXY_UID, PROXY_UID)
-        self.program = [*as_user(PROXY_UID, net_admin=preserve_client_address), *self.program]
+        self.program = [*as_user(PROXY_UID, net_admin=net_admin), *self.program]
 
     async def start(self, *, wait: bool = True) -> None:
         """Start application and proxy; with `wait`, until the proxy is ready. Raises RigFailed."""
         if self._application is None:
             with self.network.entered(self.number):
-                wire = socket.create_server(("127.0.0.1", APPLICATION_PORT))
+                wire = socket.create_server((self.application_address, APPLICATION_PORT))
             self._application = await asyncio.start_server(self._answer, sock=wire)
         document, token = self.directory / "proxy.yaml", self.directory / "token"
         document.write_text(yaml.safe_dump(self.document))

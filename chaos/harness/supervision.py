@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 
 from chaos.commands import run
@@ -37,7 +38,10 @@ class Unit:
         kept = proxy.process.inherited
         with contextlib.suppress(BlockingIOError):
             while True:
-                kept += socket.recv_fds(self._notifications, 4096, SOCKETS_MAX)[1]
+                message, descriptors, _, _ = socket.recv_fds(self._notifications, 4096, SOCKETS_MAX)
+                while b"FDSTOREREMOVE=1" in message and kept:
+                    os.close(kept.pop())
+                kept += descriptors
         moves = " ".join(f"{FIRST + index}<&{descriptor}-" for index, descriptor in enumerate(kept))
         script = f'LISTEN_PID=$$ LISTEN_FDS={len(kept)} exec "$@" {moves}'
         program = proxy.program

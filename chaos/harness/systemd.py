@@ -48,10 +48,6 @@ class SystemdMachine(Machine):
         return self.directory / "root"
 
     @property
-    def address_v6(self) -> str:
-        return f"fd77::{self.number}"
-
-    @property
     def _cgroup(self) -> str:
         return f"/sys/fs/cgroup/{self.network.namespace(self.number)}"
 

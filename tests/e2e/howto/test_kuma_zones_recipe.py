@@ -24,16 +24,19 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
+import pytest_asyncio
 
+from chaos.harness.machines import Machine as Host
+from chaos.harness.mesh import MeshHarness
 from dp.envoy.process import find_envoy
 from tests.support.paths import ROOT
-from tests.support.process.hosts import Host, fetched, moved, network
 from tests.support.waiting import eventually_blocking
 from tests.support.zones.peers import path_of, program
 from tests.support.zones.postgres import USER, Postgres, binary
 
 pytestmark = [
     pytest.mark.process,
+    pytest.mark.isolated(root=True, shared=True),
     pytest.mark.skipif(os.getuid() != 0 or not binary("initdb"), reason="needs root and PostgreSQL"),
 ]
 
@@ -99,7 +102,7 @@ class Machine:
         }
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
-        command = self.host.command("sh", "-ec", script)
+        command = self.host.inside(["sh", "-ec", script])
         return subprocess.run(
             command,
             env=self.environ,
@@ -114,7 +117,7 @@ class Machine:
         """Run a script in the background, with its output in `name`.log. Returns what ends it."""
         with open(self.directory / f"{name}.log", "ab") as log:
             process = subprocess.Popen(
-                self.host.command("sh", "-ec", script),
+                self.host.inside(["sh", "-ec", script]),
                 env=self.environ | environ,
                 cwd=self.directory,
                 stdout=log,
@@ -137,7 +140,7 @@ class Machine:
             api + path, data, {"content-type": "application/json"}, method=method
         )
         try:
-            with moved(self.host.name), urllib.request.urlopen(request, timeout=10) as response:
+            with self.host.entered(), urllib.request.urlopen(request, timeout=10) as response:
                 text = response.read().decode()
         except OSError:
             return None
@@ -170,15 +173,21 @@ class World(NamedTuple):
     zone: Machine
 
 
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def hosts(shared_harness: MeshHarness) -> dict[str, Host]:
+    """The machines of the harness, each with no other address than the one on the page."""
+    made = {name: await shared_harness.machine(Host, name) for name in ADDRESSES}
+    for name, host in made.items():
+        await host.run("ip", "address", "flush", "dev", "eth0")
+        await host.run("ip", "address", "add", f"{ADDRESSES[name]}/8", "dev", "eth0")
+    return made
+
+
 @contextlib.contextmanager
-def machines(directory: Path, kuma: str) -> Iterator[World]:
+def machines(hosts: dict[str, Host], directory: Path, kuma: str) -> Iterator[World]:
     """This thread is on the zone's machine, where PostgreSQL runs."""
     with contextlib.ExitStack() as stack:
-        hosts = dict(zip(ADDRESSES, stack.enter_context(network(*ADDRESSES)), strict=True))
-        for name, host in hosts.items():
-            host.run("ip", "address", "flush", "dev", "eth0")
-            host.run("ip", "address", "add", f"{ADDRESSES[name]}/8", "dev", "eth0")
-        stack.enter_context(moved(hosts["zone"].name))
+        stack.enter_context(hosts["zone"].entered())
         database = stack.enter_context(Postgres())
         world = World(*(Machine(host, directory / name, stack, kuma) for name, host in hosts.items()))
         settings = {
@@ -243,6 +252,12 @@ def start_proxy(zone: Machine, name: str, number: int, token: str, **networking:
     zone.start(name, f"exec {os.environ['KUMA_DP']} run {flags}", **environ)
 
 
+def status_of(url: str) -> int:
+    """Return the status of a request from this thread's machine; 0 if there is no response."""
+    command = ["curl", "-s", "-m", "10", "-o", os.devnull, "-w", "%{http_code}", url]
+    return int(subprocess.run(command, capture_output=True, check=False).stdout)
+
+
 def calling(port: int) -> list[dict[str, Any]]:
     return [{"port": port, "tags": {"kuma.io/service": "backend"}}]
 
@@ -275,7 +290,7 @@ def traffic() -> Iterator[Counter[tuple[int, int]]]:
     def send() -> None:
         while not ended.wait(0.05):
             inside, outside = f"http://127.0.0.1:{OUTBOUND}", f"http://{ADDRESSES['zone']}:{INBOUND}"
-            statuses[fetched(inside)[0], fetched(outside)[0]] += 1
+            statuses[status_of(inside), status_of(outside)] += 1
 
     thread = threading.Thread(target=send)
     thread.start()
@@ -304,11 +319,11 @@ def assert_a_stranger_gets_nothing(world: World) -> None:
 
 @pytest.mark.parametrize("is_alone", [False, True], ids=["under a Global", "alone"])
 def test_nothing_is_deleted_no_request_fails_and_a_stranger_gets_nothing(
-    tmp_path: Path, is_alone: bool
+    hosts: dict[str, Host], tmp_path: Path, is_alone: bool
 ) -> None:
     if "KUMA_DP" not in os.environ:
         pytest.skip("KUMA_DP, the path of a real kuma-dp, is not set")
-    with machines(tmp_path, program("2")) as world, application():
+    with machines(hosts, tmp_path, program("2")) as world, application():
         top, zone, source = world.top, world.zone, world.zone if is_alone else world.old
         end_zone = start_kuma(world, source, *SHARED)
         for number, (name, outbound) in enumerate((("backend", []), ("web", calling(OUTBOUND)))):
@@ -316,7 +331,7 @@ def test_nothing_is_deleted_no_request_fails_and_a_stranger_gets_nothing(
                 "/tokens/dataplane", {"mesh": "default", "name": name, "validFor": "1h"}, "POST"
             )
             start_proxy(zone, name, number, token, outbound=outbound)
-        until("web reaches backend", lambda: fetched(f"http://127.0.0.1:{OUTBOUND}")[0] == 200)
+        until("web reaches backend", lambda: status_of(f"http://127.0.0.1:{OUTBOUND}") == 200)
         until("the zone has the secret", lambda: ("Secret", "shop", "password") in zone.stored())
         before = zone.stored()
 
@@ -331,7 +346,7 @@ def test_nothing_is_deleted_no_request_fails_and_a_stranger_gets_nothing(
             until("Global knows the proxies", lambda: "web" in top.run("raftmesh get dataplanes").stdout)
             token = top.run("raftmesh generate dataplane-token --name new --valid-for 1h").stdout
             start_proxy(zone, "new", 2, token, outbound=calling(OUTBOUND + 1))
-            until("a new proxy is served", lambda: fetched(f"http://127.0.0.1:{OUTBOUND + 1}")[0] == 200)
+            until("a new proxy is served", lambda: status_of(f"http://127.0.0.1:{OUTBOUND + 1}") == 200)
         after = zone.stored()
         assert (top.directory / "raftmesh.log").read_text().count("zone east: connected") <= 2
         assert {key: after.get(key) for key in before} == before
@@ -339,8 +354,10 @@ def test_nothing_is_deleted_no_request_fails_and_a_stranger_gets_nothing(
 
 
 @pytest.mark.parametrize("line", ["2", "3"])
-def test_without_the_migration_a_zone_without_proxies_keeps_its_meshes(tmp_path: Path, line: str) -> None:
-    with machines(tmp_path, program(line)) as world:
+def test_without_the_migration_a_zone_without_proxies_keeps_its_meshes(
+    hosts: dict[str, Host], tmp_path: Path, line: str
+) -> None:
+    with machines(hosts, tmp_path, program(line)) as world:
         top, zone = world.top, world.zone
         end_zone = start_kuma(world, zone, {"type": "Mesh", "name": "shop"})
         start_raftmesh(world, zone)

@@ -23,11 +23,12 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from chaos.commands import run_blocking
+from chaos.harness.machines import PROXY_UID
 from tests.support.howto.pages import PAGES, Step, Terminal, steps, terminal
 from tests.support.kubernetes import chart, images
 from tests.support.kubernetes.cluster import Kubernetes, unavailable
 from tests.support.paths import ROOT
-from tests.support.process.hosts import PROXY_UID, run
 
 DEMO = ("kubernetes.md", "kubernetes-zones.md")
 # The node agent is the only part that runs the image's iptables on the node.
@@ -106,8 +107,8 @@ class Machines(contextlib.ExitStack):
         }
         made = self.enter_context(terminal(self._directory))._replace(environ=environ)
         node = ("nsenter", f"--net={cluster.network}", "ip")
-        run(*node, "link", "add", link, "up", "type", "veth", "peer", "eth0", "netns", str(made.pid))
-        run(*node, "route", "replace", ADDRESSES[name], "dev", link)
+        run_blocking(*node, "link", "add", link, "up", "type", "veth", "peer", "eth0", "netns", str(made.pid))
+        run_blocking(*node, "route", "replace", ADDRESSES[name], "dev", link)
         setup = f"""
             ip address add {ADDRESSES[name]}/32 dev eth0
             ip link set eth0 up

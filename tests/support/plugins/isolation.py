@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import pytest
+import pytest_asyncio
 
 from chaos.harness.isolation import isolated
 from tests.support.packet_filters import can_redirect
@@ -239,13 +240,26 @@ def build(request: pytest.FixtureRequest) -> Sequence[str]:
     return build_named(request.config.getoption("build"))
 
 
-@pytest.fixture
-async def harness(machines_directory: Path, build: Sequence[str]) -> AsyncIterator[MeshHarness]:
-    """A private network without machines, and the harness that adds them."""
+@contextlib.asynccontextmanager
+async def _harness(machines_directory: Path, build: Sequence[str]) -> AsyncIterator[MeshHarness]:
     from chaos.harness.mesh import MeshHarness
     from chaos.harness.namespaces import Network
 
     async with Network(0) as network, contextlib.AsyncExitStack() as stack:
         made = MeshHarness(machines_directory, network, build=build)
         stack.push_async_callback(made.close)
+        yield made
+
+
+@pytest.fixture
+async def harness(machines_directory: Path, build: Sequence[str]) -> AsyncIterator[MeshHarness]:
+    """A private network without machines, and the harness that adds them."""
+    async with _harness(machines_directory, build) as made:
+        yield made
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def shared_harness(machines_directory: Path, build: Sequence[str]) -> AsyncIterator[MeshHarness]:
+    """One harness for all tests of a module that is isolated with `shared=True`."""
+    async with _harness(machines_directory, build) as made:
         yield made

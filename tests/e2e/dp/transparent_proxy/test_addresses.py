@@ -10,15 +10,19 @@ from collections.abc import Iterator
 
 import pytest
 
+from chaos.commands import run_blocking
+from chaos.harness.machines import PROXY_UID, Machine, as_user
+from chaos.harness.namespaces import CLIENT_NAMESPACE, entered
 from dp.probes import ProbeProxy
 from dp.transparent_proxy import programs
 from dp.transparent_proxy.installation import install, uninstall
 from dp.transparent_proxy.settings import merge_settings
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
-from tests.support.packet_filters import needs_redirection
-from tests.support.process.hosts import PROXY_UID, Host, as_user, moved, network, run
 
-pytestmark = [needs_redirection, pytest.mark.skipif(not shutil.which("nft"), reason="needs nft")]
+pytestmark = [
+    pytest.mark.isolated(root=True, shared=True),
+    pytest.mark.skipif(not shutil.which("nft"), reason="needs nft"),
+]
 
 PORT = 5432
 WAIT_S = 5
@@ -29,12 +33,14 @@ ROOT = 0
 
 
 @pytest.fixture(params=["iptables", "nft"])
-def hosts(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Host]]:
-    """A server, on which this thread runs, and a client."""
+def server(
+    machine: Machine, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Machine]:
+    """The machine on which this thread runs, with each packet filter."""
     if request.param == "nft":
         monkeypatch.setattr(programs, "find", lambda name: None if "tables" in name else shutil.which(name))
-    with network("server", "client") as both, moved(both[0].name):
-        yield both
+    with machine.entered():
+        yield machine
 
 
 def listen(address: str, port: int) -> socket.socket:
@@ -51,8 +57,7 @@ def next_client(listener: socket.socket) -> str:
     return str(peer[0])
 
 
-def test_probes_have_an_address_of_their_own(hosts: list[Host]) -> None:
-    server, _ = hosts
+def test_probes_have_an_address_of_their_own(server: Machine) -> None:
     install(DEFAULTS, ROOT, [])
     for address, prefix in ((server.address, "127.0.0."), (server.address_v6, "::")):
         with listen(address, PORT) as application:
@@ -62,12 +67,11 @@ def test_probes_have_an_address_of_their_own(hosts: list[Host]) -> None:
                 assert next_client(application) == f"{prefix}6"
 
 
-def test_envoy_may_use_the_address_and_even_the_port_of_the_client(hosts: list[Host]) -> None:
-    server, client = hosts
+def test_envoy_may_use_the_address_and_even_the_port_of_the_client(server: Machine) -> None:
     install(PRESERVING, ROOT, [])
     for address in (server.address, server.address_v6):
         with listen(address, PORT) as application, listen(address, 15006):
-            with moved(client.name):
+            with entered(CLIENT_NAMESPACE):
                 downstream = socket.create_connection((address, PORT), WAIT_S)
             with downstream, socket.socket(application.family) as upstream:
                 upstream.settimeout(WAIT_S)
@@ -78,25 +82,25 @@ def test_envoy_may_use_the_address_and_even_the_port_of_the_client(hosts: list[H
                 assert next_client(application) == downstream.getsockname()[0]
 
 
-def test_virtual_ips_need_no_default_route(hosts: list[Host]) -> None:
+def test_virtual_ips_need_no_default_route(server: Machine) -> None:
     install(DEFAULTS, PROXY_UID, [])
-    assert "dev eth0" in run("ip", "route", "get", "241.0.0.1")
-    run("ip", "route", "delete", "default")
+    assert "dev eth0" in run_blocking("ip", "route", "get", "241.0.0.1")
+    run_blocking("ip", "route", "delete", "default")
     with listen("0.0.0.0", 15001) as envoy, socket.create_connection(("241.0.0.1", PORT), WAIT_S):
         assert next_client(envoy)
 
 
-def test_a_virtual_ip_that_envoy_passes_through_does_not_lead_to_this_host(hosts: list[Host]) -> None:
-    run("ip", "route", "delete", "default")
+def test_a_virtual_ip_that_envoy_passes_through_does_not_lead_to_this_host(server: Machine) -> None:
+    run_blocking("ip", "route", "delete", "default")
     install(DEFAULTS, ROOT, [])
     with listen("0.0.0.0", PORT), listen("0.0.0.0", 15006), pytest.raises(TimeoutError):
         socket.create_connection(("241.0.0.1", PORT), 0.2)
 
 
-def test_uninstall_removes_the_routes(hosts: list[Host]) -> None:
+def test_uninstall_removes_the_routes(server: Machine) -> None:
     def routing() -> list[str]:
         commands = ("-4 rule", "-6 rule", "-4 route show table all", "-6 route show table all default")
-        return [run("ip", *command.split()) for command in commands]
+        return [run_blocking("ip", *command.split()) for command in commands]
 
     before = routing()
     install(PRESERVING, PROXY_UID, [])

@@ -6,19 +6,19 @@ import contextlib
 import select
 import shutil
 import socket
-import subprocess
-import time
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
+import pytest_asyncio
 
-from tests.support.packet_filters import needs_redirection
-from tests.support.process.hosts import SWITCH, SWITCH_V6, Host, moved, network
+from chaos.commands import CommandFailed
+from chaos.harness.machines import PROXY_UID, Machine
+from chaos.harness.namespaces import CLIENT_ADDRESS, CLIENT_ADDRESS_V6
+from tests.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.process,
-    needs_redirection,
+    pytest.mark.isolated(root=True, shared=True),
+    pytest.mark.asyncio(loop_scope="module"),
     pytest.mark.skipif(not shutil.which("firewalld"), reason="needs the package firewalld"),
 ]
 
@@ -31,35 +31,32 @@ UNTOUCHED = [SSH, SERVICE, OTHER, SERVICE]
 REDIRECTED = [SSH, INBOUND, INBOUND, OUTBOUND]
 
 
-@contextlib.contextmanager
-def running(command: list[str]) -> Iterator[subprocess.Popen[str]]:
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
-@pytest.fixture(params=["nftables", pytest.param("iptables", marks=pytest.mark.long)])
-def host(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
+@pytest_asyncio.fixture(
+    params=["nftables", pytest.param("iptables", marks=pytest.mark.long)], loop_scope="module"
+)
+async def host(machine: Machine, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Machine:
     """A host on which firewalld runs, with each of its backends."""
-    bus = ["dbus-daemon", "--session", "--print-address", f"--address=unix:path={tmp_path}/bus"]
-    with network("host") as (host,), running(bus) as daemon:
-        assert daemon.stdout is not None
-        monkeypatch.setenv("DBUS_SYSTEM_BUS_ADDRESS", daemon.stdout.readline().strip())
-        own = host.resolv_conf.with_name("firewalld")  # its /etc/firewalld
-        (own / "zones").mkdir(parents=True)
-        (own / "firewalld.conf").write_text(f"DefaultZone=public\nFirewallBackend={request.param}\n")
-        (own / "zones/public.xml").write_text(ZONE)
-        (own / "direct.xml").write_text(DIRECT)
-        with running(host.command("firewalld", "--nofork", "--nopid", "--log-target=console")) as firewalld:
-            deadline = time.monotonic() + STEP_S
-            while subprocess.run(host.command("firewall-cmd", "--state"), capture_output=True).returncode:
-                assert firewalld.poll() is None and time.monotonic() < deadline, "firewalld does not start"
-            yield host
+    bus = machine.directory / "bus"
+    monkeypatch.setenv("DBUS_SYSTEM_BUS_ADDRESS", f"unix:path={bus}")
+    await machine.spawn("dbus", "dbus-daemon", "--session", f"--address=unix:path={bus}")
+    await eventually(bus.exists, "the message bus listens", STEP_S)
+    machine.private("/etc/resolv.conf").write_text(f"nameserver {CLIENT_ADDRESS}\n")
+    own = machine.private("/etc/firewalld")
+    (own / "zones").mkdir(parents=True)
+    (own / "firewalld.conf").write_text(f"DefaultZone=public\nFirewallBackend={request.param}\n")
+    (own / "zones/public.xml").write_text(ZONE)
+    (own / "direct.xml").write_text(DIRECT)
+    firewalld = await machine.spawn("firewalld", "firewalld", "--nofork", "--nopid", "--log-target=console")
+
+    async def is_running() -> bool:
+        assert firewalld.running, firewalld.log_tail()
+        return await machine.run("firewall-cmd", "--state", check=False) == "running\n"
+
+    await eventually(is_running, "firewalld runs", STEP_S)
+    return machine
 
 
-def arrivals(host: Host) -> list[int]:
+def arrivals(host: Machine) -> list[int]:
     """See UNTOUCHED; the same for IPv4 and IPv6."""
     with contextlib.ExitStack() as stack:
 
@@ -74,35 +71,38 @@ def arrivals(host: Host) -> list[int]:
                 return int(server.getsockname()[1])
 
         servers = [listening(SERVICE)]
-        with moved(host.name):
+        with host.entered():
             servers += map(listening, (INBOUND, OUTBOUND, SSH, SERVICE, OTHER))
         found = []
-        for own, other in ((host.address, SWITCH), (host.address_v6, SWITCH_V6)):
+        for own, other in ((host.address, CLIENT_ADDRESS), (host.address_v6, CLIENT_ADDRESS_V6)):
             inbound = [arrival(own, port) for port in (SSH, SERVICE, OTHER)]
-            with moved(host.name):
+            with host.entered():
                 found.append([*inbound, arrival(other, SERVICE)])
     assert found[0] == found[1]
     return found[0]
 
 
-def test_a_reload_of_firewalld_changes_nothing(host: Host) -> None:
-    def stays(expected: list[int]) -> None:
-        assert arrivals(host) == expected
-        host.run("firewall-cmd", "--reload")
-        assert arrivals(host) == expected
-        assert "--dport 25" in host.run("iptables-save")
+async def test_a_reload_of_firewalld_changes_nothing(host: Machine) -> None:
+    async def redirect(*options: str) -> None:
+        await host.run(*host.program, "install", "transparent-proxy", f"--kuma-dp-user={PROXY_UID}", *options)
 
-    with pytest.raises(AssertionError, match="set RFC3964_IPv4=no"):
-        host.redirect()
+    async def stays(expected: list[int]) -> None:
+        assert arrivals(host) == expected
+        await host.run("firewall-cmd", "--reload")
+        assert arrivals(host) == expected
+        assert "--dport 25" in await host.run("iptables-save")
+
+    with pytest.raises(CommandFailed, match="set RFC3964_IPv4=no"):
+        await redirect()
     assert arrivals(host) == UNTOUCHED
-    with open(host.resolv_conf.with_name("firewalld") / "firewalld.conf", "a") as settings:
+    with open(host.private("/etc/firewalld") / "firewalld.conf", "a") as settings:
         settings.write("RFC3964_IPv4=no\n")
-    host.run("firewall-cmd", "--reload")
-    host.redirect("--redirect-dns", "--store-firewalld", "--exclude-inbound-ports", str(OTHER))
-    stays([SSH, INBOUND, OTHER, OUTBOUND])
-    host.redirect("--redirect-dns", "--store-firewalld")
-    stays(REDIRECTED)
-    host.raftmesh("uninstall", "transparent-proxy")
-    stays(UNTOUCHED)
-    host.redirect("--redirect-dns")  # as `raftmesh dp install` does
-    stays(REDIRECTED)
+    await host.run("firewall-cmd", "--reload")
+    await redirect("--redirect-dns", "--store-firewalld", "--exclude-inbound-ports", str(OTHER))
+    await stays([SSH, INBOUND, OTHER, OUTBOUND])
+    await redirect("--redirect-dns", "--store-firewalld")
+    await stays(REDIRECTED)
+    await host.run(*host.program, "uninstall", "transparent-proxy")
+    await stays(UNTOUCHED)
+    await redirect("--redirect-dns")  # as `raftmesh dp install` does
+    await stays(REDIRECTED)

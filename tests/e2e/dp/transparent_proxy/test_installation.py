@@ -12,6 +12,10 @@ from pathlib import Path
 
 import pytest
 
+from chaos.commands import run_blocking
+from chaos.harness.isolation import with_mounts
+from chaos.harness.machines import PROXY_UID, Machine
+from chaos.harness.namespaces import CLIENT_ADDRESS
 from dp.transparent_proxy import programs, record
 from dp.transparent_proxy.checks import proxy_listens
 from dp.transparent_proxy.installation import install, uninstall
@@ -20,10 +24,8 @@ from dp.transparent_proxy.programs import CannotInstall
 from dp.transparent_proxy.resolution import wrong_user
 from dp.transparent_proxy.settings import merge_settings
 from dp.transparent_proxy.ssh import ssh_tests
-from tests.support.packet_filters import needs_redirection
-from tests.support.process.hosts import PROXY_UID, SWITCH, moved, network, run
 
-pytestmark = [needs_redirection, pytest.mark.skipif(not shutil.which("ip"), reason="needs ip")]
+pytestmark = pytest.mark.isolated(root=True, shared=True)
 
 # As Docker and an administrator make them.
 OTHERS = """*nat
@@ -57,9 +59,9 @@ EVERYTHING = merge_settings(
 
 
 @pytest.fixture
-def host() -> Iterator[None]:
+def host(machine: Machine) -> Iterator[None]:
     """This thread is on a host with rules of others."""
-    with network("host") as (host,), moved(host.name):
+    with machine.entered():
         subprocess.run(["iptables-restore", "--noflush"], input=OTHERS, text=True, check=True)
         yield
 
@@ -67,9 +69,9 @@ def host() -> Iterator[None]:
 def rules() -> list[str]:
     """Rules and chains of all tables, and our table of nft."""
     commands = [["iptables-save"], ["ip6tables-save"]]
-    found = [line for command in commands for line in run(*command).splitlines()]
+    found = [line for command in commands for line in run_blocking(*command).splitlines()]
     if nft := shutil.which("nft"):
-        found += [line for line in run(nft, "list", "tables").splitlines() if TABLE in line]
+        found += [line for line in run_blocking(nft, "list", "tables").splitlines() if TABLE in line]
     return [line for line in found if line.startswith(("-A", ":DOCKER", ":KUMA", "table"))]
 
 
@@ -89,7 +91,7 @@ def test_rules_of_others_stay(host: None, monkeypatch: pytest.MonkeyPatch, has_i
             install(EVERYTHING, PROXY_UID, [])
             assert [rule for rule in rules() if "kuma" not in rule.lower()] == before
         # Wherever it wants to go.
-        with socket.create_connection((SWITCH, 4444), 5) as application:
+        with socket.create_connection((CLIENT_ADDRESS, 4444), 5) as application:
             assert envoy.accept()[1] == application.getsockname()
     assert uninstall(EVERYTHING)
     assert rules() == before
@@ -150,25 +152,24 @@ echo "$text" | iptables-restore "$@"
 
 
 @pytest.mark.parametrize("has_iptables", [True, False])
-def test_open_connections_stay(monkeypatch: pytest.MonkeyPatch, has_iptables: bool) -> None:
+def test_open_connections_stay(machine: Machine, monkeypatch: pytest.MonkeyPatch, has_iptables: bool) -> None:
     """The host did not track connections before, so it does not know who opened this one."""
     if not has_iptables:
         monkeypatch.setattr(programs, "find", without_iptables)
-    with network("host") as (host,):
-        with moved(host.name):
-            daemon = socket.create_server(("0.0.0.0", 2222))
-        with (
-            daemon,
-            socket.create_connection((host.address, 2222), 5) as client,
-            daemon.accept()[0] as session,
-        ):
-            with moved(host.name):
-                install(merge_settings([]), PROXY_UID, [])
-            session.settimeout(5)
-            session.sendall(b"answer")
-            assert client.recv(6) == b"answer"
-            client.sendall(b"command")
-            assert session.recv(7) == b"command"
+    with machine.entered():
+        daemon = socket.create_server(("0.0.0.0", 2222))
+    with (
+        daemon,
+        socket.create_connection((machine.address, 2222), 5) as client,
+        daemon.accept()[0] as session,
+    ):
+        with machine.entered():
+            install(merge_settings([]), PROXY_UID, [])
+        session.settimeout(5)
+        session.sendall(b"answer")
+        assert client.recv(6) == b"answer"
+        client.sendall(b"command")
+        assert session.recv(7) == b"command"
 
 
 def test_the_proxy_must_be_the_user_that_is_exempt(host: None) -> None:
@@ -191,13 +192,14 @@ def test_the_proxy_must_be_the_user_that_is_exempt(host: None) -> None:
 def test_kumactl_and_we_remove_each_others_rules(host: None, tmp_path: Path) -> None:
     kumactl, before = os.environ["KUMACTL"], rules()
     options = ["--kuma-dp-user", "nobody", "--redirect-all-dns-traffic", "--drop-invalid-packets"]
-    run(kumactl, "install", "transparent-proxy", *options)
+    run_blocking(kumactl, "install", "transparent-proxy", *options)
     assert rules() != before
     assert uninstall(EVERYTHING)
     assert rules() == before
     install(EVERYTHING, PROXY_UID, [])
     # It needs the default user for this, whom the machine may not have.
     (tmp_path / "passwd").write_text(f"root:x:0:0::/root:\nkuma-dp:x:{PROXY_UID}:{PROXY_UID}::/:\n")
-    script = f"mount --bind {tmp_path}/passwd /etc/passwd; {kumactl} uninstall transparent-proxy"
-    run("unshare", "--mount", "sh", "-ec", script)
+    run_blocking(
+        *with_mounts({"/etc/passwd": tmp_path / "passwd"}, [kumactl, "uninstall", "transparent-proxy"])
+    )
     assert rules() == before
