@@ -10,6 +10,7 @@ from xml.etree import ElementTree
 
 import yaml
 
+from chaos.harness.isolation import isolated
 from dp.transparent_proxy.firewalld import direct_xml
 from dp.transparent_proxy.installation import rules_as_text, user_id
 from dp.transparent_proxy.model import Family
@@ -74,7 +75,11 @@ def saved(command: str, rules: str) -> str:
     """What `iptables-save` shows after the rules were installed in a new network namespace."""
     script = f"{command}-restore --noflush && {command}-save"
     done = subprocess.run(
-        ["unshare", "-n", "sh", "-c", script], input=rules, capture_output=True, text=True, check=False
+        isolated(["sh", "-c", script], all_users=True),
+        input=rules,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert done.returncode == 0, done.stderr
     return done.stdout

@@ -9,6 +9,8 @@ from functools import cache
 
 import pytest
 
+from chaos.harness.isolation import isolated
+
 # One rule of each kind.
 _RULES = """*nat
 -A OUTPUT -p tcp -m multiport --dports 1,2:3 -m owner --uid-owner 1 -m comment --comment "a" -j RETURN
@@ -24,9 +26,11 @@ COMMIT
 @cache
 def can_redirect() -> bool:
     """Try it in a new network namespace, for IPv4 and IPv6."""
-    if os.geteuid() or not shutil.which("iptables-nft") or not shutil.which("unshare"):
+    if os.geteuid() or not shutil.which("iptables-nft") or not shutil.which("setpriv"):
         return False
-    tries = [["unshare", "-n", f"{program}-restore"] for program in ("iptables-nft", "ip6tables-nft")]
+    tries = [
+        isolated([f"{program}-restore"], all_users=True) for program in ("iptables-nft", "ip6tables-nft")
+    ]
     return all(
         subprocess.run(each, input=_RULES, text=True, capture_output=True).returncode == 0 for each in tries
     )

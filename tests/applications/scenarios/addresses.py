@@ -7,6 +7,7 @@ import ipaddress
 import pathlib
 import re
 
+from chaos.harness.isolation import with_mounts
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MESH
 from chaos.trials import until
@@ -26,19 +27,10 @@ async def _mariadb_without_dns(machine: Machine, directory: pathlib.Path, port: 
     """MariaDB blocks no address while its reverse lookup fails temporarily, as all DNS queries of the suite do."""
     nsswitch = directory / "nsswitch.conf"
     nsswitch.write_text("hosts: files\n")
-    script = f'mount --bind {nsswitch} /etc/nsswitch.conf && exec "$@"'
     # The scenario lowers the limit when it begins, which may be minutes later.
     limit = "--max-connect-errors=1000000"
-    return [
-        "unshare",
-        "--mount",
-        "sh",
-        "-c",
-        script,
-        "sh",
-        *await MARIADB.prepare(machine, directory, port),
-        limit,
-    ]
+    command = await MARIADB.prepare(machine, directory, port)
+    return with_mounts({"/etc/nsswitch.conf": nsswitch}, [*command, limit])
 
 
 _BLOCKING_MARIADB = MARIADB.dedicated("blocking", prepare=_mariadb_without_dns)

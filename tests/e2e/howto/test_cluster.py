@@ -2,46 +2,40 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import shutil
-import subprocess
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import UNSHARE, Step, Terminal, steps, terminal
+from chaos.harness.namespaces import Network
+from tests.support.howto.pages import Step, Terminal, steps
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.process
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.isolated(root=True),
+    pytest.mark.skipif(not shutil.which("curl"), reason="needs curl"),
+]
 
-NETWORK = """
-ip link add lan up type bridge
-for n in 1 2 3 4 5; do
-  ip netns add host-$n
-  ip link add port-$n type veth peer name eth0 netns host-$n
-  ip link set port-$n master lan up
-  ip -n host-$n address add 10.0.0.$n/24 dev eth0
-  ip -n host-$n link set eth0 up
-  ip -n host-$n link set lo up
-done
-"""
+NETWORK = Network(5, subnet="10.0.0")
 CLEAN = "0 errors, 0 warnings\n"
 
 
 @pytest.fixture
-def shell(tmp_path: Path) -> Iterator[Terminal]:
-    has_programs = all(map(shutil.which, ("unshare", "ip", "curl")))
-    if not has_programs or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
-        pytest.skip("needs unshare, ip, curl and root, to create namespaces")
-    with terminal(tmp_path) as opened:
-        opened.follow(Step(NETWORK, None))
-        yield opened
+async def shell(machines_directory: Path) -> AsyncIterator[Terminal]:
+    # It is the terminal's XDG_RUNTIME_DIR, which must be private.
+    os.chmod("/run", 0o700)
+    async with NETWORK:
+        yield Terminal(os.getpid(), machines_directory)
 
 
 def on(host: int, script: str) -> str:
-    return f"ip netns exec host-{host} env RAFTMESH_RAFT_DATA_DIR=$PWD/data-{host} bash -ec {shlex.quote(script)}"
+    command = shlex.join(NETWORK.inside(host, ["bash", "-ec", script]))
+    return f"env RAFTMESH_RAFT_DATA_DIR=$PWD/data-{host} {command}"
 
 
 def run(shell: Terminal, host: int, script: str, shown: str | None = None) -> str:
@@ -54,7 +48,7 @@ def start(shell: Terminal, host: int, command: str) -> None:
 
 
 def power_off(shell: Terminal, host: int) -> None:
-    shell.follow(Step(f"ip netns pids host-{host} | tee /dev/stderr | xargs -r kill -KILL", ""))
+    shell.follow(Step(f"ip netns pids {NETWORK.namespace(host)} | tee /dev/stderr | xargs -r kill -KILL", ""))
 
 
 def token_in(output: str) -> str:
@@ -117,7 +111,7 @@ def test_the_page_works_and_clients_of_the_first_replica_trust_all(shell: Termin
 
 def clone(shell: Terminal, original: int) -> None:
     """Give host 4 a snapshot of a running replica's disk."""
-    pids = f"$(ip netns pids host-{original})"
+    pids = f"$(ip netns pids {NETWORK.namespace(original)})"
     copy = f"rm -rf data-4; kill -STOP {pids}; cp -a data-{original} data-4; kill -CONT {pids}"
     shell.follow(Step(copy, None))
 

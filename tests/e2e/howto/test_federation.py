@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import re
-import shutil
-import subprocess
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import PAGES, UNSHARE, Step, Terminal, steps, terminal
+from chaos.harness.namespaces import Network
+from tests.support.howto.pages import PAGES, Step, Terminal, steps, terminal
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
+pytestmark = [pytest.mark.isolated(root=True), pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
 
 HOSTS = ("global", "east", "west", "edge", "spare")
 ZONES = ("east", "west")
@@ -26,22 +25,14 @@ done >> statuses 2>&1 &
 
 
 @pytest.fixture
-def hosts(tmp_path: Path) -> Iterator[dict[str, Terminal]]:
-    """Hosts in 10.46.0.0/24, whose bridge is in a namespace of its own."""
-    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
-        pytest.skip("needs unshare and root, to create namespaces")
-    with contextlib.ExitStack() as stack:
-        switch = stack.enter_context(terminal(tmp_path))
-        run(switch, "ip link add switch type bridge; ip link set switch up")
+async def hosts(machines_directory: Path) -> AsyncIterator[dict[str, Terminal]]:
+    """A terminal on each host, at the addresses that the page names."""
+    async with Network(len(HOSTS), subnet="10.46.0") as network, contextlib.AsyncExitStack() as stack:
         shells = {}
         for number, name in enumerate(HOSTS, 1):
-            (tmp_path / name).mkdir()
-            shell = stack.enter_context(terminal(tmp_path / name))
-            cable = f"ip link add port{number} netns {switch.pid} type veth peer name eth0 netns {shell.pid}"
-            subprocess.run(cable.split(), check=True)
-            run(switch, f"ip link set port{number} master switch up")
-            run(shell, f"ip address add 10.46.0.{number}/24 dev eth0; ip link set eth0 up")
-            shells[name] = shell._replace(environ={"HOSTNAME": name})
+            (machines_directory / name).mkdir()
+            shell = stack.enter_context(terminal(machines_directory / name))
+            shells[name] = shell._replace(environ={"HOSTNAME": name}, network=network.path(number))
         yield shells
 
 

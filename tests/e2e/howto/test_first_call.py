@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
-import subprocess
 from collections.abc import Iterator
 
 import pytest
 
 from chaos.builders import Json, dataplane, policy
-from tests.support.howto.pages import UNSHARE, Step, Terminal, steps, terminal
+from tests.support.howto.pages import Step, Terminal, steps, terminal
 from tests.support.paths import ROOT
 
 README = (ROOT / "README.md").read_text()
@@ -32,8 +30,6 @@ while True:
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
     """A terminal in which the README's steps have been followed."""
-    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
-        pytest.skip("needs unshare and root, to create namespaces")
     assert STEPS[-1].shown
     with terminal(tmp_path_factory.mktemp("readme")) as opened:
         for step in STEPS:

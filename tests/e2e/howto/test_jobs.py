@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import PAGES, UNSHARE, Step, Terminal, matches, reading_order, steps, terminal
+from tests.support.howto.pages import PAGES, Step, Terminal, matches, reading_order, steps, terminal
 
 ORDER = reading_order()
 # Pages without a number that use the practice cluster, and leave it as it was.
@@ -63,12 +62,8 @@ class Reader:
 
 @pytest.fixture(scope="module")
 def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
-    if missing := [
-        each for each in ("unshare", "ip", "curl", "prometheus", "promtool") if not shutil.which(each)
-    ]:
+    if missing := [each for each in ("curl", "prometheus", "promtool") if not shutil.which(each)]:
         pytest.skip(f"needs {', '.join(missing)}")
-    if subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
-        pytest.skip("needs root, to create namespaces")
     with terminal(tmp_path_factory.mktemp("jobs")) as made:
         yield Reader(made)
 
@@ -85,8 +80,6 @@ def test_a_page_works_as_it_is_written(reader: Reader, page: str) -> None:
 @pytest.mark.process
 @pytest.mark.envoy
 def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
-    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
-        pytest.skip("needs unshare and root, to create namespaces")
     with terminal(tmp_path) as made:
         for page in ("README.md", "enroll.md", "any-replica.md", "share-a-cluster.md"):
             for step in steps((PAGES / page).read_text()):
@@ -102,8 +95,6 @@ def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("cache", ["", "--cache-dir cache --keep-envoy"])
 def test_a_proxy_outlives_the_only_replica_that_it_was_given(tmp_path: Path, cache: str) -> None:
-    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
-        pytest.skip("needs unshare and root, to create namespaces")
     start_web = (
         "./start web raftmesh dp run web --outbound 10001=backend:8080 --drain-time 1s "
         f"--cp-address https://127.0.0.1:5678 --discover-replicas {cache}"

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import PAGES, UNSHARE, steps, terminal
+from tests.support.howto.pages import PAGES, steps, terminal
 from tests.support.policies.opa import OPA, needs_opa
 
 
@@ -18,8 +17,6 @@ from tests.support.policies.opa import OPA, needs_opa
 @pytest.mark.process
 @pytest.mark.envoy
 def test_the_page_works_as_it_is_written(tmp_path: Path) -> None:
-    if subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
-        pytest.skip("needs root, to create namespaces")
     path = os.pathsep.join((os.path.dirname(sys.executable), os.path.dirname(OPA), os.environ["PATH"]))
     with terminal(tmp_path) as made:
         for page in ("README.md", "add-a-service.md", "opa.md"):

@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import PAGES, UNSHARE, steps, terminal
+from tests.support.howto.pages import PAGES, steps, terminal
 
 
 @pytest.mark.process
 @pytest.mark.long
 def test_the_page_works_as_it_is_written(tmp_path_factory: pytest.TempPathFactory) -> None:
-    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
-        pytest.skip("needs unshare and root, to create namespaces")
     directory: Path = tmp_path_factory.mktemp("grpc")  # short, for the sockets in it
     with terminal(directory) as made:
         for page in ("README.md", "proxyless-grpc.md"):

@@ -3,29 +3,26 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
 from tests.applications.servers import NOBODY, install, postgres_program
-from tests.support.howto.pages import PAGES, UNSHARE, steps, terminal
+from tests.support.howto.pages import PAGES, steps, terminal
 
 
 @pytest.mark.process
 @pytest.mark.envoy
 def test_the_page_works_as_it_is_written(tmp_path: Path) -> None:
-    if subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
-        pytest.skip("needs root, to create namespaces")
-    install()
-    # Unlike a reader, this test runs as root, which PostgreSQL refuses.
-    for name in ("initdb", "postgres"):
-        wrapper = tmp_path / name
-        wrapper.write_text(f'#!/bin/sh\nexec unshare --map-user={NOBODY} {postgres_program(name)} "$@"\n')
-        wrapper.chmod(0o755)
-    path = os.pathsep.join((str(tmp_path), os.path.dirname(sys.executable), os.environ["PATH"]))
     with terminal(tmp_path) as shell:
+        install()
+        # Unlike a reader, this test runs as root, which PostgreSQL refuses.
+        for name in ("initdb", "postgres"):
+            wrapper = tmp_path / name
+            wrapper.write_text(f'#!/bin/sh\nexec unshare --map-user={NOBODY} {postgres_program(name)} "$@"\n')
+            wrapper.chmod(0o755)
+        path = os.pathsep.join((str(tmp_path), os.path.dirname(sys.executable), os.environ["PATH"]))
         for page in ("README.md", "real-application.md"):
             for step in steps((PAGES / page).read_text()):
                 shell._replace(environ={"PATH": path}).follow(step)

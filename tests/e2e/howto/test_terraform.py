@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.howto.pages import PAGES, UNSHARE, steps, terminal
+from tests.support.howto.pages import PAGES, steps, terminal
 
 PROVIDER = "TERRAFORM_PROVIDER_KONG_MESH"
 PROVIDER_VERSION = "0.8.1"
@@ -46,8 +46,6 @@ def install_offline(program: Path, provider: Path, directory: Path) -> dict[str,
 def test_the_page_works_as_it_is_written(program: str, tmp_path: Path) -> None:
     if unset := [name for name in (program, PROVIDER) if not os.environ.get(name)]:
         pytest.skip(f"the Terraform guide is not tested: set {' and '.join(unset)} (see CONTRIBUTING.md)")
-    if subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
-        pytest.skip("needs root, to create namespaces")
     environ = install_offline(
         Path(os.environ[program]).resolve(), Path(os.environ[PROVIDER]).resolve(), tmp_path / "tools"
     )

@@ -9,23 +9,30 @@ import aiohttp
 import pytest
 
 from chaos.builders import MTLS, dataplane
+from chaos.commands import run_blocking
 from tests.support.identity.harness import apply, command
 from tests.support.policies.harness import HOST, World
-from tests.support.policies.namespace import run
 from tests.support.policies.security import allowing
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.usefixtures("redirection")]
+pytestmark = [
+    pytest.mark.isolated(root=True, shared=True),
+    pytest.mark.process,
+    pytest.mark.envoy,
+    pytest.mark.usefixtures("redirection"),
+]
 
 CLIENT = "198.51.100.1"
 SERVER = "198.51.100.7"
 
 
 @pytest.fixture(scope="module")
-def redirection(namespace: None) -> None:
+def redirection() -> None:
     for address in (CLIENT, SERVER):
-        run(f"ip address add {address}/32 dev lo")
-    run(f"iptables -t nat -A OUTPUT -s {CLIENT} -d {SERVER} -p tcp -j REDIRECT --to-ports 15001")
+        run_blocking("sh", "-c", f"ip address add {address}/32 dev lo")
+    run_blocking(
+        "sh", "-c", f"iptables -t nat -A OUTPUT -s {CLIENT} -d {SERVER} -p tcp -j REDIRECT --to-ports 15001"
+    )
 
 
 async def is_answered() -> bool:

@@ -26,11 +26,16 @@ from tests.support.policies.on_demand import (
 )
 from xds.envoy.limits import RANGE_ASKED_MAX
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [
+    pytest.mark.isolated(root=True, shared=True),
+    pytest.mark.process,
+    pytest.mark.envoy,
+    pytest.mark.asyncio(loop_scope="module"),
+]
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def started(namespace: None, directory: Path) -> AsyncIterator[Lazy]:
+async def started(directory: Path) -> AsyncIterator[Lazy]:
     async with running(Lazy(directory)) as world:
         yield world
 

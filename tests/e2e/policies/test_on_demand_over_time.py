@@ -22,6 +22,7 @@ from tests.support.policies.on_demand import (
 )
 
 pytestmark = [
+    pytest.mark.isolated(root=True, shared=True),
     pytest.mark.process,
     pytest.mark.envoy,
     pytest.mark.long,
@@ -34,7 +35,7 @@ class Forgetful(Lazy):
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def lazy(namespace: None, directory: Path) -> AsyncIterator[Lazy]:
+async def lazy(directory: Path) -> AsyncIterator[Lazy]:
     async with running(Forgetful(directory)) as world:
         yield world
 

@@ -16,7 +16,7 @@ from raftstore.types import Delete, Key, Txn
 from tests.support.policies.on_demand import Lazy, running
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy]
+pytestmark = [pytest.mark.isolated(root=True, shared=True), pytest.mark.process, pytest.mark.envoy]
 WEB = Caller("default", "service", "web")
 
 
@@ -31,9 +31,7 @@ async def restore(lazy: Lazy, epoch: str, called: Called, *lost: Key) -> None:
     await eventually(lambda: len(lazy.worker.connections) == len(lazy.proxies))
 
 
-async def test_learned_destinations_need_no_confirmation_but_their_policies_do(
-    namespace: None, directory: Path
-) -> None:
+async def test_learned_destinations_need_no_confirmation_but_their_policies_do(directory: Path) -> None:
     async with running(Lazy(directory)) as lazy:
         (report, _), (unused, _), (_, mail) = await asyncio.gather(*(lazy.service() for _ in range(3)))
         await eventually(lambda: called_by(lazy.worker.live.view, WEB).destinations)

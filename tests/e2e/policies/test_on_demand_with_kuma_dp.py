@@ -10,7 +10,12 @@ import pytest
 from tests.support.policies.mtls_modes import WithKumaDp
 from tests.support.policies.on_demand import Lazy, running
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [
+    pytest.mark.isolated(root=True, shared=True),
+    pytest.mark.process,
+    pytest.mark.envoy,
+    pytest.mark.asyncio(loop_scope="module"),
+]
 
 
 class UnderKumaDp(Lazy):
@@ -19,7 +24,7 @@ class UnderKumaDp(Lazy):
 
 
 @pytest.mark.skipif("KUMA_DP" not in os.environ, reason="KUMA_DP is not set")
-async def test_the_first_call_loads_its_destination(namespace: None, directory: Path) -> None:
+async def test_the_first_call_loads_its_destination(directory: Path) -> None:
     async with running(UnderKumaDp(directory)) as lazy:
         (_, called), (_, other) = await lazy.service(), await lazy.service()
         asked = await lazy.on_demand_requests()

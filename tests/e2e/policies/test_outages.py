@@ -311,7 +311,7 @@ async def check_page(catalogue: Catalogue) -> None:
         await until_nothing("the page differs from the list", differences)
 
 
-@pytest.mark.usefixtures("namespace")
+@pytest.mark.isolated(root=True, timeout_s=1800)
 async def test_each_outage_is_named_and_nothing_else(
     directory: Path, cli: Cli, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -15,13 +15,18 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
+from chaos.commands import run_blocking
 from dp.ports import free_ports
 from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, App, World, serving
-from tests.support.policies.namespace import run
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [
+    pytest.mark.isolated(root=True, shared=True),
+    pytest.mark.process,
+    pytest.mark.envoy,
+    pytest.mark.asyncio(loop_scope="module"),
+]
 
 CLIENT = "198.51.100.1"
 ALLOWED = "198.51.100.7"
@@ -34,13 +39,13 @@ class Outside(World):
     async def start(self, mesh: Mapping[str, Any]) -> None:
         await super().start(mesh)
         for address in (CLIENT, ALLOWED, OTHER):
-            run(f"ip address add {address}/32 dev lo")
+            run_blocking("sh", "-c", f"ip address add {address}/32 dev lo")
         redirected, inbound, redirected_inbound, self.port = free_ports(4)
         for address in (ALLOWED, OTHER):
             outside = App(address, self.port, address=address)
             self.apps[address] = await self._stack.enter_async_context(serving(outside))
         rule = f"-s {CLIENT} -d 198.51.100.0/24 -p tcp -j REDIRECT --to-ports {redirected}"
-        run(f"iptables -t nat -A OUTPUT {rule}")
+        run_blocking("sh", "-c", f"iptables -t nat -A OUTPUT {rule}")
         app = await self.app("web")
         tags = {"kuma.io/service": "web", "kuma.io/protocol": "http"}
         listening = {"port": inbound, "servicePort": app.port, "serviceAddress": HOST, "tags": tags}
@@ -70,7 +75,7 @@ class Outside(World):
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def outside(namespace: None, directory: Path) -> AsyncIterator[Outside]:
+async def outside(directory: Path) -> AsyncIterator[Outside]:
     world = Outside(directory)
     try:
         await world.start({})

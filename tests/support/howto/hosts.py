@@ -11,6 +11,7 @@ import zipfile
 from pathlib import Path
 
 from chaos.commands import run
+from chaos.harness.isolation import with_mounts
 from chaos.harness.machines import Machine
 from chaos.harness.namespaces import Network
 from chaos.trials import RigFailed, until
@@ -62,14 +63,14 @@ async def install(wheel: Path, directory: Path) -> None:
     shutil.copy(wheel, download)
     (directory / "opt").mkdir(exist_ok=True)
     lines = [
-        f"mount --bind {directory}/opt /opt",
         f"cd {download}",
         command_in(INSTALLATION, "python3 -m venv"),
         command_in(INSTALLATION, "pip install"),
     ]
     script = with_version("\n".join(lines), version_of(wheel))
     environ = {"PATH": SYSTEM_PATH, "PYTHONPATH": ""}
-    await run("unshare", "--mount", "sh", "-ec", script, timeout_s=BLOCK_S, environ=environ)
+    command = with_mounts({"/opt": directory / "opt"}, ["sh", "-ec", script])
+    await run(*command, timeout_s=BLOCK_S, environ=environ)
 
 
 class Host(Machine):
@@ -82,15 +83,11 @@ class Host(Machine):
             (self.directory / path).mkdir(parents=True)
 
     def _shell_command(self, script: str) -> list[str]:
-        lines = [
-            f"hostname {self.name}",
-            f"mount --bind -o ro {self.directory.parent}/opt /opt",
-            *(f"mount -n --bind {self.directory / path} /{path}" for path in PRIVATE_DIRECTORIES),
-            "cd",
-            'exec bash -ec "$0"',
-        ]
+        mounts = {"/opt": self.directory.parent / "opt"}
+        mounts |= {f"/{path}": self.directory / path for path in PRIVATE_DIRECTORIES}
+        shell = ["sh", "-ec", 'mount -n -o remount,bind,ro /opt; cd; exec bash -ec "$0"', script]
         environment = ["env", "-i", "HOME=/root", f"PATH=/usr/local/bin:{SYSTEM_PATH}"]
-        return [*environment, "unshare", "--mount", "--uts", "sh", "-ec", "\n".join(lines), script]
+        return [*environment, *with_mounts(mounts, shell, hostname=self.name)]
 
     async def shell(self, script: str) -> str:
         """Run a script once, and return its standard output. Raises CommandFailed."""

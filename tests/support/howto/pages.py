@@ -16,14 +16,15 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+import pytest
+
+from chaos.harness.isolation import isolated
 from tests.support.paths import ROOT
 
 PAGES = ROOT / "docs/howto"
 BLOCK_S = 400
 OUTPUT_S = 90
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-# When the first process of the namespace ends, the kernel ends all that the pages have started.
-UNSHARE = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 
 
 class Step(NamedTuple):
@@ -86,17 +87,24 @@ def matches(shown: str, printed: str) -> bool:
 
 
 class Terminal(NamedTuple):
-    """Where a reader pastes. pid: of the `unshare` that holds the namespaces. environ: more variables."""
+    """The shell into which a reader pastes.
+
+    Attributes:
+        pid: The process whose namespaces it uses.
+        environ: Further environment variables.
+        network: The file of another network namespace to use.
+    """
 
     pid: int
     directory: Path
     environ: Mapping[str, str] = {}
+    network: str = ""
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
         enter = [
             "nsenter",
             f"--target={self.pid}",
-            "--net",
+            f"--net={self.network}" if self.network else "--net",
             "--mount",
             f"--pid=/proc/{self.pid}/ns/pid_for_children",
         ]
@@ -135,9 +143,10 @@ class Terminal(NamedTuple):
 
 @contextmanager
 def terminal(directory: Path) -> Iterator[Terminal]:
-    """New namespaces, in which all default ports are free."""
-    first = "ip link set lo up; mount -t tmpfs -o mode=700 tmpfs /run; echo ready; cat; exit"
-    pipe = subprocess.PIPE
-    with subprocess.Popen([*UNSHARE, "bash", "-ec", first], stdin=pipe, stdout=pipe) as holder:
+    """Open a terminal in which all default ports are free, and whose processes end with it, or skip the test."""
+    if subprocess.run(["env", *isolated(["true"], all_users=True)], capture_output=True).returncode:
+        pytest.skip("needs root, util-linux and iproute2, to create namespaces")
+    command = isolated(["sh", "-ec", "chmod 700 /run; echo ready; cat"], all_users=True)
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdout and holder.stdout.readline() == b"ready\n"
         yield Terminal(holder.pid, directory)

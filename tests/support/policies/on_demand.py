@@ -15,6 +15,7 @@ from typing import Any
 import aiohttp
 
 from chaos.builders import MTLS
+from chaos.commands import run_blocking
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from dp.ports import free_ports
@@ -22,7 +23,6 @@ from mesh.kinds.base import required
 from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, ENVIRON, HOST, MESH, App, World, serving
-from tests.support.policies.namespace import run
 
 CLIENT, SECOND_CLIENT, OUTSIDE = "198.51.100.1", "198.51.100.2", "10.96.200.7"
 HTTP, LINES, GREETING = 80, 90, 91
@@ -48,8 +48,8 @@ class Lazy(World):
         await self.start(MESH_FIELDS | {"networking": {"outbound": {"loading": "OnDemand"}}})
         await self.put("meshtrafficpermissions", "MeshTrafficPermission", "all", spec=ALLOW)
         for address in (CLIENT, SECOND_CLIENT, OUTSIDE):
-            run(f"ip address add {address}/32 dev lo")
-        run("ip route add default dev lo")
+            run_blocking("sh", "-c", f"ip address add {address}/32 dev lo")
+        run_blocking("sh", "-c", "ip route add default dev lo")
         self.app_of_backend, self.numbers = await self.app("backend"), itertools.count()
         self.outside = await self._stack.enter_async_context(serving(App("outside", address=OUTSIDE)))
         greeter = await self._stack.enter_async_context(await asyncio.start_server(greet, HOST, 0))
@@ -79,9 +79,8 @@ class Lazy(World):
     async def caller(self, name: str, client: str) -> None:
         """Start an instance of the service `web`, which gets what is sent from an address."""
         outbound, inbound, port = free_ports(3)
-        run(
-            f"iptables -t nat -A OUTPUT -s {client} ! -d 198.51.100.0/24 -p tcp -j REDIRECT --to-ports {outbound}"
-        )
+        rule = f"-s {client} ! -d 198.51.100.0/24 -p tcp -j REDIRECT --to-ports {outbound}"
+        run_blocking("sh", "-c", f"iptables -t nat -A OUTPUT {rule}")
         redirected = {"redirectPortOutbound": outbound, "redirectPortInbound": inbound}
         listening = {"port": port, "servicePort": 1, "tags": {"kuma.io/service": "web"}}
         await self.proxy(name, {"inbound": [listening], "transparentProxying": redirected})
