@@ -14,7 +14,7 @@ from pathlib import Path
 from chaos.commands import CommandFailed, run
 from chaos.harness.clusters import START_S
 from chaos.harness.machines import Machine
-from chaos.processes.namespaces import DEVICE
+from chaos.harness.namespaces import DEVICE
 from chaos.trials import RigFailed, until
 
 CHECKOUT = Path(__file__).parents[2]
@@ -46,10 +46,6 @@ class SystemdMachine(Machine):
     @property
     def root(self) -> Path:
         return self.directory / "root"
-
-    @property
-    def address_v6(self) -> str:
-        return f"fd77::{self.number}"
 
     @property
     def _cgroup(self) -> str:
