@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
+from chaos.harness.clusters import Cluster
+from chaos.harness.kuma import RAFTMESH
 from chaos.zones.expected import expected_copies, present_copies
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
@@ -17,14 +19,15 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftmesh.demo.scenario import ScenarioFailed, until
 from tests.support.kds.rules.clusters import kuma_2_14, kuma_3_0
-from tests.support.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked
+from tests.support.zones.stories import STEP_S, Linked
 
 # Insights change all the time, and no API lists them by themselves. Keys of tokens have another form in zones.
-_LEFT_OUT = {"GlobalSecret", "Config", "ServiceInsight", "ZoneServices"}
+_LEFT_OUT = {"GlobalSecret"}
 COMPARED = tuple(
     kind.name
     for kind in KINDS.values()
     if kind.kds & (Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL)
+    and kind.path  # the API lists no internal kinds
     and not kind.name.endswith("Insight")
     and kind.name not in _LEFT_OUT
 )
@@ -38,6 +41,13 @@ _ZEROS = re.compile(r"(?<=\dm)0s$|(?<=\dh)0m(0s)?$")
 def receiver_of(name: str, program: str) -> Receiver:
     """How a control plane announces itself."""
     return kuma_3_0(name) if program == "3" else kuma_2_14(name)
+
+
+async def known_kinds(side: Cluster) -> set[str]:
+    """Return the kinds that a control plane can store. Kuma lacks some, such as MeshJWT."""
+    if side.implementation == RAFTMESH:
+        return set(KINDS)
+    return {kind["name"] for kind in (await side.call("GET", "/_resources"))["resources"]}
 
 
 async def until_equal(world: Linked) -> None:
@@ -60,19 +70,24 @@ async def differences(world: Linked) -> Differences:
     top = await _store(world.top)
     found: Differences = {}
     for name, zone in world.zones.items():
-        if RAFTMESH not in (world.top.program, zone.program):
+        if RAFTMESH not in (world.top.implementation, zone.implementation):
             continue
         view = await _store(zone)
-        rules = FromGlobal((3,) if world.top.program == "3" else ())
-        sent = expected_copies(ToZone(receiver_of(name, zone.program)), rules, top, view)
-        named = {"Mesh"} if "3" in (world.top.program, zone.program) else set()
-        found |= _compared(f"zone {name}", present_copies(rules, view), sent, named)
-        sent = expected_copies(ToGlobal(name, receiver_of("", world.top.program)), FromZone(name), view, top)
-        found |= _compared(f"Global, of {name}", present_copies(FromZone(name), top), sent, named)
+        common = await known_kinds(world.top) & await known_kinds(zone)
+        rules = FromGlobal((3,) if world.top.implementation == "3" else ())
+        sent = expected_copies(ToZone(receiver_of(name, zone.implementation)), rules, top, view)
+        named = {"Mesh"} if "3" in (world.top.implementation, zone.implementation) else set()
+        due = [copy for copy in sent if copy.kind in common]
+        found |= _compared(f"zone {name}", present_copies(rules, view), due, named)
+        sent = expected_copies(
+            ToGlobal(name, receiver_of("", world.top.implementation)), FromZone(name), view, top
+        )
+        due = [copy for copy in sent if copy.kind in common]
+        found |= _compared(f"Global, of {name}", present_copies(FromZone(name), top), due, named)
     return found
 
 
-async def _store(side: ControlPlane) -> View:
+async def _store(side: Cluster) -> View:
     """With Zones, as others get nothing from those that are disabled."""
     documents = [_plain(each) for kind in ("Zone", *COMPARED) for each in await side.documents(kind)]
     return View.of([decode(each) for each in documents])
@@ -92,7 +107,7 @@ def _compared(
 ) -> Differences:
     """named: kinds of which only the names are compared. Meshes of Kuma 3.0 have no settings. It has no tags
     either."""
-    there, due = _documents(present, named), _documents(expected, named)
+    there, due = _documents(predue, named), _documents(expected, named)
     found = {}
     for key in there.keys() | due.keys():
         has, must = there.get(key, {}), due.get(key, {})

@@ -9,6 +9,7 @@ import contextlib
 import json
 import re
 import shutil
+import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,19 +19,23 @@ from urllib.parse import urlencode
 import pytest
 import yaml
 
-from chaos.tagged_demo import Cluster, make_service
+from chaos.trials import path_of
 from cp.net.api_client import FAILURES
+from cp.pki.certificates.x509 import new_ca
 from dp.ports import free_ports
 from raftmesh.cli import main
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST
+from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import Process
+from raftmesh.demo.proxies import make_service, mesh_service
 from raftmesh.demo.scenario import ScenarioFailed, until
+from tests.support.cp import worker
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.pki.external.servers import environ_with, mesh_with
 from tests.support.cp.worker import ApiFactory
+from tests.support.identity.documents import DAY_S, identity, inline, permission, trust
 from tests.support.policies.refusals import BROKEN
-from tests.support.zones.peers import path_of
+from tests.support.process.fixtures import ready
 
 pytestmark = [
     pytest.mark.slow,
@@ -41,8 +46,7 @@ pytestmark = [
 
 STEP_S = 120.0
 VARIABLES = {"control_plane": ".*", "mesh": "default", "dataplane": "web", "__rate_interval": "5m"}
-AUTHORITY = {"name": "ca", "type": "builtin", "conf": {"caCert": {"expiration": "240h"}}}
-MESH = {"type": "Mesh", "name": "default", "mtls": {"enabledBackend": "ca", "backends": [AUTHORITY]}}
+SPIFFE_ID = {"trustDomain": "example.org", "path": "/service/{{ .Service }}"}
 
 
 def policy(kind: str, spec: dict[str, Any]) -> dict[str, Any]:
@@ -116,6 +120,15 @@ def install(directory: Path, cluster: Cluster, global_port: int) -> None:
     alerts.write_text(re.sub(r"for: \d+[ms]", "for: 0s", alerts.read_text()))
 
 
+async def add_silenced_zone(top: worker.Api) -> None:
+    """Add the zone west, whose disconnection must raise no alert."""
+    await top.put("/zones/west", {"type": "Zone", "name": "west"})
+    problems = (await top.get("/problems")).json["items"]
+    (problem,) = (problem for problem in problems if problem["name"] == "west")
+    body = {"problem": problem["id"], "durationSeconds": 3600, "comment": "not built yet"}
+    assert (await top.call("POST", "/silences", body)).status < 300
+
+
 @pytest.fixture
 async def world(tmp_path: Path, make_api: ApiFactory) -> AsyncIterator[World]:
     """The authority of the mesh ends in ten days, and a global control plane has a zone that never connects,
@@ -123,6 +136,7 @@ async def world(tmp_path: Path, make_api: ApiFactory) -> AsyncIterator[World]:
     top = await make_api(RAFTMESH_MODE="global", **environ_with(corp={"command": ["/bin/false"]}))
     await top.put("/meshes/default", mesh_with("command"))
     await top.put("/zones/east", {"type": "Zone", "name": "east"})
+    await add_silenced_zone(top)
     insight = {
         "subscriptions": [{"connectTime": "2026-01-01T00:00:00Z"}],
         "metadata": {"credential": {"expires": 1}},
@@ -145,13 +159,17 @@ async def world(tmp_path: Path, make_api: ApiFactory) -> AsyncIterator[World]:
         for process in (prometheus, *(replica.process for replica in cluster.replicas)):
             stack.push_async_callback(process.kill)
             await process.start()
-        await world.put(MESH)
-        await world.put(
-            policy(
-                "MeshTrafficPermission",
-                {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]},
-            )
-        )
+        await ready(api, cluster.replicas)
+        authority = new_ca("example.org", time.time(), 10 * DAY_S, key_type="ecdsa")
+        partner = new_ca("example.com", time.time(), 365 * DAY_S, key_type="ecdsa")
+        documents = [
+            # The alert about certificates in resources only has data if a resource contains one.
+            trust("example.com", partner.certificate),
+            identity(bundled=inline(authority), spiffeID=SPIFFE_ID),
+            permission("spiffe://example.org/service/web"),
+            mesh_service("backend", app="backend"),
+        ]
+        await api.apply(cluster.replicas[0].api, "default", documents)
         for service in services:
             metric = yaml.safe_load(
                 (tmp_path / "meshmetric.yaml").read_text().replace("5670", str(next(ports)))
@@ -224,12 +242,12 @@ async def test_every_query_has_data_and_faults_fire_alerts(world: World, tmp_pat
     )
     # The panels of failures need some.
     abort = {"http": [{"abort": {"httpStatus": 500, "percentage": 30}}]}
-    sidecars = {"kind": "Mesh", "proxyTypes": ["Sidecar"]}
-    callers = [{"targetRef": {"kind": "Mesh"}, "default": abort}]
-    await world.put(policy("MeshFaultInjection", {"targetRef": sidecars, "from": callers}))
+    await world.put(policy("MeshFaultInjection", {"rules": [{"default": abort}]}))
     every = list(dict.fromkeys(queries(tmp_path)))
     assert len(every) > 80
     await world.until_data(*every)
+    silenced = firing("ZoneDisconnected", 'zone="west"')
+    await world.until_data(f"absent({silenced})")
 
     await world.cluster.replicas[2].process.kill()
     await world.until_data(firing("ReplicaDown"), f"absent({firing('NoQuorum')})")
