@@ -47,6 +47,10 @@ class Containers(Cluster):
         self.headers: dict[str, str] = {}
         self.api = ApiClient(timeout_s=2.0)
 
+    @property
+    def urls(self) -> dict[str, str]:
+        return self.replicas
+
     async def find(self) -> None:
         """Find the replicas. Raises NothingToTest."""
         for each in await self.engine.containers([f"{PROJECT}={self.project}"]):
