@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -53,6 +54,8 @@ async def dataplanes_at(replica: Replica) -> list[dict[str, Any]]:
 @pytest.fixture
 async def world(harness: MeshHarness) -> AsyncIterator[Linked]:
     """Both zones are connected to the first replica."""
+    # Replicas with an operator's certificates verify each other by the file ca.crt beside them.
+    shutil.copy(harness.directory / "ca/ca.pem", harness.directory / "ca/ca.crt")
     west = "3" if "KUMA_CP_3" in os.environ else "2"
     async with linked(harness, RAFTMESH, global_size=3, east="2", west=west) as started:
         yield started
