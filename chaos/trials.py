@@ -1,44 +1,25 @@
-"""What the trials with real replicas share: waiting for a condition, and the patches of broken builds."""
+"""What the trials with real replicas share: paths of resources, and the patches of broken builds."""
 
 from __future__ import annotations
 
-import asyncio
 import importlib
 import os
 import sys
-import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from mesh.registry import KINDS
 
-T = TypeVar("T")
 # By "module:name" or "module:Class.name", a function from the original to its replacement.
 Patches = Mapping[str, Callable[[Any], Any]]
 
 DEADLINE_S = 60.0
-POLL_S = 0.02
 
 
 class RigFailed(Exception):
     """The trial could not be carried out: that is no violation, and no success."""
-
-
-async def until(
-    what: str,
-    condition: Callable[[], Awaitable[T | None]],
-    within_s: float = DEADLINE_S,
-    poll_s: float = POLL_S,
-) -> T:
-    """The first true result of `condition`. Raises RigFailed."""
-    deadline = time.monotonic() + within_s
-    while not (result := await condition()):
-        if time.monotonic() > deadline:
-            raise RigFailed(f"not within {within_s:g} s: {what}")
-        await asyncio.sleep(poll_s)
-    return result
 
 
 def path_of(document: Mapping[str, Any]) -> str:

@@ -15,7 +15,7 @@ from chaos.harness.mesh import MESH, STRICT_MTLS, MeshHarness, permission
 from chaos.harness.namespaces import Network
 from chaos.harness.proxies import BORDER_PORT, FIRST_OUTBOUND_PORT, INBOUND_PORTS, Proxy
 from chaos.harness.traffic import request
-from chaos.trials import until
+from chaos.waiting import eventually
 
 ECHO_MODULE = Path("/usr/lib/nginx/modules/ngx_http_echo_module.so")
 NGINX_PORT = 8081
@@ -138,7 +138,7 @@ class BenchMesh:
             zone.issuer = self.cluster
         else:
             zone = await self.harness.zone(name, self.cluster)
-        await until(f"{name} has the mesh", lambda: zone.names("/meshes"), START_S, POLL_S)
+        await eventually(lambda: zone.names("/meshes"), f"{name} has the mesh", START_S, poll_s=POLL_S)
         return zone
 
     async def _add_proxy(self, cluster: Cluster, name: str) -> Proxy:
@@ -182,7 +182,9 @@ class BenchMesh:
             missing.discard((await request(self.caller, self.outbound_port(service))).served_by)
             return not missing
 
-        await until(f"all instances of {service} serve under {self.system.name}", all_served, START_S, 0.05)
+        await eventually(
+            all_served, f"all instances of {service} serve under {self.system.name}", START_S, poll_s=0.05
+        )
 
 
 async def _start_nginx(server: Proxy, *, is_bad: bool) -> None:

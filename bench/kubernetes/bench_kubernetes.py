@@ -24,7 +24,8 @@ from bench.kubernetes.pods import ADDRESSES, INSTANCES, MESH, NAMESPACE, Pods, a
 from bench.xds.envoys import open_many_files
 from bench.zones.control_planes import process_tree, pss_kb
 from chaos.harness.namespaces import entered
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from tests.support.kubernetes import chart, images, kuma
 from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes, unavailable
 from tests.support.kubernetes.workloads import INJECTED, application, mesh_without_retries
@@ -205,7 +206,7 @@ class _Side:
                 raise RigFailed(f"{self._name} has sent a pod that is not ready")
             began = time.perf_counter()
             await pods.set_status(number, is_ready=True)
-            await until("the callers have the pod", all_have_it, TIMEOUT_S)
+            await eventually(all_have_it, "the callers have the pod", TIMEOUT_S)
             took_s.append(max(each.marked_at for each in callers) - began)
             if sum(took_s) > TURNS_S:
                 break
@@ -242,4 +243,4 @@ async def _until_configured(pods: Pods, numbers: Sequence[int], within_s: float)
         await _for_each(numbers, pods.connect)
         return all(map(pods.is_configured, numbers))
 
-    await until("all proxies have their endpoints", are_configured, within_s, poll_s=2.0)
+    await eventually(are_configured, "all proxies have their endpoints", within_s, poll_s=2.0)

@@ -16,8 +16,8 @@ from typing import Any, NamedTuple
 
 from bench.harness import Report
 from bench.traffic.traffic_envoy import Pair, call, microseconds, start_application, start_pair
+from chaos.waiting import eventually
 from raftmesh.demo.client import Api
-from raftmesh.demo.scenario import until
 from tests.support.policies.opa import OPA, modules
 from tests.support.policies.tokens import AUDIENCE, Issuer
 
@@ -112,5 +112,5 @@ async def _apply(api: Api, pair: Pair, case: Case, headers: str) -> None:
         return b" 200 " in await call(pair.port, 1, headers, until=b"\r\n")
 
     if case.refuses:
-        await until(f"the {case.kind} refuses a request without a token", is_refused, 120)
-        await until(f"the {case.kind} allows a request with a token", is_allowed, 120)
+        await eventually(is_refused, f"the {case.kind} refuses a request without a token", 120)
+        await eventually(is_allowed, f"the {case.kind} allows a request with a token", 120)

@@ -15,13 +15,13 @@ from typing import NamedTuple
 
 from bench.harness import Report
 from chaos.commands import run
+from chaos.waiting import eventually
 from dp.envoy.process import find_envoy
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.launcher import THIS_BUILD
 from raftmesh.demo.proxies import MESH, dataplane, make_proxy, mesh_service
-from raftmesh.demo.scenario import until
 
 PERCENT_MAX = 5.0
 ROUNDS, CONNECTIONS, REQUESTS = 15, 8, 400
@@ -89,7 +89,7 @@ async def start_pair(
     (replica,), outbound = cluster.replicas, next(free)
     stack.push_async_callback(replica.process.kill)
     await replica.process.start()
-    await until("the replica is ready", lambda: api.ready(replica.api), 120)
+    await eventually(lambda: api.ready(replica.api), "the replica is ready", 120)
     await run(*THIS_BUILD, "mesh", "init", "--allow-all", "--wait=1m", f"--cp-address={replica.api}")
     await api.apply(replica.api, MESH, [mesh_service("backend", app="backend")])
     runners = []
@@ -106,7 +106,7 @@ async def start_pair(
                 return b"x-envoy-upstream-service-time" in await call(outbound, 1)
         return False
 
-    await until("the application responds through both proxies", responds, 120)
+    await eventually(responds, "the application responds through both proxies", 120)
     return Pair(outbound, runners, replica.api)
 
 

@@ -17,10 +17,10 @@ import grpc
 
 from bench.harness import cpu_s
 from chaos import traffic_reports as reports
+from chaos.waiting import eventually
 from mesh.formats import yaml_loader
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Cluster, Replica
-from raftmesh.demo.scenario import until
 from xds.proto import msg, serialize
 from xds.server import stat_reports
 from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE
@@ -149,7 +149,7 @@ async def start_zone(stack: contextlib.AsyncExitStack, api: Api, cluster: Cluste
     for replica in cluster.replicas:
         stack.push_async_callback(replica.process.kill)
         await replica.process.start()
-    await until("the replicas are ready", are_ready, 120)
+    await eventually(are_ready, "the replicas are ready", 120)
     address = cluster.replicas[0].api
     await api.dataplane_token(address, "default", "p0")  # waits for the default mesh
     for first in range(0, count, BATCH):
@@ -159,4 +159,4 @@ async def start_zone(stack: contextlib.AsyncExitStack, api: Api, cluster: Cluste
     async def are_generated() -> bool:
         return bool((await api.get(address, "/meshservices?size=1"))["total"] == count // PER_SERVICE)
 
-    await until("each service has its MeshService", are_generated)
+    await eventually(are_generated, "each service has its MeshService")

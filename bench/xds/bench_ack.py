@@ -30,13 +30,13 @@ import yaml
 
 from bench.harness import Report, fdatasync_s, percentile, scratch_directory, tls_round_trip_s
 from bench.xds.tap import Tap
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.proxies import MESH, dataplane
-from raftmesh.demo.scenario import until
 from xds.types import ENDPOINT, ROUTE
 
 BACKEND = "backend-bench"
@@ -114,8 +114,8 @@ async def _start_replicas(mesh: LocalMesh, api: Api) -> None:
     async def mesh_exists() -> bool:
         return all([await _has_mesh(api, replica) for replica in mesh.replicas])
 
-    await until("all replicas are ready", ready)
-    await until("the default mesh exists everywhere", mesh_exists)
+    await eventually(ready, "all replicas are ready")
+    await eventually(mesh_exists, "the default mesh exists everywhere")
 
 
 async def _has_mesh(api: Api, replica: Replica) -> bool:

@@ -15,7 +15,8 @@ from chaos.commands import run
 from chaos.harness.kuma import RAFTMESH, launch_control_plane
 from chaos.harness.machines import Machine
 from chaos.harness.namespaces import RAFT_PORT
-from chaos.trials import DEADLINE_S, RigFailed, merged, path_of, until
+from chaos.trials import DEADLINE_S, RigFailed, merged, path_of
+from chaos.waiting import eventually
 from chaos.workload.history import commits_of_workload
 from chaos.workload.replica_log import read_log
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
@@ -72,7 +73,7 @@ class Replica(Machine):
             answer = await self.ask("GET", "/ready" if self.implementation == RAFTMESH else "/")
             return answer is not None and answer.status == 200
 
-        await until(f"{self.name} is ready", is_ready, START_S, POLL_S)
+        await eventually(is_ready, f"{self.name} is ready", START_S, poll_s=POLL_S)
 
     async def ask(
         self, method: str, path: str, body: Any = None, headers: Mapping[str, str] | None = None
@@ -160,7 +161,7 @@ class Cluster:
                     return replica
             return None
 
-        return await until(f"{self.name} has a leader", found, poll_s=POLL_S)
+        return await eventually(found, f"{self.name} has a leader", poll_s=POLL_S)
 
     async def followers(self) -> list[Replica]:
         return self.others(await self.leader())
@@ -180,7 +181,7 @@ class Cluster:
             statuses = [await replica.status("/ready") for replica in self.replicas]
             return all(status.get("writable") for status in statuses)
 
-        await until(f"all replicas of {self.name} accept writes", are_writable, START_S, POLL_S)
+        await eventually(are_writable, f"all replicas of {self.name} accept writes", START_S, poll_s=POLL_S)
 
     async def logs(self, after: int, upto: int) -> dict[str, list[Commit]]:
         """Return the commits of chaos/workload in a range of indexes, from each replica that still has them."""
@@ -200,7 +201,7 @@ class Cluster:
                     return answer
             return None
 
-        return await until(f"{self.name} answers {method} {path}", answered, within_s, POLL_S)
+        return await eventually(answered, f"{self.name} answers {method} {path}", within_s, poll_s=POLL_S)
 
     async def call(self, method: str, path: str, body: Any = None) -> Any:
         """The body of that response. Raises RigFailed."""
@@ -244,7 +245,7 @@ class Cluster:
         async def has() -> bool:
             return set(names) <= await self.display_names(kind)
 
-        await until(f"{self.name} has {kind} {', '.join(names)}", has, START_S, POLL_S)
+        await eventually(has, f"{self.name} has {kind} {', '.join(names)}", START_S, poll_s=POLL_S)
 
     async def until_lacks(self, kind: str, *names: str) -> None:
         """Wait until no resource has any of these display names. Raises RigFailed."""
@@ -252,7 +253,7 @@ class Cluster:
         async def lacks() -> bool:
             return set(names).isdisjoint(await self.display_names(kind))
 
-        await until(f"{self.name} lacks {kind} {', '.join(names)}", lacks, START_S, POLL_S)
+        await eventually(lacks, f"{self.name} lacks {kind} {', '.join(names)}", START_S, poll_s=POLL_S)
 
     async def raftmesh(self, *arguments: str, check: bool = True, at: Replica | None = None) -> str:
         """The output of `raftmesh ARGUMENTS` as the administrator. Raises CommandFailed, if `check`."""

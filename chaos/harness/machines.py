@@ -14,7 +14,7 @@ from chaos.commands import COMMAND_S, run
 from chaos.fault_proxy import FaultProxy
 from chaos.harness.isolation import with_mounts
 from chaos.harness.namespaces import CLIENT_ADDRESS_V6, DEVICE, Network
-from chaos.trials import until
+from chaos.waiting import eventually
 from raftmesh.demo.launcher import THIS_BUILD
 from raftmesh.demo.processes import Process
 
@@ -168,7 +168,7 @@ class Machine:
             self.send(signal.SIGKILL)
             return not self.pids()
 
-        await until(f"the processes of {self.name} have ended", are_gone)
+        await eventually(are_gone, f"the processes of {self.name} have ended")
         for process in (self.process, *self.applications.values()):
             await process.kill()
 

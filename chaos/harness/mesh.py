@@ -16,7 +16,8 @@ from chaos.harness.machines import LoadBalancer, Machine
 from chaos.harness.namespaces import Network
 from chaos.harness.proxies import Proxy, border, dataplane, inbound_of
 from chaos.harness.traffic import Sender, Traffic, request
-from chaos.trials import RigFailed, merged, until
+from chaos.trials import RigFailed, merged
+from chaos.waiting import eventually
 from raftmesh.demo.launcher import THIS_BUILD
 from raftstore.net.certificates import create_ca
 
@@ -163,7 +164,7 @@ class MeshHarness:
             return {trust["labels"].get("kuma.io/zone") for trust in trusts} >= {zone.name for zone in zones}
 
         if mesh in self._trust_domains:
-            await until("each zone has a CA", have_cas, poll_s=POLL_S)
+            await eventually(have_cas, "each zone has a CA", poll_s=POLL_S)
             await global_.raftmesh("mesh", "trust-zones", f"--mesh={mesh}", "--yes")
 
     async def mesh(
@@ -330,7 +331,7 @@ class MeshHarness:
                 streak.clear()
             return len(streak) >= IN_A_ROW * len(senders) and {each.name for each in instances} <= set(streak)
 
-        await until(f"requests from {name} succeed", flows, START_S, 0.1)
+        await eventually(flows, f"requests from {name} succeed", START_S, poll_s=0.1)
         self._traffic.append(Traffic(name, senders))
         return self._traffic[-1]
 
@@ -353,4 +354,4 @@ async def _token(issuer: Cluster, kind: str, **fields: Any) -> str:
             return str(await issuer.call("POST", f"/tokens/{kind}", {"validFor": "720h", **fields}))
         return ""
 
-    return await until(f"{issuer.name} signs a {kind} token", signed, poll_s=POLL_S)
+    return await eventually(signed, f"{issuer.name} signs a {kind} token", poll_s=POLL_S)

@@ -16,7 +16,8 @@ import yaml
 from chaos.commands import run
 from chaos.harness.clusters import START_S
 from chaos.harness.machines import PROXY_UID, Machine, as_user
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from dp.envoy.admin import admin_address
 from dp.envoy.process import find_envoy
 from dp.http.client import request_async
@@ -165,7 +166,7 @@ class Proxy(Machine):
             command += [f"--mesh={self.document['mesh']}", f"--name={self.document['name']}"]
         await self.launch(*command, f"{self.token_option}={token}", *self.options)
         if wait:
-            await until(f"{self.name} is ready", self.is_ready, START_S, 0.25)
+            await eventually(self.is_ready, f"{self.name} is ready", START_S, poll_s=0.25)
 
     @property
     def work_dir(self) -> Path:

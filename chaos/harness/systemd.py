@@ -15,7 +15,8 @@ from chaos.commands import CommandFailed, run
 from chaos.harness.clusters import START_S
 from chaos.harness.machines import Machine
 from chaos.harness.namespaces import DEVICE
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 
 CHECKOUT = Path(__file__).parents[2]
 _DIRECTORIES = ("usr", "etc/systemd/system", "root", "var/log", "var/lib", "var/tmp", "opt")
@@ -99,7 +100,7 @@ class SystemdMachine(Machine):
         ]
         self.process.command = ["unshare", "--mount", "sh", "-ec", "\n".join(steps)]
         await self.process.start()
-        await until(f"systemd runs on {self.name}", self._accepts_commands, START_S, 0.1)
+        await eventually(self._accepts_commands, f"systemd runs on {self.name}", START_S, poll_s=0.1)
 
     async def _accepts_commands(self) -> bool:
         if not self.process.running:
@@ -129,7 +130,7 @@ class SystemdMachine(Machine):
     async def kill(self) -> None:
         await super().kill()
         # It stays busy until the kernel has torn down the machine's namespaces.
-        await until(f"the cgroup of {self.name} is removed", self._remove_cgroup, poll_s=0.1)
+        await eventually(self._remove_cgroup, f"the cgroup of {self.name} is removed", poll_s=0.1)
 
     async def _remove_cgroup(self) -> bool:
         removal = f"{_MOUNT_CGROUPS}; [ ! -d {self._cgroup} ] || find {self._cgroup} -depth -type d -delete"

@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 from chaos.harness.machines import Machine
 from chaos.harness.proxies import get
-from chaos.trials import DEADLINE_S, RigFailed, until
+from chaos.trials import DEADLINE_S, RigFailed
+from chaos.waiting import eventually
 
 PAUSE_S = 0.125
 TIMEOUT_S = 10.0
@@ -88,7 +89,9 @@ class Traffic:
             return names <= {each.served_by for each in self.since(now)}
 
         try:
-            await until(f"{', '.join(sorted(names))} serve {self.name}", all_served, within_s, PAUSE_S)
+            await eventually(
+                all_served, f"{', '.join(sorted(names))} serve {self.name}", within_s, poll_s=PAUSE_S
+            )
         except RigFailed as error:
             raise RigFailed(f"{error}; {self.summary()}") from None
 

@@ -14,7 +14,8 @@ from chaos.hostile import shop
 from chaos.hostile.promises import FailsClosed
 from chaos.hostile.shop import SERVICE, Json
 from chaos.hostile.trial import Examples
-from chaos.trials import RigFailed, path_of, until
+from chaos.trials import RigFailed, path_of
+from chaos.waiting import eventually
 from mesh.tasks.concurrency import run_all
 
 INBOUND_PORT = 10000
@@ -61,20 +62,20 @@ async def _in_mesh(harness: MeshHarness, cluster: Cluster, mesh: str) -> None:
     async def is_denied() -> bool:
         return not await reaches()
 
-    await until(f"{guest.name} has its outbound", listens)
+    await eventually(listens, f"{guest.name} has its outbound")
     for source in (None, *SOURCES):
         denial = _permission(mesh, "aa-not-guest", source or SOURCES[0], "Deny")
         if source is None and await reaches():
             raise FailsClosed(f"in the mesh {mesh}, a denial that was written first lets the caller through")
         if source is not None and (await cluster.ask("PUT", path_of(denial), denial)).status < 300:
             try:
-                await until("the caller is denied", is_denied, ARRIVAL_S)
+                await eventually(is_denied, "the caller is denied", ARRIVAL_S)
             except RigFailed:
                 raise FailsClosed(
                     f"in the mesh {mesh}, a denial of {source} lets the caller through"
                 ) from None
         await cluster.ask("DELETE", path_of(denial))
-        await until(f"the caller reaches the application in the mesh {mesh}", reaches)
+        await eventually(reaches, f"the caller reaches the application in the mesh {mesh}")
 
 
 def _permission(mesh: str, name: str, source: Json, action: str) -> Json:

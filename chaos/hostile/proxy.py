@@ -26,7 +26,8 @@ from chaos.hostile.promises import OwnIdentityOnly
 from chaos.hostile.shop import MESHES, SERVICE, VICTIM, VICTIM_ADDRESS, WORKLOAD, Json, Keys
 from chaos.hostile.trial import Examples
 from chaos.hostile.variations import Change, Variation, Vocabulary, changed, variations
-from chaos.trials import DEADLINE_S, RigFailed, path_of, until
+from chaos.trials import DEADLINE_S, RigFailed, path_of
+from chaos.waiting import eventually
 from xds.proto import msg, msg_of_url
 from xds.types import CLUSTER, ENDPOINT, SECRET
 
@@ -254,7 +255,7 @@ async def _generated(cluster: Cluster, mesh: str, service: str) -> None:
     async def exists() -> bool:
         return (await cluster.ask("GET", f"/meshes/{mesh}/meshservices/{service}")).status == 200
 
-    await until(f"the MeshService {service} is generated", exists)
+    await eventually(exists, f"the MeshService {service} is generated")
 
 
 async def _settle(world: World) -> None:

@@ -21,7 +21,7 @@ from chaos.harness.clusters import API_PORT, PROXY_PORT, Cluster
 from chaos.harness.mesh import MeshHarness
 from chaos.hostile.promises import ClientCostsAreBounded, OwnRightsOnly
 from chaos.hostile.trial import Examples
-from chaos.trials import until
+from chaos.waiting import eventually
 from cp.net.api_client import ApiClient
 from xds.server import ads_server as ads
 
@@ -52,7 +52,7 @@ async def attack(harness: MeshHarness, examples: Examples) -> str:
         return answer.body if answer.status == 200 else ""
 
     before = replica.peak_memory_bytes()
-    token = await until("the default mesh has a key", issued)
+    token = await eventually(issued, "the default mesh has a key")
     for who, credential in (("an unauthenticated client", token[:-8]), ("a proxy with one token", token)):
         async with contextlib.AsyncExitStack() as held:
             await asyncio.gather(*(_hoard(cluster, credential, held) for _ in range(CONNECTIONS)))

@@ -25,7 +25,8 @@ from chaos.hostile.samples import WRITTEN, sample
 from chaos.hostile.shop import SERVICE, VICTIM, WORKLOAD, Json, Keys
 from chaos.hostile.trial import Examples
 from chaos.hostile.variations import Variation, Vocabulary, changed, variations
-from chaos.trials import RigFailed, path_of, until
+from chaos.trials import RigFailed, path_of
+from chaos.waiting import eventually
 from xds.types import ENDPOINT, SECRET
 
 WORDS = Vocabulary(
@@ -113,7 +114,7 @@ async def attack(harness: MeshHarness, examples: Examples) -> str:
         profile = "compatible" if access == "static" else "strict"
         settings = {"access": {"type": access}, "defaults": {"securityProfile": profile}}
         cluster = await harness.cluster(access, 1, settings)
-        await until("the administrator has a role", partial(_may_write, cluster))
+        await eventually(partial(_may_write, cluster), "the administrator has a role")
         await shop.create_meshes(cluster)
         document = shop.documents("shop")[-1]
         document["networking"]["outbound"].append(shop.outbound(4001, "beacon"))

@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 import aiohttp
 
-from chaos.trials import until
+from chaos.waiting import eventually
 from raftmesh.demo.processes import Process
 from tests.applications.deployment import Deployment
 from tests.applications.servers import GUNICORN, NODE, Server
@@ -66,7 +66,7 @@ class Call:
         async def is_logged() -> bool:
             return self.logged(event) >= count
 
-        await until(f"the server has logged {event!r} {count} times", is_logged, within_s, 0.25)
+        await eventually(is_logged, f"the server has logged {event!r} {count} times", within_s, poll_s=0.25)
 
     async def address(self) -> str:
         """Return the IP address that the client's resolver finds for the server."""
@@ -125,7 +125,7 @@ async def until_printed(process: Process, text: str, within_s: float = PATIENCE_
     async def has_printed() -> bool:
         return text in process.log_tail()
 
-    await until(f"the client has printed {text!r}", has_printed, within_s, 0.25)
+    await eventually(has_printed, f"the client has printed {text!r}", within_s, poll_s=0.25)
 
 
 @contextlib.asynccontextmanager

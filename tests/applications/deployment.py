@@ -12,7 +12,7 @@ from chaos.harness.clusters import Cluster
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MESH, STRICT_MTLS, MeshHarness, permission
 from chaos.harness.proxies import REDIRECTION, Proxy
-from chaos.trials import until
+from chaos.waiting import eventually
 from kube.gateway_api.attachment import LISTENER_TAG
 from kube.gateway_api.deployments import GATEWAY_NAME
 from mesh.resource import ALLOW_UNENFORCED
@@ -118,7 +118,7 @@ class Deployment:
         async def answers() -> bool:
             return await self.client.run("curl", "--silent", "--max-time", "10", url, check=False) == "ok"
 
-        await until(f"{self.client.name} reaches {url}", answers, START_S, 0.5)
+        await eventually(answers, f"{self.client.name} reaches {url}", START_S, poll_s=0.5)
 
     async def until_drained(self, configured_with: str = "") -> None:
         """Wait until all proxies have a text in their configuration, and no connection with an earlier one."""
@@ -131,7 +131,9 @@ class Deployment:
 
         for machine in self._machines:
             if isinstance(machine, Proxy):
-                await until(f"{machine.name} has drained", partial(is_drained, machine), START_S, 0.2)
+                await eventually(
+                    partial(is_drained, machine), f"{machine.name} has drained", START_S, poll_s=0.2
+                )
 
     async def listener_updates(self) -> int:
         """Return how often the proxies have replaced or removed a listener."""
@@ -161,7 +163,9 @@ class Deployment:
 
         for machine in self._machines:
             if isinstance(machine, Proxy) and machine.document["type"] == "Dataplane":
-                await until(f"{machine.name} has the last change", partial(has_marker, machine), START_S, 0.1)
+                await eventually(
+                    partial(has_marker, machine), f"{machine.name} has the last change", START_S, poll_s=0.1
+                )
 
     def last_marker(self) -> Json:
         """Return the policy that `until_applied` has written."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.harness.machines import Machine
-from chaos.trials import until
+from chaos.waiting import eventually
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from
 from tests.applications.call import PATIENCE_S
 from tests.applications.deployment import Deployment
@@ -52,4 +52,6 @@ async def until_prints(machine: Machine, text: str, *command: str) -> str:
         output = await machine.run("timeout", "20", *command, check=False)
         return output.strip() if text in output else ""
 
-    return await until(f"`{' '.join(command)}` prints {text!r}", output_with_text, PATIENCE_S, 0.5)
+    return await eventually(
+        output_with_text, f"`{' '.join(command)}` prints {text!r}", PATIENCE_S, poll_s=0.5
+    )

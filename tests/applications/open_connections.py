@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 import aiohttp
 
-from chaos.trials import until
+from chaos.waiting import eventually
 from raftmesh.demo.processes import Process
 from tests.applications.call import PATIENCE_S, Call
 from tests.applications.deployment import Deployment
@@ -50,7 +50,7 @@ class OpenConnections(contextlib.AsyncExitStack):
                     self._probes[name] = await self.enter_async_context(openers[name]())
             return not await self.closed()
 
-        await until("all connections are open", are_open, PATIENCE_S, 0.5)
+        await eventually(are_open, "all connections are open", PATIENCE_S, poll_s=0.5)
 
     async def closed(self) -> frozenset[str]:
         """Return the names of those that are closed."""
@@ -116,7 +116,7 @@ async def _printing(call: Call, *command: str) -> AsyncIterator[_Probe]:
         async def is_decided() -> bool:
             return messages() >= enough or not client.running
 
-        await until("the stream goes on or ends", is_decided, PATIENCE_S, 0.05)
+        await eventually(is_decided, "the stream goes on or ends", PATIENCE_S, poll_s=0.05)
         return client.running
 
     try:

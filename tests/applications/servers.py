@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from chaos.harness.machines import Machine, as_user
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 
 PROGRAMS = Path(__file__).with_name("programs")
 NOBODY = 65534
@@ -60,7 +61,7 @@ class Server:
                 return False
             return True
 
-        await until(f"{self.name} listens on {machine.name}", listens, START_S, 0.2)
+        await eventually(listens, f"{self.name} listens on {machine.name}", START_S, poll_s=0.2)
 
 
 def install() -> None:

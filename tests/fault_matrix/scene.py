@@ -20,7 +20,7 @@ from chaos.harness.traffic import TIMEOUT_S, Request, Traffic
 from chaos.outages.rig import Rig
 from chaos.outages.scenarios.data_loss.restores import watch_until
 from chaos.processes.clocks import WallClock
-from chaos.trials import until
+from chaos.waiting import eventually
 from chaos.workloads.dimensions import Case, Credential, Workload
 from chaos.workloads.features import (
     CACHE,
@@ -137,7 +137,7 @@ class Scene:
         async def has_begun() -> bool:
             return bool(client.log_tail())
 
-        await until("the stream has begun", has_begun)
+        await eventually(has_begun, "the stream has begun")
         yield
         self.rig.check(client.running, f"an open stream was cut: {client.log_tail()}")
         await client.kill()
@@ -215,7 +215,7 @@ class Scene:
         async def has_bootstrap() -> bool:
             return (shared / "bootstrap.json").exists() and await proxy.is_ready()
 
-        await until(f"{proxy.name} has a bootstrap", has_bootstrap, START_S, 0.25)
+        await eventually(has_bootstrap, f"{proxy.name} has a bootstrap", START_S, poll_s=0.25)
         arguments = [proxy.name] if proxy is self.caller else [proxy.name, f"{proxy.address}:{PORT}"]
         variables = [f"{name}={value}" for name, value in proxy.environ.items()]
         prefix = proxy.network.inside(proxy.number, ["env", *variables])

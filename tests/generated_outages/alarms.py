@@ -12,7 +12,8 @@ import msgspec
 
 from chaos.harness.clusters import DIAGNOSTICS_PORT, START_S
 from chaos.harness.machines import Machine
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from raftmesh.api.problems import Diagnostic
 from tests.generated_outages.grading import describe
@@ -50,7 +51,7 @@ class Prometheus:
             except (RigFailed, *FAILURES):
                 return False
 
-        await until("Prometheus has scraped the problems", has_scraped, START_S, 1)
+        await eventually(has_scraped, "Prometheus has scraped the problems", START_S, poll_s=1)
         if not (await self._get("rules"))["groups"]:
             raise RigFailed("Prometheus has no rules")
 

@@ -17,7 +17,8 @@ from chaos.harness.clusters import START_S, Cluster
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MESH
 from chaos.harness.proxies import FIRST_OUTBOUND_PORT, Proxy
-from chaos.trials import RigFailed, merged, path_of, until
+from chaos.trials import RigFailed, merged, path_of
+from chaos.waiting import eventually
 from chaos.workloads.dimensions import Workload
 from mesh.resource import SERVICE_TAG
 from tests.generated_outages.applications import APPLICATION_PORT, Application
@@ -126,7 +127,7 @@ class Deployment:
         async def has_drained() -> bool:
             return not process.running
 
-        await until(f"{instance.name} has drained", has_drained, START_S, 0.5)
+        await eventually(has_drained, f"{instance.name} has drained", START_S, poll_s=0.5)
         instance.application.stop()
 
     async def add_external_server(self) -> tuple[Machine, Application]:
@@ -194,8 +195,8 @@ class Deployment:
     async def resolve(self, service: str) -> str:
         """Return the virtual IP of a service, from the DNS of the caller's transparent proxy."""
         host = f"{service}.{_DOMAINS[self.kind]}.mesh.local"
-        found = await until(
-            f"{host} resolves", lambda: self.caller.run("getent", "ahostsv4", host, check=False), poll_s=1
+        found = await eventually(
+            lambda: self.caller.run("getent", "ahostsv4", host, check=False), f"{host} resolves", poll_s=1
         )
         return found.split()[0]
 
@@ -235,7 +236,7 @@ class Deployment:
         async def has_bootstrap() -> bool:
             return (shared / "bootstrap.json").exists()
 
-        await until(f"{self.caller.name} has a bootstrap", has_bootstrap, START_S, 0.25)
+        await eventually(has_bootstrap, f"{self.caller.name} has a bootstrap", START_S, poll_s=0.25)
         prefix = self.caller.network.inside(self.caller.number, ["env", f"CALL_TIMEOUT_S={PATIENCE_S}"])
         running = grpc_process(
             "python", shared, self.caller.name, f"{self.caller.address}:{PORT}", prefix=prefix

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 
 from chaos.harness.clusters import START_S
-from chaos.trials import until
+from chaos.waiting import eventually
 from chaos.workloads.dimensions import Workload
 from tests.generated_outages.applications import LONG_POLL_PATH, SEARCH_PATH
 from tests.generated_outages.clients import Outcome
@@ -188,7 +188,7 @@ class Noise(Visitors):
             return f"::{instance.proxy.address}:" in await self.catalog.caller.admin("/clusters")
 
         # An earlier call would really fail. The listener and the host name follow the endpoint.
-        await until(f"the caller knows {preview.service}", is_known_to_caller, START_S, 3)
+        await eventually(is_known_to_caller, f"the caller knows {preview.service}", START_S, poll_s=3)
         await asyncio.sleep(15)
         address = await self.catalog.resolve(preview.service)
         for _ in range(chance.randint(1, 10)):

@@ -12,7 +12,8 @@ from playwright.async_api import expect
 
 from chaos.fault_proxy import FaultProxy
 from chaos.harness.clusters import API_PORT, START_S, Cluster
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from raftmesh.api.problems import Diagnostic
 from tests.generated_outages.alarms import Prometheus
 from tests.generated_outages.catalogue import Case
@@ -47,14 +48,14 @@ class Observers:
         async def fires() -> bool:
             return (problem.code, problem.service) in await self._prometheus.problems()
 
-        await until(f"an alert fires for {problem.code}", fires, START_S, POLL_S)
+        await eventually(fires, f"an alert fires for {problem.code}", START_S, poll_s=POLL_S)
 
     async def after_repairs(self) -> None:
         async def is_silent() -> bool:
             return not await self._prometheus.problems()
 
         with contextlib.suppress(RigFailed):
-            await until("all alerts have ended", is_silent, START_S, POLL_S)
+            await eventually(is_silent, "all alerts have ended", START_S, poll_s=POLL_S)
         firing = await self._prometheus.problems()
         assert not firing, f"alerts outlast the repairs: {firing}"
 

@@ -17,7 +17,7 @@ from chaos.harness.isolation import use_absent_resolver
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MESH, MeshHarness
 from chaos.harness.namespaces import Network
-from chaos.trials import until
+from chaos.waiting import eventually
 from mesh.resource import PROXYLESS
 from raftmesh.api.problems import Diagnosis, Diagnostic
 from raftmesh.demo.launcher import THIS_BUILD
@@ -86,7 +86,7 @@ async def until_exists(cluster: Cluster, path: str) -> None:
     async def exists() -> bool:
         return (await cluster.ask("GET", path)).status == 200
 
-    await until(f"{cluster.name} has {path}", exists, START_S, 0.5)
+    await eventually(exists, f"{cluster.name} has {path}", START_S, poll_s=0.5)
 
 
 def _prioritize_session(pid: int) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from chaos.builders import Json
-from chaos.trials import until
+from chaos.waiting import eventually
 from chaos.workloads.dimensions import Workload
 from tests.generated_outages import site
 from tests.generated_outages.applications import Behavior
@@ -43,7 +43,7 @@ async def until_listed(shop: site.Site, *names: str) -> None:
     async def are_listed() -> bool:
         return set(await listed(shop)) == set(names)
 
-    await until(f"the problems are those of {names}", are_listed, 60, 5)
+    await eventually(are_listed, f"the problems are those of {names}", 60, poll_s=5)
 
 
 async def until_replicas_agree(shop: site.Site, expected: dict[str, Json]) -> None:
@@ -60,7 +60,7 @@ async def until_replicas_agree(shop: site.Site, expected: dict[str, Json]) -> No
                 return False
         return True
 
-    await until("all replicas list the same problems", agree, 60, 5)
+    await eventually(agree, "all replicas list the same problems", 60, poll_s=5)
 
 
 async def run(shop: site.Site) -> None:

@@ -11,7 +11,8 @@ from typing import Any
 import msgspec
 
 from chaos.commands import CommandFailed
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from raftmesh.api.problems import Diagnostic
 from tests.generated_outages.clients import Outcome
 from tests.generated_outages.faults import FAULTS
@@ -139,7 +140,7 @@ class Trial:
             latest = scene.client.since(repaired_at)[-5:]
             return sum(not call.is_harmed for call in latest) == 5
 
-        await until("calls succeed after the repair", calls_succeed, RECOVERY_S, 1)
+        await eventually(calls_succeed, "calls succeed after the repair", RECOVERY_S, poll_s=1)
         recovered_at = time.monotonic()
         while problems := await self._problems():
             if time.monotonic() > recovered_at + RECOVERY_S:

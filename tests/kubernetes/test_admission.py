@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 from chaos.commands import CommandFailed
+from chaos.waiting import eventually
 from kube.api.objects import ApiKind
 from kube.api.reference_grants import GROUP
 from kube.gateway_api.objects import HTTP_ROUTE
@@ -26,7 +27,6 @@ from tests.support.kubernetes.load import until_reached
 from tests.support.kubernetes.routes import install_gateway_api, parent, route
 from tests.support.kubernetes.source import KINDS, Follower, Scene, scene_in
 from tests.support.kubernetes.workloads import INJECTED, application, mesh_without_retries
-from tests.support.waiting import eventually
 
 SERVER = "RAFTMESH_RUNTIME_KUBERNETES_ADMISSION_SERVER"
 PORT = "runtime.kubernetes.admissionServer.port"

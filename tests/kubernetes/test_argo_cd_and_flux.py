@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.trials import merged, until
+from chaos.trials import merged
+from chaos.waiting import eventually
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import CONTROL_PLANE, REPLICAS, SYSTEM_NAMESPACE
 from tests.support.kubernetes.cluster import POLL_S, START_S, Kubernetes
@@ -33,7 +34,9 @@ async def until_stored(zone: Kubernetes, mesh: str, kind: str, text: str, *, wan
     async def is_stored() -> bool:
         return (text in await chart.raftmesh(zone, "get", kind, f"--mesh={mesh}", "-oyaml")) == wanted
 
-    await until(f"the log {'has' if wanted else 'lacks'} {text}", is_stored, START_S / 2, 2 * POLL_S)
+    await eventually(
+        is_stored, f"the log {'has' if wanted else 'lacks'} {text}", START_S / 2, poll_s=2 * POLL_S
+    )
 
 
 @pytest.mark.parametrize("kind", TOOLS)
@@ -89,7 +92,7 @@ async def test_a_mesh_and_its_policies_follow_a_repository(
         async def is_pruned() -> bool:
             return mesh not in await chart.raftmesh(zone, "get", "meshes")
 
-        await until("the log lacks the mesh", is_pruned, poll_s=POLL_S)
+        await eventually(is_pruned, "the log lacks the mesh", poll_s=POLL_S)
 
 
 @needs_argo_cd

@@ -14,7 +14,7 @@ import pytest
 from cryptography import x509
 from prometheus_client import CollectorRegistry
 
-from chaos.trials import until
+from chaos.waiting import eventually
 from cp.pki.certificates.ca_backends import External
 from cp.pki.certificates.signing import NotSigned, Order, Remote
 from cp.pki.external.clients import ExternalCas
@@ -65,7 +65,7 @@ async def until_issued_by(cluster: Kubernetes, secret: str, address: str) -> Non
     async def is_issued() -> bool:
         return key_of_issuer(await presented(address, APP_PORT)) == key
 
-    await until(f"the sidecar has a certificate of {secret}", is_issued, START_S, 1.0)
+    await eventually(is_issued, f"the sidecar has a certificate of {secret}", START_S, poll_s=1.0)
 
 
 async def until_presented(cluster: Kubernetes, address: str) -> x509.Certificate:
@@ -75,7 +75,7 @@ async def until_presented(cluster: Kubernetes, address: str) -> x509.Certificate
     async def is_presented() -> bool:
         return [await presented(address, port) for port in SERVER_PORTS] == [issued] * len(SERVER_PORTS)
 
-    await until("the replica presents the issued certificate", is_presented, START_S, 1.0)
+    await eventually(is_presented, "the replica presents the issued certificate", START_S, poll_s=1.0)
     return issued
 
 
@@ -138,7 +138,7 @@ async def test_no_request_fails_while_all_certificates_are_renewed(issuing: Kube
             "get", "certificaterequests", "-n", SYSTEM_NAMESPACE, selector, "-oname"
         )
 
-    await until("the answered requests are deleted", has_no_requests, START_S, 1.0)
+    await eventually(has_no_requests, "the answered requests are deleted", START_S, poll_s=1.0)
 
 
 async def test_a_failure_says_what_is_wrong_and_leaves_no_request(

@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from chaos.commands import CommandFailed
-from chaos.trials import until
+from chaos.waiting import eventually
 from raftmesh.cli.chart.install import render
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import CONTROL_PLANE, REPLICAS, SYSTEM_NAMESPACE
@@ -132,7 +132,7 @@ async def check_roles(cluster: Kubernetes, parent: Parent, shop: str) -> None:
     assert await allowed("list", "meshhttproutes") == {"edit", "admin"}
     assert not await allowed("create", "meshtimeouts")
     await parent.upgrade("teamRoles.aggregateToEdit=true")
-    await until("teams may write", lambda: allowed("create", "meshtimeouts"), START_S)
+    await eventually(lambda: allowed("create", "meshtimeouts"), "teams may write", START_S)
     assert await allowed("create", "meshtimeouts") == {"edit", "admin"}
     assert not await allowed("create", "meshproxypatches")
 
@@ -162,7 +162,7 @@ async def check_binding_policies(cluster: Kubernetes, shop: str) -> None:
         status = (await cluster.get("meshtls", "a-strict", SYSTEM_NAMESPACE)).get("status")
         return "takes precedence over the role system, whatever the names" in json.dumps(status)
 
-    await until("the status names the reason", explains_by_role, START_S, 1.0)
+    await eventually(explains_by_role, "the status names the reason", START_S, poll_s=1.0)
     await cluster.kubectl("delete", "meshtls", "z", "-n", shop)
 
     denial = permission("deny-all", SYSTEM_NAMESPACE, "teams", "Deny")
@@ -172,7 +172,9 @@ async def check_binding_policies(cluster: Kubernetes, shop: str) -> None:
     ):
         policy["metadata"]["labels"]["raftmesh.io/binding"] = "true"
         await cluster.apply(policy)
-        message = await until("it is refused", partial(refusal, weakening, "--dry-run=server"), START_S, 1.0)
+        message = await eventually(
+            partial(refusal, weakening, "--dry-run=server"), "it is refused", START_S, poll_s=1.0
+        )
         assert f'would weaken the binding {policy["kind"]} "{policy["metadata"]["name"]}' in message
 
 
@@ -190,16 +192,16 @@ async def check_volumes(cluster: Kubernetes, parent: Parent) -> None:
 
     await cluster.kubectl("patch", "storageclass/local", "--patch", '{"allowVolumeExpansion": false}')
     await parent.upgrade("controlPlane.persistence.size=3Gi")
-    await until("the replica says why it cannot expand its volume", logs_the_remedy, START_S, 1.0)
+    await eventually(logs_the_remedy, "the replica says why it cannot expand its volume", START_S, poll_s=1.0)
     await cluster.kubectl("patch", "storageclass/local", "--patch", '{"allowVolumeExpansion": true}')
-    await until("the claim is expanded", partial(has_size, "3Gi"), START_S, 1.0)
+    await eventually(partial(has_size, "3Gi"), "the claim is expanded", START_S, poll_s=1.0)
     with pytest.raises(CommandFailed, match="existing volumes cannot change their class"):
         await parent.upgrade("controlPlane.persistence.storageClass=fast")
 
     # The way for tools that do not read the cluster.
     await cluster.kubectl("delete", "statefulset", CONTROL_PLANE, "-n", SYSTEM_NAMESPACE, "--cascade=orphan")
     await parent.upgrade("controlPlane.persistence.size=4Gi")
-    await until("the claim is expanded again", partial(has_size, "4Gi"), START_S, 1.0)
+    await eventually(partial(has_size, "4Gi"), "the claim is expanded again", START_S, poll_s=1.0)
     assert (await cluster.pod(SYSTEM_NAMESPACE, REPLICAS)).pids == replica.pids
 
 
@@ -245,5 +247,5 @@ async def check_quotas(cluster: Kubernetes, parent: Parent) -> None:
         async with cluster.api() as api, api.post(url, json=pod) as response:
             return response.ok and (await response.json())["status"]["qosClass"] == "Guaranteed"
 
-    await until("the pod is admitted as Guaranteed", is_guaranteed, START_S, 1.0)
+    await eventually(is_guaranteed, "the pod is admitted as Guaranteed", START_S, poll_s=1.0)
     assert "ResourceQuota" not in await doctor()

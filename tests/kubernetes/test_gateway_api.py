@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator
 import pytest
 import yaml
 
+from chaos.waiting import eventually
 from cp.pki.certificates.x509 import Pair, self_signed
 from kube.gateway_api.deployments import SERVICE_TYPE
 from tests.support.kubernetes import chart, differences, images
@@ -30,7 +31,6 @@ from tests.support.kubernetes.routes import (
 )
 from tests.support.kubernetes.workloads import INJECTED, application, mesh_with_defaults, mesh_without_retries
 from tests.support.paths import ROOT
-from tests.support.waiting import eventually
 
 MESH = "edge"
 WITHIN_S = 120

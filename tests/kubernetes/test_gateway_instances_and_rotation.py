@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from chaos.waiting import eventually
 from kube.api.objects import SERVICE, Json
 from kube.injection.gateways import DEPLOYMENT
 from tests.support.cli.running import Cli, cli
@@ -17,7 +18,6 @@ from tests.support.identity.documents import as_flags, root
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.custom_resources import custom
 from tests.support.kubernetes.source import POLL_S, Follower, Scene, scene_in
-from tests.support.waiting import eventually
 
 __all__ = ["cli"]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import SYSTEM_NAMESPACE
 from tests.support.kubernetes.cluster import POLL_S, Kubernetes
@@ -58,7 +58,7 @@ async def test_a_sync_ends_healthy_and_without_drift_and_is_pruned(
     async def are_current() -> bool:
         return all(map(is_current, json.loads(await zone.kubectl("get", "-ojson", "-f", str(file)))["items"]))
 
-    await until("all objects are healthy", are_current, poll_s=POLL_S)
+    await eventually(are_current, "all objects are healthy", poll_s=POLL_S)
     assert not await zone.kubectl("diff", *options)
     assert f"kubernetes:{tool}" in await chart.raftmesh(zone, "history", f"--mesh={tool}")
     await zone.kubectl("delete", "-f", str(file))
@@ -66,4 +66,4 @@ async def test_a_sync_ends_healthy_and_without_drift_and_is_pruned(
     async def is_pruned() -> bool:
         return tool not in await chart.raftmesh(zone, "get", "meshes")
 
-    await until("the log lacks the mesh", is_pruned, poll_s=POLL_S)
+    await eventually(is_pruned, "the log lacks the mesh", poll_s=POLL_S)

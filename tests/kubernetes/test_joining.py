@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from chaos.waiting import eventually
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes
 from tests.support.kubernetes.images import APP_PORT
@@ -19,7 +20,6 @@ from tests.support.kubernetes.workloads import (
     permissive,
     roll_out,
 )
-from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.long
 

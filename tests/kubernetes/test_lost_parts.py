@@ -9,13 +9,13 @@ import time
 
 import pytest
 
+from chaos.waiting import eventually
 from tests.support.kubernetes.chart import CONTROL_PLANE, REPLICAS, SYSTEM_NAMESPACE
 from tests.support.kubernetes.cluster import SECOND_NODE, Kubernetes
 from tests.support.kubernetes.images import APP_PORT
 from tests.support.kubernetes.load import until_reached, without_failures
 from tests.support.kubernetes.pods import Json, get
 from tests.support.kubernetes.workloads import INJECTED, application, mesh_with_defaults, permissive
-from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.long
 

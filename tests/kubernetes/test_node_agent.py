@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from chaos.commands import CommandFailed, run
-from chaos.trials import merged, until
+from chaos.trials import merged
+from chaos.waiting import eventually
 from dp.transparent_proxy.pod_settings import VARIABLE
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import REPLICAS, SYSTEM_NAMESPACE
@@ -87,7 +88,7 @@ async def until_event(cluster: Kubernetes, namespace: str, reason: str, name: st
         found = (each for each in events if each["involvedObject"]["name"].startswith(name))
         return next((each for each in found if each["reason"] == reason), None)
 
-    return await until(f"{name} has the Event {reason}", event, START_S / 2, 2 * POLL_S)
+    return await eventually(event, f"{name} has the Event {reason}", START_S / 2, poll_s=2 * POLL_S)
 
 
 async def is_redirected(network: str) -> bool:
@@ -178,7 +179,7 @@ async def reboot(cluster: Kubernetes) -> None:
     async def is_down() -> bool:
         return not os.path.exists(f"/proc/{first}/ns/net")
 
-    await until("the node is down", is_down, START_S, POLL_S)
+    await eventually(is_down, "the node is down", START_S, poll_s=POLL_S)
     shutil.rmtree(cluster.directory / "state/lib/cni/networks")
     await cluster.start()
 
@@ -191,7 +192,7 @@ async def until_restarted(cluster: Kubernetes, namespace: str, count: int) -> No
         restarts = [each["status"]["containerStatuses"][0]["restartCount"] for each in pods]
         return min(restarts) >= count and all(map(is_ready, pods))
 
-    await until(f"the pods of {namespace} have restarted", are_ready, START_S, 2 * POLL_S)
+    await eventually(are_ready, f"the pods of {namespace} have restarted", START_S, poll_s=2 * POLL_S)
 
 
 async def test_after_a_reboot_pods_are_redirected_again_or_are_not_ready(cluster: Kubernetes) -> None:

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any
 
 from chaos.commands import run
+from chaos.waiting import eventually
 from tests.support.kube.injection import WITH_AGENT, injected, pod
 from tests.support.kubernetes.cluster import Kubernetes
-from tests.support.waiting import eventually
 
 RAFTMESH = str(Path(sys.executable).with_name("raftmesh"))
 NODE, NODE_ADDRESS = "worker", "198.51.100.1"

@@ -20,7 +20,7 @@ from envoy import get_envoy_path
 from chaos.fake_envoy import Connection, FakeEnvoy
 from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK
-from chaos.trials import until
+from chaos.waiting import eventually
 from cp.auth import pod_tokens
 from cp.observability.tap.streams import LOGS_METHOD
 from cp.pki.certificates.server_tls import server_files
@@ -81,7 +81,7 @@ class Replica:
         async def holds() -> bool:
             return bool(condition(self.worker.live.view))
 
-        await until(what, holds, WITHIN_S, 0.02)
+        await eventually(holds, what, WITHIN_S, poll_s=0.02)
 
     def connect(self, name: str, token: str) -> Connection:
         return Connection(FakeEnvoy(f"default.{name}"), self.channel, {"authorization": token})
@@ -181,7 +181,7 @@ async def test_the_life_of_a_pod(objects: Cluster, store: MemoryStore, tmp_path:
         async def annotated() -> Json | None:
             return (await objects.call("GET", f"{shop}/services/web"))["metadata"].get("annotations")
 
-        annotations = await until("the Service is annotated", annotated, WITHIN_S)
+        annotations = await eventually(annotated, "the Service is annotated", WITHIN_S)
         assert annotations["nginx.ingress.kubernetes.io/service-upstream"] == "true"
         await objects.call("DELETE", f"{shop}/pods/web-1")
         await sidecar.ended(WITHIN_S)

@@ -15,7 +15,7 @@ import aiohttp
 import pytest
 
 from chaos.commands import CommandFailed, run
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import CONTROL_PLANE, REPLICAS, SYSTEM_NAMESPACE
 from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes
@@ -44,7 +44,7 @@ class Release:
             status, body = await self.call("GET", path)
             return status == 200 and body
 
-        return await until(f"GET {path} succeeds", found, WITHIN_S, POLL_S)
+        return await eventually(found, f"GET {path} succeeds", WITHIN_S, poll_s=POLL_S)
 
     async def write(self, name: str) -> tuple[int, Any]:
         return await self.call(
@@ -63,7 +63,7 @@ class Release:
             return status["clusterId"] if roles == ["follower"] * (replicas - 1) + ["leader"] else None
 
         await self.cluster.pods(SYSTEM_NAMESPACE, REPLICAS, replicas)
-        return await until(f"the cluster has {replicas} voters", cluster_id, WITHIN_S, POLL_S)
+        return await eventually(cluster_id, f"the cluster has {replicas} voters", WITHIN_S, poll_s=POLL_S)
 
     async def lose_volumes(self, *ordinals: int) -> None:
         pods = [f"{CONTROL_PLANE}-{each}" for each in ordinals]
@@ -79,7 +79,9 @@ class Release:
             replicas = (await self.record())["replicas"]
             return all(replicas[f"{CONTROL_PLANE}-{each}"] == "empty" for each in ordinals)
 
-        await until(f"the replicas {ordinals} wait with empty volumes", are_empty, WITHIN_S, POLL_S)
+        await eventually(
+            are_empty, f"the replicas {ordinals} wait with empty volumes", WITHIN_S, poll_s=POLL_S
+        )
 
     async def until_logged(self, ordinal: int, text: str) -> None:
         async def is_logged() -> bool:
@@ -87,7 +89,7 @@ class Release:
                 return text in await self.kubectl("logs", f"{CONTROL_PLANE}-{ordinal}")
             return False
 
-        await until(f"replica {ordinal} logs {text!r}", is_logged, WITHIN_S, POLL_S)
+        await eventually(is_logged, f"replica {ordinal} logs {text!r}", WITHIN_S, poll_s=POLL_S)
 
     @contextlib.asynccontextmanager
     async def always_writable(self) -> AsyncIterator[None]:
@@ -185,7 +187,7 @@ async def test_the_loss_of_the_record_of_a_majority_and_of_all_volumes(cluster: 
         async def is_cut_off() -> bool:
             return (await release.call("GET", "/ready"))[0] == 503
 
-        await until("the last replica says that it has no quorum", is_cut_off, WITHIN_S, POLL_S)
+        await eventually(is_cut_off, "the last replica says that it has no quorum", WITHIN_S, poll_s=POLL_S)
         for _ in range(3):  # longer than a probe takes to fail
             pod = await cluster.kubectl(
                 "run", "new", "-n", meshed, f"--image={BUSYBOX}", "--dry-run=server", "-ojson"
@@ -236,7 +238,7 @@ async def test_no_replica_stops_that_the_quorum_needs_and_none_needs_the_api_ser
             async def is_written() -> bool:
                 return (await release.write("without-the-api-server"))[0] in (200, 201)
 
-            await until("the restarted replicas accept a write", is_written, WITHIN_S, POLL_S)
+            await eventually(is_written, "the restarted replicas accept a write", WITHIN_S, poll_s=POLL_S)
         finally:
             await cluster.start()
         await release.kubectl("wait", "--for=create", "secret/without-the-api-server", "--timeout=2m")
@@ -294,7 +296,7 @@ async def test_a_zone_with_few_rights_under_a_global_in_the_same_cluster(
     async def has_ingress() -> bool:
         return "raftmesh-ingress" in await on_global("raftmesh", "get", "zone-ingresses", "-ojson")
 
-    await until("Global knows the zone's ingress", has_ingress, WITHIN_S, 3 * POLL_S)
+    await eventually(has_ingress, "Global knows the zone's ingress", WITHIN_S, poll_s=3 * POLL_S)
     for namespace in (allowed, other):
         pod = await cluster.kubectl(
             "run", "new", "-n", namespace, f"--image={BUSYBOX}", "--dry-run=server", "-ojson"

@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.cluster import POLL_S, START_S, Kubernetes
 from tests.support.kubernetes.images import APP_PORT
@@ -43,7 +43,7 @@ async def replace(zone: Kubernetes, namespace: str, old: Pod, new: list[Json]) -
     async def is_free() -> bool:
         return not (leases / old.address).exists()
 
-    await until("the address is free", is_free, START_S / 2, POLL_S)
+    await eventually(is_free, "the address is free", START_S / 2, poll_s=POLL_S)
     (leases / "last_reserved_ip.0").write_text(str(ipaddress.ip_address(old.address) - 1))
     await zone.apply(*new)
     started = await zone.pod(namespace, f"app={new[-1]['metadata']['name']}")
@@ -96,7 +96,7 @@ async def test_the_new_pod_gets_its_own_requests_and_no_others(zone: Kubernetes,
         assert status != 200
         return "upstream connect error" in body
 
-    await until("callers have the stale endpoint", is_tried, START_S / 2, POLL_S)
+    await eventually(is_tried, "callers have the stale endpoint", START_S / 2, poll_s=POLL_S)
     for _ in range(20):
         assert (await web.request(urls("cart")[0]))[0] == 503, "the certificate is that of another service"
     lost = json.dumps({"status": {"conditions": [{"type": "Ready", "status": "False"}]}})

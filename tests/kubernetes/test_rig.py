@@ -6,12 +6,12 @@ import json
 
 import pytest
 
+from chaos.waiting import eventually
 from tests.support.kubernetes.cluster import SECOND_NODE, Kubernetes
 from tests.support.kubernetes.images import APP_PORT, RAFTMESH
 from tests.support.kubernetes.load import until_reached
 from tests.support.kubernetes.pods import NO_RESPONSE
 from tests.support.kubernetes.workloads import application
-from tests.support.waiting import eventually
 
 
 @pytest.mark.long

@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 
 from chaos.commands import CommandFailed
-from chaos.trials import merged, until
+from chaos.trials import merged
+from chaos.waiting import eventually
 from cp.pki.certificates.x509 import self_signed
 from mesh.resource import PROXYLESS
 from tests.support.kubernetes import chart
@@ -29,7 +30,6 @@ from tests.support.kubernetes.workloads import (
     permission,
 )
 from tests.support.paths import ROOT
-from tests.support.waiting import eventually
 
 MESH = "sidecars"
 # It stops accepting connections at SIGTERM, at once. Then it makes a last call, and prints the response.
@@ -61,7 +61,7 @@ async def admitted(zone: Kubernetes, namespace: str, document: Json) -> tuple[Js
         status, created, warnings = await tried(zone, namespace, document)
         return (created, warnings) if status == 201 and "kuma-sidecar" in str(created["spec"]) else None
 
-    return await until("the pod gets a sidecar", injected, poll_s=POLL_S)
+    return await eventually(injected, "the pod gets a sidecar", poll_s=POLL_S)
 
 
 async def meshed_namespace(zone: Kubernetes) -> str:

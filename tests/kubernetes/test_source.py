@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from kube.api import cluster as cluster_module
 from kube.api import reflector
 from kube.api.objects import EVENT
@@ -20,7 +21,6 @@ from raftstore.errors import Unavailable
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.custom_resources import custom, secret, service
 from tests.support.kubernetes.source import Follower, Scene, scene_in
-from tests.support.waiting import eventually
 from tests.support.zones.kuma_zone import MESH as KUMA_MESH
 from tests.support.zones.kuma_zone import kuma_global
 

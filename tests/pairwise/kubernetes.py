@@ -15,7 +15,7 @@ from chaos.harness.clusters import KDS_PORT, Cluster
 from chaos.harness.machines import Machine
 from chaos.harness.namespaces import entered
 from chaos.harness.proxies import BORDER_PORT
-from chaos.trials import until
+from chaos.waiting import eventually
 from dp.options import POD_WORK_DIR
 from dp.workdir import BOOTSTRAP
 from tests.pairwise.parties import Party
@@ -92,7 +92,7 @@ class KubernetesZone:
                 return bool(await self.cluster.kubectl("get", "mesh", mesh, "--ignore-not-found", "-oname"))
             return mesh in (await chart.raftmesh(self.cluster, "get", "meshes")).split()
 
-        await until(f"{self.name} has the mesh {mesh}", has, poll_s=POLL_S)
+        await eventually(has, f"{self.name} has the mesh {mesh}", poll_s=POLL_S)
 
     async def write(self, policy: Json) -> str:
         """Write a policy into the namespace of its mesh. Returns why it is refused, or ""."""

@@ -14,7 +14,8 @@ from pathlib import Path
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.namespaces import Network
 from chaos.harness.proxies import INBOUND_PORTS
-from chaos.trials import RigFailed, path_of, until
+from chaos.trials import RigFailed, path_of
+from chaos.waiting import eventually
 from tests.pairwise import parties
 from tests.pairwise.behaviours import BEHAVIOURS
 from tests.pairwise.behaviours.assertions import SERVED, identities, outcome, sees
@@ -215,7 +216,7 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
         return not problems
 
     try:
-        await until("a healthy mesh has no warning", is_silent, RECOVERY_S)
+        await eventually(is_silent, "a healthy mesh has no warning", RECOVERY_S)
     except RigFailed as error:
         raise Violated(f"{error}: {problems}") from None
 

@@ -7,7 +7,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from chaos.guarantees import Violation
-from chaos.trials import RigFailed, path_of, until
+from chaos.trials import RigFailed, path_of
+from chaos.waiting import eventually
 from mesh.resource import ALLOW_UNENFORCED
 from tests.pairwise import parties
 from tests.pairwise.dimensions import By, Case, Path, Written
@@ -77,7 +78,7 @@ class Scene:
     async def until(self, what: str, condition: Callable[[], Awaitable[T | None]]) -> T:
         """The first true result of `condition`. Raises Violated."""
         try:
-            return await until(what, condition, self._within_s, POLL_S)
+            return await eventually(condition, what, self._within_s, poll_s=POLL_S)
         except RigFailed as error:
             raise Violated(str(error)) from None
 

@@ -13,7 +13,8 @@ from chaos.harness.clusters import Cluster
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import STRICT_MTLS, MeshHarness
 from chaos.harness.proxies import Proxy
-from chaos.trials import at_start, path_of, until
+from chaos.trials import at_start, path_of
+from chaos.waiting import eventually
 from tests.pairwise import builds, parties
 from tests.pairwise.dimensions import Line
 from tests.pairwise.kubernetes import KubernetesZone
@@ -128,7 +129,7 @@ class Site:
             response = await replica.ask("GET", path_of(document))
             return response is not None and response.status == 200
 
-        await until(f"{zone} has {path_of(document)}", has, poll_s=0.1)
+        await eventually(has, f"{zone} has {path_of(document)}", poll_s=0.1)
 
     async def machine(self, zone: str, name: str) -> Proxy:
         """The machine for a proxy of a zone. It still needs a document and a token."""

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from chaos.harness import proxies
 from chaos.harness.mesh import STRICT_MTLS
 from chaos.harness.proxies import APPLICATION_PORT, BORDER_PORT, INBOUND_PORTS, REDIRECTION
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.pairwise import parties
 from tests.pairwise.dimensions import Case, Destination, Identity, Line, Loading, OtherZone, Path, Proxy
 from tests.pairwise.parties import BEHIND_NAT, Party
@@ -138,7 +138,7 @@ class World:
             trusts = await self.site.top.call("GET", f"/meshes/{self.mesh}/meshtrusts")
             return {each["labels"].get("kuma.io/zone") for each in trusts["items"]} >= set(self.zones)
 
-        await until(f"each zone has a CA for {self.mesh}", all_have_a_ca, poll_s=0.1)
+        await eventually(all_have_a_ca, f"each zone has a CA for {self.mesh}", poll_s=0.1)
 
     def _permission(self) -> Json:
         spec: Json = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]}

@@ -19,7 +19,8 @@ from chaos.hostile.tenants.scenario import GUEST, MESH, MESH_OWNER, NAMESPACE, T
 from chaos.hostile.tenants.validator import Finding, Observation, violations
 from chaos.hostile.tenants.vocabulary import Places
 from chaos.hostile.tenants.zone import Zone
-from chaos.trials import DEADLINE_S, RigFailed, path_of, until
+from chaos.trials import DEADLINE_S, RigFailed, path_of
+from chaos.waiting import eventually
 from kube.api.client import ApiFailure
 from kube.api.reference_grants import GROUP as GATEWAY_API
 from raftmesh.demo.launcher import THIS_BUILD
@@ -192,14 +193,14 @@ class _Campaign:
         token = await kubernetes.run_pod(created, _UNUSED_ADDRESS) if obj["kind"] == "Pod" else ""
         # Some objects are admitted but never copied, such as a pod without a sidecar.
         with contextlib.suppress(RigFailed):
-            await until(f"the log has {path}", lambda: has_status(200), copy_s, 0.05)
+            await eventually(lambda: has_status(200), f"the log has {path}", copy_s, poll_s=0.05)
             if token:
                 self._pod_tokens[name] = token
         try:
             yield
         finally:
             await kubernetes.guest.delete(*key_of(obj))
-            await until(f"the log lacks {path}", lambda: has_status(404), poll_s=0.05)
+            await eventually(lambda: has_status(404), f"the log lacks {path}", poll_s=0.05)
 
     @contextlib.asynccontextmanager
     async def _create_translated(self, obj: Json) -> AsyncIterator[None]:
@@ -216,11 +217,11 @@ class _Campaign:
 
         await guest.create(kind_of(obj), obj)
         try:
-            await until(f"the {obj['kind']} has a status", has_status, poll_s=0.05)
+            await eventually(has_status, f"the {obj['kind']} has a status", poll_s=0.05)
             yield
         finally:
             await guest.delete(*key_of(obj))
-            await until(f"the resources of the {obj['kind']} are gone", has_no_resources, poll_s=0.05)
+            await eventually(has_no_resources, f"the resources of the {obj['kind']} are gone", poll_s=0.05)
 
 
 def _shows(observation: Observation, expected: str) -> bool:

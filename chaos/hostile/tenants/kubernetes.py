@@ -10,7 +10,7 @@ from pathlib import Path
 from chaos.hostile.shop import Json
 from chaos.hostile.tenants import gateway_api, scenario
 from chaos.hostile.tenants.scenario import GUEST, MESH, SHOP, SYSTEM
-from chaos.trials import until
+from chaos.waiting import eventually
 from kube.api.client import Api, ApiFailure
 from kube.api.objects import ApiKind
 from kube.gateway_api.objects import GATEWAY_CLASS
@@ -102,7 +102,7 @@ class ApiServer:
                 return "initContainers" in pod["spec"]
             return False
 
-        await until("the webhook injects a sidecar", injects, poll_s=0.2)
+        await eventually(injects, "the webhook injects a sidecar", poll_s=0.2)
 
     async def run_pod(self, pod: Json, address: str) -> str:
         """Report a created pod as ready, as a kubelet would. Return the token of its sidecar."""
@@ -133,7 +133,7 @@ class ApiServer:
         async def is_absent() -> bool:
             return await self.admin.get(*key_of(namespace)) is None
 
-        await until(f"the namespace {name} of an earlier attack is gone", is_absent, 120, 0.5)
+        await eventually(is_absent, f"the namespace {name} of an earlier attack is gone", 120, poll_s=0.5)
         await self._apply(namespace)
         account = {"name": "default", "namespace": name}
         await self._apply({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": account})

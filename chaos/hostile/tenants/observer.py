@@ -19,7 +19,8 @@ from chaos.hostile.tenants.config_dump import resources_in
 from chaos.hostile.tenants.scenario import MESH, OTHER_MESH, PORT
 from chaos.hostile.tenants.validator import OUTSIDE, Call, EnvoyState, Observation
 from chaos.hostile.tenants.zone import Zone
-from chaos.trials import DEADLINE_S, RigFailed, until
+from chaos.trials import DEADLINE_S, RigFailed
+from chaos.waiting import eventually
 from dp.envoy.admin import admin_address
 from dp.http import client
 from dp.workdir import BOOTSTRAP
@@ -69,7 +70,7 @@ class Observer:
 
     async def baseline(self) -> Observation:
         """Wait until every probe has the result that CALLS declares, and return that observation."""
-        self._addresses["pay"] = await until("the service pay has a virtual IP", self._virtual_ip)
+        self._addresses["pay"] = await eventually(self._virtual_ip, "the service pay has a virtual IP")
         unexpected: dict[str, int] = {}
 
         async def undisturbed() -> Observation | None:
@@ -82,7 +83,7 @@ class Observer:
             return None if unexpected else seen
 
         try:
-            return await until("the zone is undisturbed", undisturbed, poll_s=_POLL_S)
+            return await eventually(undisturbed, "the zone is undisturbed", poll_s=_POLL_S)
         except RigFailed as error:
             raise RigFailed(f"{error}; unexpected statuses: {unexpected}") from None
 
@@ -106,7 +107,7 @@ class Observer:
             return await self._send(_TO_GUEST._replace(path=f"/open/{revision}")) != 200
 
         with contextlib.suppress(RigFailed):  # if the tenant has switched OPA off, the probes show it
-            await until("OPA has loaded the policy", is_loaded, _UPDATE_S, _POLL_S)
+            await eventually(is_loaded, "OPA has loaded the policy", _UPDATE_S, poll_s=_POLL_S)
 
     async def connect_as(self, pod_name: str, token: str) -> tuple[list[list[str]], bytes]:
         """Open a pod's xDS stream. Return the URI names of each of its certificates, and all that it was sent."""
@@ -170,8 +171,8 @@ class Observer:
         # A tenant may take the beacon from its own proxy. If it takes it from another, the comparison shows that.
         with contextlib.suppress(RigFailed):
             if self._zone.proxies[proxy].document.get("mesh") != OTHER_MESH:
-                await until(f"{proxy} has the beacon", has_beacon, _UPDATE_S, _POLL_S)
-            await until(f"{proxy} has warmed its resources", is_warm, _CALL_S, _POLL_S)
+                await eventually(has_beacon, f"{proxy} has the beacon", _UPDATE_S, poll_s=_POLL_S)
+            await eventually(is_warm, f"{proxy} has warmed its resources", _CALL_S, poll_s=_POLL_S)
         await self._ask(proxy, "/reopen_logs", "POST")  # which flushes them
         dump = orjson.loads(await self._ask(proxy, "/config_dump?include_eds"))
         resources = {name: text for name, text in resources_in(dump).items() if "beacon" not in name}

@@ -25,7 +25,7 @@ from chaos.harness.mesh import STRICT_MTLS, MeshHarness
 from chaos.hostile.clients import channel_to
 from chaos.hostile.zones.links import as_zone, metadata_of
 from chaos.hostile.zones.wire import EVENTS, Copy, End, Introduction
-from chaos.trials import until
+from chaos.waiting import eventually
 from mesh.naming import hashed_name
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, SERVICE_TAG, ZONE
 
@@ -222,7 +222,7 @@ async def _token(cluster: Cluster, path: str, claims: Json) -> str:
         answer = await cluster.ask("POST", path, claims | {"validFor": "24h"})
         return str(answer.body) if answer.status == 200 else None
 
-    return await until(f"{cluster.name} has a signing key for {path}", issued)
+    return await eventually(issued, f"{cluster.name} has a signing key for {path}")
 
 
 async def until_exists(cluster: Cluster, path: str) -> None:
@@ -231,7 +231,7 @@ async def until_exists(cluster: Cluster, path: str) -> None:
     async def exists() -> bool:
         return (await cluster.ask("GET", path)).status == 200
 
-    await until(f"{cluster.name} has {path}", exists)
+    await eventually(exists, f"{cluster.name} has {path}")
 
 
 async def permit(global_: Cluster, zone: str, **permissions: Any) -> None:

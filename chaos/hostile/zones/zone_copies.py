@@ -36,7 +36,8 @@ from chaos.hostile.zones.world import (
     timeout,
     world,
 )
-from chaos.trials import RigFailed, path_of, until
+from chaos.trials import RigFailed, path_of
+from chaos.waiting import eventually
 from mesh.resource import DISPLAY_NAME, ZONE, ResourceKey
 from xds.types import ENDPOINT, LISTENER, SECRET
 
@@ -73,8 +74,8 @@ class Watched:
                 for each in (self.web, self.teller)
             )
 
-        await until("the victim zone has all services", has_services)
-        await until("the proxies are configured", is_configured)
+        await eventually(has_services, "the victim zone has all services")
+        await eventually(is_configured, "the proxies are configured")
         for _ in range(2):
             await self._advance(is_checked=False)
         await self.on_global.check()
@@ -96,7 +97,7 @@ class Watched:
                 proxy.check()
             return self.web.clock == self._tick
 
-        await until("a proxy gets the administrator's change", has_arrived)
+        await eventually(has_arrived, "a proxy gets the administrator's change")
 
 
 @contextlib.asynccontextmanager

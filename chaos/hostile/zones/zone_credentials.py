@@ -33,7 +33,8 @@ from chaos.hostile.zones.world import (
     proxy_token,
     world,
 )
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from kds.kuma.messages import HEALTH_CHECK
 from kds.kuma.node import ZONE_FEATURES
 
@@ -177,4 +178,4 @@ async def _subscriptions(around: World) -> list[tuple[str, str, str]]:
         found = (await around.global_.call("GET", f"/zone-insights/{VICTIM}"))["subscriptions"]
         return [(each["id"], each["zoneInstanceId"], each.get("disconnectTime", "")) for each in found]
 
-    return await until("the victim zone is connected", read)
+    return await eventually(read, "the victim zone is connected")

@@ -14,7 +14,8 @@ from chaos.harness.proxies import Proxy, get
 from chaos.outages.promises import BadInstancesAreAvoided
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import Patches, until
+from chaos.trials import Patches
+from chaos.waiting import eventually
 from xds.model.fallbacks import Activated
 
 REQUESTS = 150
@@ -57,7 +58,7 @@ async def _until_all_respond(web: Proxy, backends: Sequence[Proxy]) -> None:
         except OSError:
             return False  # the caller does not know the protocol of the service yet
 
-    await until("all instances respond", all_respond, START_S, POLL_S)
+    await eventually(all_respond, "all instances respond", START_S, poll_s=POLL_S)
 
 
 def _check_even(rig: Rig, responders: Counter[str], backends: Sequence[Proxy], when: str) -> None:
@@ -88,7 +89,7 @@ async def instances_respond_with_errors(rig: Rig) -> str:
         return bad.name in await _responders(web, 4)
 
     # This ejection follows the instance's return at once, and Envoy would delay it to merge both updates.
-    await until("the bad instance is tried again", is_tried_again, START_S, 0.01)
+    await eventually(is_tried_again, "the bad instance is tried again", START_S, poll_s=0.01)
     failed += await _failures_until_ejected(rig, web, bad)
     bad.status = 200
     await _until_all_respond(web, backends)
@@ -111,7 +112,7 @@ async def _until_named(cluster: Cluster, instance: Proxy, code: str = "") -> Non
             for problem in problems
         )
 
-    await until(f"doctor names {instance.name}", is_named, START_S, 1)
+    await eventually(is_named, f"doctor names {instance.name}", START_S, poll_s=1)
 
 
 @scenario(BadInstancesAreAvoided)

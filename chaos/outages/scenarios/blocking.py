@@ -21,7 +21,8 @@ from chaos.harness.proxies import Proxy, get, service_of
 from chaos.outages.promises import TenantsAreApart
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import RigFailed, apply, path_of, until
+from chaos.trials import RigFailed, apply, path_of
+from chaos.waiting import eventually
 from cp.isolation.limits import SANDBOX_STALL_S, STALL_S
 
 Json = dict[str, Any]
@@ -84,7 +85,7 @@ def _timeout(bug: str = "") -> Json:
 
 async def _within(rig: Rig, seconds: float, what: str, holds: Callable[[], Any]) -> None:
     try:
-        await until(what, holds, seconds, POLL_S)
+        await eventually(holds, what, seconds, poll_s=POLL_S)
     except RigFailed:
         rig.check(False, f"not within {seconds:g} s: {what}")
 

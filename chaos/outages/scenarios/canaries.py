@@ -8,7 +8,7 @@ import time
 from chaos.outages.promises import BadInstancesAreAvoided
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import until
+from chaos.waiting import eventually
 
 
 @scenario(BadInstancesAreAvoided)
@@ -28,7 +28,7 @@ async def standby_outlives_a_restart(rig: Rig) -> None:
     async def is_on_standby() -> bool:
         return [request.served_by for request in traffic.requests[-20:]] == [stable.name] * 20
 
-    await until("the new version is on standby", is_on_standby)
+    await eventually(is_on_standby, "the new version is on standby")
     since = time.monotonic()
     await cluster.kill()
     await cluster.start()

@@ -18,7 +18,7 @@ from chaos.harness.traffic import Traffic
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import until
+from chaos.waiting import eventually
 from dp.envoy.process import find_envoy
 
 NO_HDS = {"dpServer": {"hds": {"enabled": False}}}
@@ -142,7 +142,7 @@ async def gets_connections(rig: Rig, proxy: Proxy) -> None:
         with open(table) as lines:
             return sum(line.split()[1].endswith(f":{BORDER_PORT:04X}") for line in lines) > 1
 
-    await until(f"{proxy.name} gets connections", has_some, poll_s=0.1)
+    await eventually(has_some, f"{proxy.name} gets connections", poll_s=0.1)
     await rig.watch(1)
 
 
@@ -196,7 +196,7 @@ async def inbound_is_refused(rig: Rig) -> None:
     with taken:
         taken.bind((second.address, INBOUND_PORTS[0]))
         await _start_refused(rig, second)
-    await until("it is ready once the port is free", second.is_ready, poll_s=0.25)
+    await eventually(second.is_ready, "it is ready once the port is free", poll_s=0.25)
     await cluster.put(BAD_LOG)
     await rig.watch(2)
     await second.stop()

@@ -22,7 +22,8 @@ from chaos.outages.promises import UpgradesFailNoRequest
 from chaos.outages.rig import Rig
 from chaos.outages.scenarios.other_proxies import SERVICE, put_gateway
 from chaos.outages.trial import scenario
-from chaos.trials import Patches, until
+from chaos.trials import Patches
+from chaos.waiting import eventually
 from dp.envoy.admin import Admin
 from dp.envoy.draining import LAST_REQUESTS_S
 from dp.envoy.process import bundled_envoy
@@ -81,7 +82,7 @@ async def _only_envoy(unit: Unit) -> set[int]:
     async def is_alone() -> bool:
         return len(unit.envoys()) == 1
 
-    await until(f"{unit.proxy.name} has one Envoy", is_alone, START_S, 0.25)
+    await eventually(is_alone, f"{unit.proxy.name} has one Envoy", START_S, poll_s=0.25)
     return unit.envoys()
 
 
@@ -115,7 +116,7 @@ async def _load_by_name(rig: Rig, caller: Proxy, server: Proxy) -> AsyncIterator
     async def flows() -> bool:
         return lines()[-100:] == [server.name] * 100
 
-    await until(f"{caller.name} reaches {server.name} by name", flows, START_S, 0.25)
+    await eventually(flows, f"{caller.name} reaches {server.name} by name", START_S, poll_s=0.25)
     skipped = len(lines())
     outcomes: list[str] = []
     yield outcomes
@@ -157,7 +158,7 @@ async def runner_upgrade_and_outage(rig: Rig) -> None:
     async def are_current() -> bool:
         return not await _outdated(cluster)
 
-    await until("the control plane knows the new versions", are_current, START_S)
+    await eventually(are_current, "the control plane knows the new versions", START_S)
 
 
 async def _fails(rig: Rig, unit: Unit, reason: str, *options: str) -> None:
@@ -206,7 +207,7 @@ async def upgrade_with_opa(rig: Rig) -> None:
     async def decides() -> bool:
         return "opa: deciding" in backend.proxy.log()
 
-    await until("OPA decides", decides, START_S)
+    await eventually(decides, "OPA decides", START_S)
     await rig.traffic(web.proxy, "backend", backend.proxy, ports=[FIRST_OUTBOUND_PORT])
     backend.proxy.environ[REUSE_PORT] = "false"
     await _fails(rig, backend, "Address already in use", NEW_ENVOY)
@@ -237,7 +238,7 @@ async def interrupted_upgrades(rig: Rig) -> None:
         with await web.proxy.connect("127.0.0.1", FIRST_OUTBOUND_PORT + 1) as connection:
             await _exchange(connection)  # so that the old Envoy has something to drain
             await backend.restart(NEW_ENVOY, f"--concurrency={workers}", wait=False)
-            await until(f"the runner logs {step!r}", is_reached, START_S, 0.02)
+            await eventually(is_reached, f"the runner logs {step!r}", START_S, poll_s=0.02)
             await asyncio.sleep(delay_s)
             await backend.restart()
             rig.check(await _only_envoy(backend) != before, f"the old Envoy stayed after {step!r}")
@@ -267,7 +268,7 @@ async def denial_during_upgrade(rig: Rig) -> str:
         rig.check("release" in stored["labels"], "the old Envoy has registered its Dataplane again")
         rig.check(await _exchange(connection), "the open connection was closed")
         old = Admin(Address(path=str(next(backend.proxy.work_dir.glob("envoy-*/admin")))))
-        await until("the old Envoy has an xDS stream", old.is_connected)
+        await eventually(old.is_connected, "the old Envoy has an xDS stream")
         await traffic.stop()
         await cluster.put(rig.permission("allow-all", {"*": "Deny"}))
 
@@ -277,8 +278,8 @@ async def denial_during_upgrade(rig: Rig) -> str:
         async def is_closed() -> bool:
             return not await _exchange(connection)
 
-        await until("new requests are denied", is_denied)
-        await until("the open connection is closed", is_closed, START_S, 0.25)
+        await eventually(is_denied, "new requests are denied")
+        await eventually(is_closed, "the open connection is closed", START_S, poll_s=0.25)
     took_s = time.monotonic() - replaced_at
     rig.check(took_s < DRAIN_S + LAST_REQUESTS_S + STOP_S, f"a denied connection lasted {took_s:.0f} s")
     return f"the denied connection ended {took_s:.0f} s after the handover"

@@ -15,7 +15,8 @@ from chaos.harness.proxies import Proxy
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import Patches, until
+from chaos.trials import Patches
+from chaos.waiting import eventually
 
 Fault = Callable[[Rig, Cluster, Replica], contextlib.AbstractAsyncContextManager[None]]
 # In which a replica has noticed that it is cut off, and its proxies have moved.
@@ -56,7 +57,7 @@ async def _move(rig: Rig, cluster: Cluster, proxy: Proxy, to: Replica) -> None:
         async def has_moved() -> bool:
             return proxy.name in await _streams(to)
 
-        await until(f"{proxy.name} is at {to.name}", has_moved, poll_s=0.5)
+        await eventually(has_moved, f"{proxy.name} is at {to.name}", poll_s=0.5)
 
 
 async def _lonely_follower(rig: Rig, fault: Fault) -> str:

@@ -16,7 +16,8 @@ from chaos.outages.rig import Rig
 from chaos.outages.scenarios.coming_and_going import gets_connections
 from chaos.outages.scenarios.unreachable import DATAPLANES, KILLED_S, all_serve, cost_of, make_unreachable
 from chaos.outages.trial import scenario
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 
 Json = dict[str, Any]
 SERVICE = "kuma.io/service"
@@ -59,7 +60,7 @@ async def _is_deleted(rig: Rig, cluster: Cluster, proxy: Proxy) -> None:
         await rig.watch(0.5)
         return proxy.name not in await cluster.names(DATAPLANES)
 
-    await until(f"the Dataplane of {proxy.name} is deleted", has_gone)
+    await eventually(has_gone, f"the Dataplane of {proxy.name} is deleted")
 
 
 async def put_gateway(cluster: Cluster, listener: Json, backend_ref: Json) -> None:
@@ -171,7 +172,7 @@ async def _redirect(rig: Rig, cluster: Cluster, caller: Proxy, service: str) -> 
                 caller.virtual_ips[port] = found["status"]["vips"][0]["ip"]
         return len(caller.virtual_ips) == len(INBOUND_PORTS)
 
-    await until(f"{service} has virtual IPs", have_addresses, poll_s=0.25)
+    await eventually(have_addresses, f"{service} has virtual IPs", poll_s=0.25)
     rule = f"-p tcp -j REDIRECT --to-ports {REDIRECTION['redirectPortOutbound']}"
     for address in caller.virtual_ips.values():
         route = f"ip route add {address} via {rig.network.client_address}"

@@ -14,7 +14,8 @@ from chaos.harness.traffic import request
 from chaos.outages.promises import TenantsAreApart
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import RigFailed, path_of, until
+from chaos.trials import RigFailed, path_of
+from chaos.waiting import eventually
 
 ANSWER_S = 10.0
 EFFECT_S = 20.0
@@ -46,7 +47,7 @@ async def _takes_effect(rig: Rig, caller: Proxy, service: str, *, is_allowed: bo
         )
 
     try:
-        await until("the permission takes effect", holds, EFFECT_S, 0.2)
+        await eventually(holds, "the permission takes effect", EFFECT_S, poll_s=0.2)
     except RigFailed:
         rig.check(
             False, f"{caller.name} is {'not allowed' if is_allowed else 'not denied'} after {EFFECT_S:g} s"

@@ -9,7 +9,8 @@ from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS, Style
 from chaos.outages.promises import ClocksDoNoHarm, StepsAreAcknowledged
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import Patches, until
+from chaos.trials import Patches
+from chaos.waiting import eventually
 
 STALL_S = 25.0
 DAY_S = 86_400.0
@@ -40,7 +41,7 @@ async def mtls_switch_with_a_stalled_stream(rig: Rig) -> None:
         async def has_ended(number: int = number) -> bool:
             return sum(each.log().count("have applied the mTLS mode") for each in cluster.replicas) >= number
 
-        await until("the switch has ended", has_ended, 90.0, 0.5)
+        await eventually(has_ended, "the switch has ended", 90.0, poll_s=0.5)
         await rig.watch(5)
 
 
@@ -74,18 +75,18 @@ async def rotation_outlives_command_and_leader(rig: Rig) -> None:
         command = await web.spawn(
             "rotate-ca", "env", *credentials, *web.program, "mesh", "rotate-ca", "--yes"
         )
-        await until("the rotation has started", lambda: is_at("Running", "prepare"), 90.0, 0.1)
+        await eventually(lambda: is_at("Running", "prepare"), "the rotation has started", 90.0, poll_s=0.1)
         await command.kill()
         await (await cluster.leader()).kill()
         await cluster.leader()
         rig.check(await is_at("Running", "prepare"), "the rotation did not wait for the server")
-    await until("the rotation has completed", lambda: is_at("Completed", "verify"), 90.0, 0.2)
+    await eventually(lambda: is_at("Completed", "verify"), "the rotation has completed", 90.0, poll_s=0.2)
 
     async def has_new_ca_only() -> bool:
         cas = await trusted_cas()
         return bool(cas) and cas.isdisjoint(old_cas)
 
-    await until("the mesh trusts only the new CA", has_new_ca_only, 30.0, 0.2)
+    await eventually(has_new_ca_only, "the mesh trusts only the new CA", 30.0, poll_s=0.2)
     await traffic.served_by(backend)
 
 

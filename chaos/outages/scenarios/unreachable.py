@@ -15,7 +15,8 @@ from chaos.harness.traffic import TIMEOUT_S, Traffic
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import Patches, until
+from chaos.trials import Patches
+from chaos.waiting import eventually
 
 # For how long a dead instance may get requests: if its connections were closed; if it died with its replica; and if
 # only the replica's pings can tell.
@@ -73,7 +74,7 @@ async def make_unreachable(rig: Rig, cluster: Cluster, proxies: Sequence[Proxy])
         heard = await cluster.names(DATAPLANES) - await _unreachable(cluster)
         return heard.isdisjoint(each.name for each in proxies)
 
-    await until("the proxies are unreachable", given_up, 2 * UNANSWERED_S)
+    await eventually(given_up, "the proxies are unreachable", 2 * UNANSWERED_S)
 
 
 async def all_serve(rig: Rig, traffic: Traffic, instances: Sequence[Proxy], seconds: float = 8.0) -> None:
@@ -271,7 +272,7 @@ async def caller_rejects_the_checks(rig: Rig) -> str:
         insight = await cluster.call("GET", f"/meshes/default/dataplane-insights/{web.name}")
         return bool(insight["subscriptions"][-1]["status"].get("rejections"))
 
-    await until("the caller rejects its clusters", rejects, poll_s=0.25)
+    await eventually(rejects, "the caller rejects its clusters", poll_s=0.25)
     cost = await cost_of(rig, traffic, lambda: asyncio.gather(*(each.kill() for each in dead)), KILLED_S)
     successor = await rig.proxy(cluster, "backend-4")
     await traffic.served_by(successor)

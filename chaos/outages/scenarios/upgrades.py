@@ -17,7 +17,8 @@ from chaos.harness.proxies import INBOUND_PORTS, Proxy
 from chaos.outages.promises import VersionsAgree
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import Patches, until
+from chaos.trials import Patches
+from chaos.waiting import eventually
 from cp.pki.encryption.master_keys import new_master_key
 from raftmesh.demo.launcher import THIS_BUILD
 from raftstore import build
@@ -132,7 +133,9 @@ async def zones_upgrade_and_back(rig: Rig) -> None:
         await global_.put(rig.permission(f"step-{step}", {"other": "Allow"}))
         own = rig.permission(f"own-{step}", {"other": "Allow"}) | {"labels": {"kuma.io/origin": "zone"}}
         await asyncio.gather(*(each.put(own) for each in zones))
-        await until(f"changes cross after step {step}", partial(have_crossed, step), START_S, POLL_S)
+        await eventually(
+            partial(have_crossed, step), f"changes cross after step {step}", START_S, poll_s=POLL_S
+        )
         await rig.watch(6)
     for cluster in (*zones, global_):
         await cluster.raftmesh("cluster", "finish-upgrade")
@@ -180,7 +183,7 @@ async def _goes_back_unchecked(rig: Rig, cluster: Cluster) -> None:
         rig.check(not (answer and answer.status == 200), f"{older.name} is ready")
         return answer is not None and "cannot read the cluster's log" in str(answer.body)
 
-    await until(f"{older.name} says why it does not serve", has_decided, START_S, POLL_S)
+    await eventually(has_decided, f"{older.name} says why it does not serve", START_S, poll_s=POLL_S)
     await current.ask("POST", "/cluster/transfer-leader", {"to": older.name})
     await current.stop()  # the proxies now try the older replica
     await rig.watch(10)
@@ -220,7 +223,9 @@ async def _replace(rig: Rig, cluster: Cluster, replica: Replica, program: Sequen
         ]
         return written is not None and written.status < 300 and len(connected) == 2
 
-    await until(f"{replica.name} accepts writes, and the proxies are connected", has_recovered, poll_s=POLL_S)
+    await eventually(
+        has_recovered, f"{replica.name} accepts writes, and the proxies are connected", poll_s=POLL_S
+    )
     await rig.watch(1)
 
 
@@ -260,7 +265,7 @@ async def _starts_in_vain(rig: Rig, replica: Replica, says: str) -> None:
         rig.check(not is_admitted, f"the older build on {replica.name} has received the log")
         return says in replica.log()[logged:]
 
-    await until(f"{replica.name} logs {says!r}", has_said, START_S, POLL_S)
+    await eventually(has_said, f"{replica.name} logs {says!r}", START_S, poll_s=POLL_S)
 
 
 def _pretend(rig: Rig, cluster: Cluster, version: int, *, changes_formats: bool = True) -> dict[str, str]:

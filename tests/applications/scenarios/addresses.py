@@ -10,7 +10,7 @@ import re
 from chaos.harness.isolation import with_mounts
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MESH
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.applications.call import PATIENCE_S, Call
 from tests.applications.installed_hosts import INSTALLED, hostname, install_host, until_prints
 from tests.applications.model import TO_SIDECAR, Difference, Observation, Path, scenario
@@ -93,7 +93,7 @@ async def checks_of_a_disconnected_proxy(call: Call) -> str:
                 statistics = str(await deployment.cluster.call("GET", path))
                 return re.search(r"cut-off\S*\.health_check\.success: [1-9]", statistics) is not None
 
-            await until("the client checks the server's proxy", is_checked, PATIENCE_S, 2)
+            await eventually(is_checked, "the client checks the server's proxy", PATIENCE_S, poll_s=2)
         # The first interval is that of a cluster without traffic.
         return await _log_in_after_a_pause(
             call, host, _BLOCKING_MARIADB, IDLE_CHECK_INTERVAL_S + 5 * CHECK_INTERVAL_S

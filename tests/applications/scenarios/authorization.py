@@ -6,7 +6,8 @@ Each scenario has a deployment of its own, because these policies apply to whole
 from __future__ import annotations
 
 from chaos.harness.mesh import permission
-from chaos.trials import path_of, until
+from chaos.trials import path_of
+from chaos.waiting import eventually
 from tests.applications.call import PATIENCE_S, Call, own_deployment
 from tests.applications.deployment import GATEWAY, Deployment, Json, resource
 from tests.applications.model import GATEWAYS, Observation, Path, scenario
@@ -61,7 +62,7 @@ async def _until_status(call: Call, status: str, token: str = "") -> None:
     async def has_status() -> bool:
         return await _send(call, f"GET {_HTTP_1_1}\r\n", token) == status
 
-    await until(f"a plain request gets {status}", has_status, PATIENCE_S, 0.5)
+    await eventually(has_status, f"a plain request gets {status}", PATIENCE_S, poll_s=0.5)
 
 
 async def _with_and_without(call: Call, policy: Json, refusal: str, token: str = "") -> str:

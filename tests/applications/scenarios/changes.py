@@ -9,7 +9,8 @@ from collections.abc import AsyncIterator
 from chaos.harness.clusters import PROXY_PORT
 from chaos.harness.mesh import permission
 from chaos.harness.proxies import Proxy
-from chaos.trials import path_of, until
+from chaos.trials import path_of
+from chaos.waiting import eventually
 from mesh.registry import policies_with
 from tests.applications.call import PATIENCE_S, Call
 from tests.applications.deployment import GATEWAY_SERVICE, Deployment, Json, resource
@@ -40,7 +41,7 @@ class Changes:
         async def are_closed() -> bool:
             return closes <= await self.connections.closed()
 
-        await until(f"{step} closes {sorted(closes)}", are_closed, PATIENCE_S, 0.2)
+        await eventually(are_closed, f"{step} closes {sorted(closes)}", PATIENCE_S, poll_s=0.2)
         await self.deployment.until_drained()
         if others := await self.connections.closed() - closes:
             self._surprises.append(f"{step} closed {sorted(others)}")
@@ -80,7 +81,7 @@ class Changes:
                 for problem in problems
             )
 
-        await until("the drain is diagnosed", is_diagnosed, PATIENCE_S, 1.0)
+        await eventually(is_diagnosed, "the drain is diagnosed", PATIENCE_S, poll_s=1.0)
 
 
 @contextlib.asynccontextmanager
@@ -183,7 +184,9 @@ async def next_request(call: Call) -> str:
             "a log", *(resource("MeshAccessLog", f"log-{n}", spec) for n, spec in enumerate(logs))
         )
         assert [await status(), await status("/ok?second")] == [200, 200]
-        await until("both proxies have logged the second request", both_have_logged, PATIENCE_S, 0.5)
+        await eventually(
+            both_have_logged, "both proxies have logged the second request", PATIENCE_S, poll_s=0.5
+        )
 
         for action, expected in (("Deny", 403), ("Allow", 200)):
             await deployment.write(permission("allow-all", {"*": action}))
@@ -243,4 +246,4 @@ async def _until_released(deployment: Deployment) -> None:
     async def are_released() -> bool:
         return deployment.cluster.replicas[0].log().count("changes are no longer held") >= 2
 
-    await until("the restored control plane serves both proxies", are_released, PATIENCE_S, 0.5)
+    await eventually(are_released, "the restored control plane serves both proxies", PATIENCE_S, poll_s=0.5)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.harness.machines import Machine
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.applications.call import PATIENCE_S, Call
 from tests.applications.installed_hosts import INSTALLED, hostname, install_host, until_prints
 from tests.applications.model import Difference, Observation, Path, scenario
@@ -130,4 +130,4 @@ async def another_service_by_address(call: Call) -> str:
         is_named = "directAccessServices" in report and f"address of Dataplane {call.client.name}" in report
         return "closed; doctor names directAccessServices" if is_named else ""
 
-    return await until("the call succeeds, or doctor explains it", outcome, PATIENCE_S, 5)
+    return await eventually(outcome, "the call succeeds, or doctor explains it", PATIENCE_S, poll_s=5)

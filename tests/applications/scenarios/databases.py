@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.applications.call import PATIENCE_S, Call, until_printed
 from tests.applications.model import MESHED, Difference, Observation, scenario
 from tests.applications.scenarios.timeouts import LONG_S
@@ -29,7 +29,7 @@ async def until_postgres(call: Call, query: str, result: str, within_s: float = 
     async def has_result() -> bool:
         return await ask_postgres(call, query) == result
 
-    await until(f"{query} returns {result}", has_result, within_s, 1)
+    await eventually(has_result, f"{query} returns {result}", within_s, poll_s=1)
 
 
 @scenario(POSTGRES, saw="1 row")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.applications.call import PATIENCE_S, Call
 from tests.applications.model import scenario
 from tests.applications.servers import GUNICORN, NODE, PROGRAMS, Server, command, nginx
@@ -44,7 +44,7 @@ async def haproxy_with_checks(call: Call) -> str:
     async def has_checked() -> bool:
         return "Health check for server" in call.client.applications[front.name].log_tail()
 
-    await until("HAProxy has checked the server", has_checked, PATIENCE_S, 0.25)
+    await eventually(has_checked, "HAProxy has checked the server", PATIENCE_S, poll_s=0.25)
     return await call.curl("--data", "order", f"http://127.0.0.1:{front.port}{call.target('/ok')}")
 
 

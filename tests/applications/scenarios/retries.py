@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 
-from chaos.trials import until
+from chaos.waiting import eventually
 from mesh.naming import RETRIABLE_HEADER
 from tests.applications.call import PATIENCE_S, Call
 from tests.applications.model import GATEWAYS, HTTP_AWARE, TO_SIDECAR, Difference, Observation, Path, scenario
@@ -107,7 +107,7 @@ async def one_application_is_down(call: Call) -> str:
             await call.curl(call.url("/ok"))
             return call.id in application.log_tail()
 
-        await until("the second instance gets requests", gets_requests, PATIENCE_S, 0.25)
+        await eventually(gets_requests, "the second instance gets requests", PATIENCE_S, poll_s=0.25)
         await application.stop()
     statuses = Counter([await call.curl("--data", "order", call.url("/ok")) for _ in range(40)])
     return ", ".join(f"{status}: {count}" for status, count in statuses.items())

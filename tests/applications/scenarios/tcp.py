@@ -7,7 +7,8 @@ import os
 import socket
 import struct
 
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from tests.applications.call import PATIENCE_S, Call, readme_deployment
 from tests.applications.model import MESHED, Path, scenario
 from tests.applications.servers import GUNICORN, NODE, REDIS
@@ -57,7 +58,7 @@ async def _increments(call: Call) -> str:
         return await executed() == "100"
 
     with contextlib.suppress(RigFailed):
-        await until("Redis has executed all commands", has_executed_all, 15, 0.5)
+        await eventually(has_executed_all, "Redis has executed all commands", 15, poll_s=0.5)
     return f"{await executed() or 0} of 100"
 
 

@@ -6,7 +6,7 @@ import asyncio
 import os
 import signal
 
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.applications.call import PATIENCE_S, Call, own_deployment, readme_deployment
 from tests.applications.deployment import resource
 from tests.applications.model import HTTP_AWARE, SIDECARS, Difference, Observation, Path, scenario
@@ -139,7 +139,7 @@ async def peer_without_websocket(call: Call) -> str:
             async def is_refused() -> bool:
                 return await _status(own, HANDSHAKE) != "101"
 
-            await until("the handshake is refused", is_refused, PATIENCE_S, 0.5)
+            await eventually(is_refused, "the handshake is refused", PATIENCE_S, poll_s=0.5)
             await deployment.until_drained()
         async with own.connection() as (reader, writer):
             writer.write(

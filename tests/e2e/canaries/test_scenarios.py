@@ -11,7 +11,7 @@ from chaos.harness.clusters import Cluster
 from chaos.harness.mesh import MeshHarness, Style
 from chaos.harness.proxies import FIRST_OUTBOUND_PORT, INBOUND_PORTS, Proxy
 from chaos.harness.traffic import request
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.support.mesh.gateways import mesh_gateway
 
 pytestmark = [pytest.mark.isolated, pytest.mark.long]
@@ -63,7 +63,7 @@ async def shares_become(caller: Proxy, port: int = HTTP, **wanted: int) -> None:
             abs(served[name] - wanted[name]) <= 4 for name in wanted
         )
 
-    await until(f"the shares are {wanted}", holds, 45)
+    await eventually(holds, f"the shares are {wanted}", 45)
 
 
 async def canary(cluster: Cluster, version: str, *options: str, service: str = "catalog") -> str:
@@ -95,7 +95,7 @@ async def test_health_checks_and_numbers(harness: MeshHarness) -> None:
         (edge,) = (await cluster.call("GET", "/traffic?window=4s"))["edges"]
         return bool(edge["destination"]["name"] == "catalog" and edge["rate"] > 2)
 
-    await until("the service has its numbers", only_edge_has_calls)
+    await eventually(only_edge_has_calls, "the service has its numbers")
     print(await cluster.raftmesh("doctor", "service", "catalog"))
     assert not [
         each for each in (await cluster.call("GET", "/problems"))["items"] if "catalog" in each["name"]
@@ -155,7 +155,7 @@ async def test_other_zones(harness: MeshHarness) -> None:
     async def both_are_endpoints() -> bool:
         return v1.address in await ingress.admin("/clusters")
 
-    await until("the ingress has the old version again", both_are_endpoints)
+    await eventually(both_are_endpoints, "the ingress has the old version again")
     assert not traffic.failures()
 
 

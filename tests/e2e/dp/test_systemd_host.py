@@ -19,7 +19,7 @@ from chaos.harness.machines import Machine
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.namespaces import DEVICE, Network
 from chaos.harness.systemd import SystemdMachine
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.support.packet_filters import needs_redirection
 from tests.support.paths import ROOT
 
@@ -103,7 +103,7 @@ class Site:
             address = entry.partition(" ")[0]
             return address if address and await serves(self.web, address) else ""
 
-        return await until("web reaches the database", virtual_ip, within_s, 0.1)
+        return await eventually(virtual_ip, "web reaches the database", within_s, poll_s=0.1)
 
     async def open_addresses(self) -> list[str]:
         """Return the addresses at which the database answers the outsider."""
@@ -140,14 +140,14 @@ class Site:
                 return wire.dup() if greeting.startswith(b"SSH-") else None
             return None
 
-        return await until(f"SSH answers at port {port}", greeted, 20, 0.1)
+        return await eventually(greeted, f"SSH answers at port {port}", 20, poll_s=0.1)
 
     async def rules_return(self) -> None:
         async def are_back() -> bool:
             rules = await self.database.shell("iptables-save -t nat; ip6tables-save -t nat")
             return rules.count("--to-ports 15006") == 2
 
-        await until("the rules are back", are_back, REPAIR_S, 0.1)
+        await eventually(are_back, "the rules are back", REPAIR_S, poll_s=0.1)
 
 
 async def start_host(harness: MeshHarness, name: str) -> SystemdMachine:

@@ -12,7 +12,7 @@ from playwright.async_api import Browser, expect
 
 from chaos.builders import dataplane
 from chaos.stored_resources import transaction_of
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.cp.auth.login import glewlwyd
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.worker import make_api as make_api
@@ -60,7 +60,7 @@ async def exists(api: Api, path: str) -> None:
     async def found() -> bool:
         return (await api.get(path)).status == 200
 
-    await until(path, found)
+    await eventually(found, path)
 
 
 async def test_a_remote_user_needs_a_token_and_is_offered_what_it_allows(

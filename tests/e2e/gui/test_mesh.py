@@ -11,7 +11,8 @@ import pytest_asyncio
 import yaml
 from playwright.async_api import Browser, expect
 
-from raftmesh.demo.scenario import route_to, until
+from chaos.waiting import eventually
+from raftmesh.demo.scenario import route_to
 from raftmesh.demo.traffic import Traffic
 from tests.support.gui.chromium import chromium
 from tests.support.gui.shop import DENIAL, FAULT, NEVER_STARTED, REJECTED, TIMEOUT, Shop, running_shop
@@ -49,7 +50,7 @@ async def envoy_has(shop: Shop, text: str) -> None:
     async def has() -> bool:
         return text in json.dumps(await shop.get("/meshes/default/dataplanes/web/xds"))
 
-    await until(f"Envoy has {text}", has)
+    await eventually(has, f"Envoy has {text}")
 
 
 async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, browser: Browser) -> None:

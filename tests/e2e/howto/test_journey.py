@@ -22,7 +22,7 @@ import pytest
 from chaos.commands import missing, run
 from chaos.harness.namespaces import Network
 from chaos.harness.traffic import Request, Traffic, request
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.support.howto.hosts import (
     INSTALLATION,
     OUTPUT_S,
@@ -98,7 +98,7 @@ class Journey:
             awaited.discard((await send()).served_by)
             return not awaited
 
-        await until(f"{backends} respond to {caller}:{port}", have_responded, OUTPUT_S, 0.2)
+        await eventually(have_responded, f"{backends} respond to {caller}:{port}", OUTPUT_S, poll_s=0.2)
         self.traffic.append(Traffic(f"{caller}:{port}", [send]))
         self.flowing[caller, port] = self.traffic[-1]
 
@@ -142,7 +142,7 @@ async def wait_for_streams(journey: Journey, proxies: int) -> None:
     async def are_connected() -> bool:
         return sum([int(await host.shell(count)) for host in journey.replicas["east"]]) == proxies
 
-    await until(f"{proxies} proxies are connected to east", are_connected, OUTPUT_S, 1)
+    await eventually(are_connected, f"{proxies} proxies are connected to east", OUTPUT_S, poll_s=1)
 
 
 async def start_replica(journey: Journey, cluster: str, host: Host, command: str) -> None:
@@ -202,7 +202,7 @@ async def upgrade_proxies(host: Host) -> None:
     async def have_ended() -> bool:
         return old_envoys.isdisjoint(host.pids())
 
-    await until(f"the old Envoys of {host.name} have ended", have_ended, OUTPUT_S, 1)
+    await eventually(have_ended, f"the old Envoys of {host.name} have ended", OUTPUT_S, poll_s=1)
 
 
 async def one_replica(journey: Journey) -> None:

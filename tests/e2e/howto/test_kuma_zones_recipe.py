@@ -30,10 +30,10 @@ from chaos.harness.kuma import program
 from chaos.harness.machines import Machine as Host
 from chaos.harness.mesh import MeshHarness
 from chaos.trials import path_of
+from chaos.waiting import eventually_blocking
 from dp.envoy.process import find_envoy
 from tests.support.kuma_markers import needs_kuma, with_kuma
 from tests.support.paths import ROOT
-from tests.support.waiting import eventually_blocking
 from tests.support.zones.postgres import USER, Postgres, binary
 
 pytestmark = [

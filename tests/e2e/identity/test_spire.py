@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
+from chaos.waiting import eventually
 from dp.options import Options
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.identity.documents import identity, permission, trust
 from tests.support.identity.harness import apply, carry_out, presented, without_failures
 from tests.support.identity.traffic import OLD_ID, Migrating, MigratingKumaDp
@@ -70,7 +70,7 @@ async def running(role: str, directory: Path, config: str, *flags: str) -> Async
         os.environ[f"SPIRE_{role.upper()}"], "run", f"-config={file}", *flags
     )
     try:
-        await until(f"the {role} listens", listens, DEADLINE_S)
+        await eventually(listens, f"the {role} listens", DEADLINE_S)
         yield
     finally:
         process.kill()

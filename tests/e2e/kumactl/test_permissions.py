@@ -14,7 +14,7 @@ import pytest
 
 from chaos.builders import MTLS, mesh, policy
 from chaos.stored_resources import resource
-from chaos.trials import until
+from chaos.waiting import eventually
 from mesh.policy.inspection.documents import rules_document
 from mesh.view import View
 from tests.support.kumactl.control_planes import EMPTY, kuma_command, running
@@ -102,7 +102,7 @@ async def session(tmp_path: Path) -> AsyncIterator[aiohttp.ClientSession]:
                 f"/{DISCOVERY}.AggregatedDiscoveryService/DeltaAggregatedResources"
             )()
             await stream.write(serialized(f"{DISCOVERY}.DeltaDiscoveryRequest", request))
-            await until("Kuma knows the proxy", is_known)
+            await eventually(is_known, "Kuma knows the proxy")
         yield session
 
 

@@ -18,11 +18,11 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import python
-from raftmesh.demo.scenario import until
 from tests.support.migration.record import RECORDING, STEP_S, under_kuma
 from tests.support.migration.traffic import BEHAVIOURS, Traffic, observe, running
 
@@ -105,7 +105,7 @@ async def test_requests_fare_as_under_kuma(tmp_path: Path, source: Any) -> None:
         async with source(tmp_path, api) as address:
             await replica.process.start()
             stack.push_async_callback(replica.process.kill)
-            await until("raftmesh is ready", lambda: api.ready(replica.api), STEP_S)
+            await eventually(lambda: api.ready(replica.api), "raftmesh is ready", STEP_S)
             said = await migrate(address, replica.api)
         print(said)
         assert "no effect in Kuma, not translated: Timeout plain/all-to-slow" in said

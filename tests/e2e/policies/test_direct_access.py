@@ -10,10 +10,10 @@ import pytest
 
 from chaos.builders import MTLS, dataplane
 from chaos.commands import run_blocking
+from chaos.waiting import eventually
 from tests.support.identity.harness import apply, command
 from tests.support.policies.harness import HOST, World
 from tests.support.policies.security import allowing
-from tests.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.isolated(root=True, shared=True),

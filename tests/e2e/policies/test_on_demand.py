@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
+from chaos.waiting import eventually
 from dp.dns.message import A, wire
-from raftmesh.demo.scenario import until
 from tests.support.policies.harness import HOST, MESH
 from tests.support.policies.on_demand import (
     CLIENT,
@@ -73,7 +73,7 @@ async def test_first_calls_at_once_take_their_routes_with_the_address_of_the_cli
             await lazy.proxies["web"].admin.request("POST", "/reopen_logs")
             return path.read_text().splitlines() == [f"{CLIENT} 200"] * 8
 
-        await until("each call is logged once", are_logged)
+        await eventually(are_logged, "each call is logged once")
     asked = await lazy.on_demand_requests()
     assert await lazy.fetch(addresses[0]) == "backend"
     assert await lazy.on_demand_requests() == asked
@@ -87,9 +87,9 @@ async def test_the_first_call_needs_a_permission(lazy: Lazy) -> None:
         return await lazy.fetch(known) == text
 
     async with lazy.policy("MeshTrafficPermission", deny, "a-denial"):
-        await until("calls are denied", lambda: answers("403"))
+        await eventually(lambda: answers("403"), "calls are denied")
         assert await lazy.fetch(new) == "403"
-    await until("calls are allowed", lambda: answers("backend"))
+    await eventually(lambda: answers("backend"), "calls are allowed")
 
 
 async def test_a_server_may_speak_first(lazy: Lazy) -> None:
@@ -121,7 +121,7 @@ async def test_a_first_connection_outlasts_new_addresses_and_only_those_are_aske
             )
             return f'"{await address() or "none yet"}"' in dump
 
-        await until("the listener has the address", is_listed)
+        await eventually(is_listed, "the listener has the address")
         asked = await lazy.on_demand_requests()
         assert await lazy.fetch(OUTSIDE, lazy.outside.port) == "outside"
         assert await lazy.on_demand_requests() == asked
@@ -131,7 +131,7 @@ async def test_a_first_connection_outlasts_new_addresses_and_only_those_are_aske
         async def has_drained() -> bool:
             return await lazy.proxies["web"].stat("listener_manager.total_.*_draining$") == 0
 
-        await until("what was replaced is drained", has_drained)
+        await eventually(has_drained, "what was replaced is drained")
         writer.write(b"two\n")
         assert await reader.readline() == b"lines: two\n"
 
@@ -145,7 +145,7 @@ async def test_a_call_waits_for_a_service_that_comes_back(lazy: Lazy) -> None:
         _, clusters = await lazy.proxies["web"].admin.request("GET", "/clusters")
         return f":{address}::" not in clusters
 
-    await until("the answer is removed", is_gone)
+    await eventually(is_gone, "the answer is removed")
     asked = await lazy.on_demand_requests()
     async with lazy.connection(address, HTTP) as (reader, writer):
         writer.write(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -153,7 +153,7 @@ async def test_a_call_waits_for_a_service_that_comes_back(lazy: Lazy) -> None:
         async def waits() -> bool:
             return await lazy.on_demand_requests() > asked
 
-        await until("the connection is held", waits)
+        await eventually(waits, "the connection is held")
         await lazy.service(name)
         assert (await reader.readline()).startswith(
             b"HTTP/1.1 "
@@ -162,7 +162,7 @@ async def test_a_call_waits_for_a_service_that_comes_back(lazy: Lazy) -> None:
     async def is_served() -> bool:
         return await lazy.fetch(address) == "backend"
 
-    await until("it is served", is_served)
+    await eventually(is_served, "it is served")
 
 
 async def test_names_resolve_when_they_are_asked_for(lazy: Lazy) -> None:
@@ -181,7 +181,7 @@ async def test_names_resolve_when_they_are_asked_for(lazy: Lazy) -> None:
             await loop.sock_sendall(asking, b"\0\1\1\0\0\1\0\0\0\0\0\0" + host + A)
             return (await loop.sock_recv(asking, 512)).endswith(socket.inet_aton(address))
 
-    await until("the name resolves", resolves)
+    await eventually(resolves, "the name resolves")
     assert names.server.table.may_lack(wire("other.svc.mesh.local"))
     assert not names.server.table.may_lack(wire("example.com"))
 
@@ -200,9 +200,9 @@ async def test_meshpassthrough_neither_takes_nor_blocks_a_first_call(lazy: Lazy)
 
     for more, text in (([], "closed"), ([outside | {"protocol": "http"}], "outside")):
         async with lazy.policy("MeshPassthrough", {"default": {"appendMatch": matches + more}}):
-            await until(f"outside: {text}", lambda text=text: outside_says(text))  # type: ignore[misc]
+            await eventually(lambda text=text: outside_says(text), f"outside: {text}")  # type: ignore[misc]
             assert await lazy.fetch(address) == "backend"
-    await until("outside is open again", lambda: outside_says("outside"))
+    await eventually(lambda: outside_says("outside"), "outside is open again")
 
 
 async def test_a_new_instance_has_what_its_workload_has_called(lazy: Lazy) -> None:
@@ -212,7 +212,7 @@ async def test_a_new_instance_has_what_its_workload_has_called(lazy: Lazy) -> No
     async def is_remembered() -> bool:
         return name in await lazy.remembered()
 
-    await until("the mesh remembers", is_remembered)
+    await eventually(is_remembered, "the mesh remembers")
     await lazy.caller("web-2", SECOND_CLIENT)
     assert f"{other}:" not in await lazy.listeners("web-2")
     assert await lazy.fetch(called, source=SECOND_CLIENT) == "backend"
@@ -237,7 +237,7 @@ async def test_a_scan_ends_the_requests_for_unknown_addresses(lazy: Lazy) -> Non
         _, dump = await lazy.proxies["web-2"].admin.request("GET", "/config_dump?resource=dynamic_listeners")
         return f'"{address}"' in dump
 
-    await until("the proxy has the list of all addresses", lists_all)
+    await eventually(lists_all, "the proxy has the list of all addresses")
     assert (
         await lazy.fetch(OUTSIDE, lazy.outside.port, SECOND_CLIENT) == "outside"
     )  # so its worker has it, too
@@ -268,12 +268,12 @@ async def test_switching_off_and_on_loses_no_request(lazy: Lazy) -> None:
     calling = asyncio.create_task(call())
     try:
         await lazy.load("All")
-        await until("the proxy cannot ask any more", lambda: has("on_demand", False))
+        await eventually(lambda: has("on_demand", False), "the proxy cannot ask any more")
         assert await has(f"{unused}:", True)
         async with lazy.connection(idle, LINES) as (reader, writer):
             await lazy.load("OnDemand")
-            await until("the unused listener is gone", lambda: has(f"{unused}:", False))
-            await until("its cluster is gone", has_no_cluster)
+            await eventually(lambda: has(f"{unused}:", False), "the unused listener is gone")
+            await eventually(has_no_cluster, "its cluster is gone")
             writer.write(b"still\n")
             assert await reader.readline() == b"lines: still\n"
         assert await lazy.fetch(unused) == "backend"

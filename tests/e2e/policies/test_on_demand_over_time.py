@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
+from chaos.waiting import eventually
 from mesh.tasks.concurrency import race
-from raftmesh.demo.scenario import until
 from tests.support.policies.harness import DEADLINE_S
 from tests.support.policies.on_demand import (
     CLIENT,
@@ -78,7 +78,7 @@ async def test_an_outage_only_affects_what_was_never_called(lazy: Lazy) -> None:
         assert await lazy.fetch(known) == "backend"
         return f"{unknown}:" in await lazy.listeners()
 
-    await until("the request is answered on the next stream", is_served)
+    await eventually(is_served, "the request is answered on the next stream")
     assert await lazy.fetch(unknown) == "backend"
 
 
@@ -92,4 +92,4 @@ async def test_calls_of_an_address_without_a_destination_are_diagnosed(lazy: Laz
         assert "passthrough-blocked" not in codes
         return "destination-not-loaded" in codes
 
-    await race(call(), until("the problem is listed", is_diagnosed))
+    await race(call(), eventually(is_diagnosed, "the problem is listed"))

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from chaos.stored_resources import transaction_of
+from chaos.waiting import eventually
 from cp.restore.epoch import epoch_number
 from mesh.records import CALLED, RESTORE_EPOCH
 from mesh.records.loading import Caller, called_by
 from mesh.records.values import Called, Epoch
 from raftstore.types import Delete, Key, Txn
 from tests.support.policies.on_demand import Lazy, running
-from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.isolated(root=True, shared=True), pytest.mark.process, pytest.mark.envoy]
 WEB = Caller("default", "service", "web")

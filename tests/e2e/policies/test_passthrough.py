@@ -16,8 +16,8 @@ import pytest
 import pytest_asyncio
 
 from chaos.commands import run_blocking
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, App, World, serving
 
@@ -71,7 +71,7 @@ class Outside(World):
         async def so() -> bool:
             return {address: await self.fetch(address) == (200, address) for address in reached} == reached
 
-        await until(f"reached: {reached}", so)
+        await eventually(so, f"reached: {reached}")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -117,5 +117,5 @@ async def test_meshpassthrough_lets_out_to_a_host_name(outside: Outside) -> None
             other = await outside.fetch(OTHER, "bank.example")
             return (allowed, other[0]) == ((200, OTHER), 503)
 
-        await until("only the named host is let through", by_name)
+        await eventually(by_name, "only the named host is let through")
     await outside.settled()

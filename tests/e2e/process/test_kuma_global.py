@@ -16,13 +16,13 @@ import pytest
 
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import HOST
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import python
-from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from raftmesh.demo.zones import MESH_DOCUMENT, PERMISSION
 from tests.support.kuma_markers import needs_kuma
@@ -94,12 +94,12 @@ async def test_a_running_zone_joins_and_outlives_global(cluster: LocalMesh, api:
         async with kuma_global(tmp_path, port) as central:
             await join(replica, central)
             await api.put(central, "/meshes/default/meshtimeouts/of-global", NEW_TIMEOUT)
-            await until("the zone has the policy of Global", has_policy)
+            await eventually(has_policy, "the zone has the policy of Global")
             names = [each["name"] for each in (await api.get(central, "/meshes/default/dataplanes"))["items"]]
             assert len(names) == len(cluster.services)
         async with kuma_global(tmp_path, port):
-            await until("the zone is connected again", linked, 90.0)
-            await until("it asks before it deletes", held)
+            await eventually(linked, "the zone is connected again", 90.0)
+            await eventually(held, "it asks before it deletes")
             assert await has_policy()
             assert (await api.get(replica, "/meshes/default"))["mtls"]["enabledBackend"] == "ca"
             await asyncio.sleep(2.0)
@@ -126,15 +126,15 @@ async def test_a_zone_leaves_and_joins_again(cluster: LocalMesh, api: Api, tmp_p
         await join(replica, central)
         for name in ("changed", "deleted"):
             await api.put(central, f"{path}/{name}", NEW_TIMEOUT | {"name": name, "labels": {"team": "a"}})
-        await until("the zone has both", lambda: has_copies(changed="a", deleted="a"))
+        await eventually(lambda: has_copies(changed="a", deleted="a"), "the zone has both")
         await api.delete(replica, "/global-link")
         spec = {"to": [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "4s"}}]}
         changed = NEW_TIMEOUT | {"name": "changed", "labels": {"team": "b"}, "spec": spec}
         await api.put(central, f"{path}/changed", changed)
         await api.delete(central, f"{path}/deleted")
-        await until("Global knows that the zone has left", is_offline, 60.0)
+        await eventually(is_offline, "Global knows that the zone has left", 60.0)
         await join(replica, central)
-        await until("the zone follows Global", lambda: has_copies(changed="b"))
+        await eventually(lambda: has_copies(changed="b"), "the zone follows Global")
 
 
 @pytest.mark.isolated
@@ -169,4 +169,4 @@ async def flows(cluster: LocalMesh) -> None:
         async def answered() -> bool:
             return len(probe.tally.recent) >= 10 and all(version for _, version in probe.tally.recent)
 
-        await until("requests succeed", answered)
+        await eventually(answered, "requests succeed")

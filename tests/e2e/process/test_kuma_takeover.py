@@ -15,8 +15,8 @@ import pytest
 
 from chaos.harness.clusters import Cluster
 from chaos.harness.mesh import MeshHarness
+from chaos.waiting import eventually
 from raftmesh.demo.cluster import HOST
-from raftmesh.demo.scenario import until
 from tests.support.kuma_markers import needs_kuma
 from tests.support.zones.stories import STEP_S, WITH_DEFAULT_MESH, Linked, link_of, linked
 
@@ -50,7 +50,7 @@ async def settled(world: Linked) -> dict[str, Any]:
         await asyncio.sleep(6.0)
         return rounds[-1] == rounds[-2] and all(len(resources) >= 20 for resources in rounds[-1].values())
 
-    await until("the zones have everything", is_settled, 2 * STEP_S)
+    await eventually(is_settled, "the zones have everything", 2 * STEP_S)
     return rounds[-1]
 
 
@@ -107,11 +107,11 @@ async def test_zones_move_over_and_back_and_nothing_in_them_changes(
     await world.admit_zones(new)
     for zone in world.zones.values():
         world.move(zone.name, new.replicas[0].address)
-        await until(f"{zone.name} is here", lambda zone=zone: is_here(zone, True), STEP_S)
+        await eventually(lambda zone=zone: is_here(zone, True), f"{zone.name} is here", STEP_S)
         assert await settled(world) == before
         said = await migrate(world.top, new)
     assert "all zones are connected here" in said
     for zone in world.zones.values():
         world.move(zone.name, world.top.replicas[0].address)
-        await until(f"{zone.name} is back", lambda zone=zone: is_here(zone, False), STEP_S)
+        await eventually(lambda zone=zone: is_here(zone, False), f"{zone.name} is back", STEP_S)
         assert await settled(world) == before

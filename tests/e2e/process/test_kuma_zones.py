@@ -17,8 +17,8 @@ from chaos.harness.clusters import KDS_PORT, Cluster, Replica
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
 from chaos.hostile.samples import WRITTEN, sample
+from chaos.waiting import eventually
 from mesh.kinds.base import Kds
-from raftmesh.demo.scenario import until
 from raftmesh.demo.zone_changes import policy
 from tests.support.cp.confirmations import confirmation_of
 from tests.support.kuma_markers import needs_kuma
@@ -41,7 +41,7 @@ async def until_served_by(world: Linked, zone: str, replica: Replica) -> None:
         link = await link_of(world.top, zone)
         return bool(link.get("connected")) and link["replica"] == replica.name
 
-    await until(f"{zone} is served by {replica.name}", is_served, STEP_S)
+    await eventually(is_served, f"{zone} is served by {replica.name}", STEP_S)
 
 
 async def dataplanes_at(replica: Replica) -> list[dict[str, Any]]:
@@ -81,7 +81,7 @@ async def test_nothing_is_lost_whoever_fails(world: Linked) -> None:
         link = await world.top.call("GET", "/zone-links/east")
         return link["sent"] > 0 and link["received"] > 0 and not link["lagEvents"]
 
-    await until("both sides have listed everything", is_listed, STEP_S)
+    await eventually(is_listed, "both sides have listed everything", STEP_S)
     for side, times in zip((east, world.top), before, strict=True):
         now = await written(side)  # perhaps with more: zones also send their host name generators
         assert dict(times.items() - now.items()) == {}
@@ -149,19 +149,19 @@ async def test_a_zone_that_lost_its_store_loses_nothing_on_global(world: Linked)
         link = await world.top.call("GET", "/zone-links/east")
         return any(each["kind"] == "Dataplane" for each in link["held"])
 
-    await until("the deletions are held", is_held, STEP_S)
+    await eventually(is_held, "the deletions are held", STEP_S)
     held = await world.top.call("GET", "/confirmations?id=zone/east")
     await world.top.call("POST", "/confirmations", confirmation_of(held))
 
     async def has_deleted() -> bool:
         return await world.top.display_names("Dataplane") == {"new"}
 
-    await until("the allowed deletions are made", has_deleted, STEP_S)
+    await eventually(has_deleted, "the allowed deletions are made", STEP_S)
 
     async def is_used() -> bool:
         return not (await world.top.call("GET", "/zone-links/east"))["allowedDeletions"]
 
-    await until("the consent is not kept for later deletions", is_used, STEP_S)
+    await eventually(is_used, "the consent is not kept for later deletions", STEP_S)
 
 
 async def test_two_zones_of_one_name_do_not_delete_each_others_resources(
@@ -177,14 +177,14 @@ async def test_two_zones_of_one_name_do_not_delete_each_others_resources(
     async def knows_why() -> bool:
         return "belongs to another zone" in rival.replicas[0].log()
 
-    await until("the second zone knows why it is refused", knows_why, STEP_S)
+    await eventually(knows_why, "the second zone knows why it is refused", STEP_S)
     assert "dp-1" in await world.top.display_names("Dataplane")
 
     async def shows_why() -> bool:
         link = await link_of(world.top, "east")
         return bool(link["connected"]) and "refused" in link["lastError"]
 
-    await until("Global shows that it was refused", shows_why)
+    await eventually(shows_why, "Global shows that it was refused")
 
 
 async def test_every_kind_arrives_or_is_reported(world: Linked) -> None:
@@ -205,4 +205,4 @@ async def test_every_kind_arrives_or_is_reported(world: Linked) -> None:
         async def has_all(zone: Cluster = zone) -> bool:
             return not await missing(zone)
 
-        await until(f"{zone.name} has all kinds", has_all, STEP_S)
+        await eventually(has_all, f"{zone.name} has all kinds", STEP_S)

@@ -20,12 +20,12 @@ from chaos.harness.mesh import MeshHarness
 from chaos.harness.namespaces import CLIENT_ADDRESS, CLIENT_ADDRESS_V6
 from chaos.harness.proxies import APPLICATION_PORT, REDIRECTION, Proxy
 from chaos.harness.supervision import Unit
+from chaos.waiting import eventually
 from dp.dns.message import NO_SUCH_NAME, A, question_of, record, response, wire
 from mesh.naming import NO_DESTINATION_INBOUND
 from raftmesh.cli.migration.legacy.translation import translate
 from raftmesh.demo.launcher import THIS_BUILD
 from raftmesh.demo.processes import python
-from raftmesh.demo.scenario import until
 
 pytestmark = [
     pytest.mark.process,
@@ -153,7 +153,7 @@ async def site(shared_harness: MeshHarness) -> AsyncIterator[Site]:
     async def is_reached() -> bool:
         return (await get(client, BACKEND))[0] == 200
 
-    await until("the client reaches the service", is_reached)
+    await eventually(is_reached, "the client reaches the service")
     yield Site(cluster, client, server, units)
     await outside.cleanup()
     names.close()
@@ -174,7 +174,7 @@ async def test_the_rules_win_over_a_stored_dataplane(site: Site) -> None:
     async def resolves() -> bool:
         return (await get(site.server, BACKEND))[0] == 200
 
-    await until("the server has the names of the mesh", resolves)
+    await eventually(resolves, "the server has the names of the mesh")
     assert await get(site.server, f"http://{OUTSIDE}:{PORT}/") == (200, "outside")
     assert "redirectPortInbound: 15006 has no effect" in site.server.log()
 
@@ -196,10 +196,10 @@ async def test_a_migrated_external_service_keeps_its_host_names(site: Site) -> N
     for path, document in zip(paths, translate([], [old]).documents, strict=True):
         await site.cluster.call("PUT", path, document)
     for host in ("bank.mesh", f"bank.mesh:{PORT}", OUTSIDE, f"{OUTSIDE}:{PORT}"):
-        await until(f"{host} leads to the service", lambda host=host: is_proxied(host))
+        await eventually(lambda host=host: is_proxied(host), f"{host} leads to the service")
     for path in paths:
         await site.cluster.call("DELETE", path)
-    await until("the name leads outside again", lambda: is_proxied(f"{OUTSIDE}:{PORT}", expected=False))
+    await eventually(lambda: is_proxied(f"{OUTSIDE}:{PORT}", expected=False), "the name leads outside again")
 
 
 async def test_the_passthrough_listeners_of_a_strict_proxy_lead_to_no_application(site: Site) -> None:
@@ -225,7 +225,7 @@ async def test_the_passthrough_listeners_of_a_strict_proxy_lead_to_no_applicatio
         async def listens() -> bool:
             return (await get(server, "http://127.0.0.1:8081/"))[0] == 200
 
-        await until("the other application listens", listens)
+        await eventually(listens, "the other application listens")
         assert (await get(None, f"http://{server.address}:8081/"))[0] == 0
     finally:
         await other.stop()
@@ -255,9 +255,9 @@ async def test_doctor_reports_a_name_server_that_the_rules_miss(site: Site) -> N
 
     assert await is_mended()
     client.private(RESOLV_CONF).write_text(f"nameserver {CLIENT_ADDRESS}\n")
-    await until("the new name server is reported", is_reported)
+    await eventually(is_reported, "the new name server is reported")
     await redirect(client, "--if-changed")
-    await until("the report ends", is_mended)
+    await eventually(is_mended, "the report ends")
     client.private(RESOLV_CONF).write_text(f"nameserver {CLIENT_ADDRESS}\noptions use-vc\n")
     assert (await get(client, BACKEND))[0] == 200
     client.private(RESOLV_CONF).write_text(f"nameserver {CLIENT_ADDRESS}\n")
@@ -270,7 +270,7 @@ async def test_doctor_reports_a_name_of_the_mesh_that_keeps_failing(site: Site) 
         details = [each["detail"] for each in items if each["code"] == "name-not-resolved"]
         return details == ["bakend.svc.mesh.local; did you mean backend?"]
 
-    await until("the name is reported", is_reported)
+    await eventually(is_reported, "the name is reported")
 
 
 async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> None:
@@ -290,7 +290,7 @@ async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> No
             assert set(statuses()) <= {"200"}, statuses()
             return statuses()["200"] >= wanted
 
-        await until("more requests are answered", answered)
+        await eventually(answered, "more requests are answered")
 
     try:
         await more()
@@ -303,7 +303,7 @@ async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> No
             async def took_over(proxy: Proxy = unit.proxy) -> bool:
                 return "which a previous runner started" in proxy.log()
 
-            await until("the new runner takes Envoy over", took_over)
+            await eventually(took_over, "the new runner takes Envoy over")
             await more()
     finally:
         await load.stop()

@@ -16,10 +16,10 @@ from aiohttp import web
 from chaos.harness.clusters import Cluster
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from dp.otel.exporter import METHODS
 from raftmesh.demo.cluster import HOST
-from raftmesh.demo.scenario import until
 from tests.support.certificates import make_certificate
 from tests.support.kuma_markers import needs_kuma, with_kuma
 from tests.support.runners.collectors import collectors
@@ -140,7 +140,7 @@ async def test_telemetry_goes_where_the_host_says(
                         (await http.get(f"http://{proxy.address}:{OUTBOUND_PORT}/orders")).release()
                     return text in collector.arrived.get(where, b"")
 
-                await until(f"{text!r} arrives at {where}", has_arrived, 60)
+                await eventually(has_arrived, f"{text!r} arrives at {where}", 60)
             assert dp != "raftmesh" or proxy.memory_mb() <= MEMORY_MB_MAX
             for path in (proxy.process.log_path, tmp_path / "web/work/bootstrap.yaml"):
                 assert KEY not in path.read_text().replace("%20", " ")

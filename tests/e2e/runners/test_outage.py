@@ -23,11 +23,11 @@ import yaml
 from chaos.harness.clusters import Cluster
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from dp.cache import encrypted_file
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.adoption import left_running
-from raftmesh.demo.scenario import until
 from tests.support.kuma_markers import with_kuma
 from tests.support.runners.collectors import collectors
 from tests.support.runners.proxies import (
@@ -50,7 +50,7 @@ async def holds(what: str, condition: Callable[[], object]) -> None:
     async def check() -> bool:
         return bool(condition())
 
-    await until(what, check, STEP_S)
+    await eventually(check, what, STEP_S)
 
 
 @dataclass
@@ -109,7 +109,7 @@ class World:
         async def is_marked() -> bool:
             return await self.call() == mark
 
-        await until(f"web reaches backend by the route {mark}", is_marked, STEP_S)
+        await eventually(is_marked, f"web reaches backend by the route {mark}", STEP_S)
 
     async def put(self, kind: str, name: str, **fields: Any) -> None:
         document = {"type": kind, "mesh": "default", "name": name, **fields}
@@ -184,7 +184,7 @@ async def the_control_plane_returns(world: World) -> None:
 
     async with world.no_request_fails():
         await world.plane.start()
-        await until("both proxies have new certificates", are_renewed, STEP_S)
+        await eventually(are_renewed, "both proxies have new certificates", STEP_S)
         await world.change_route("route-2")
     print([each.runner.memory_mb() for each, _ in before], "MB")
     assert all(each.runner.memory_mb() <= MEMORY_MB_MAX for each, _ in before)

@@ -19,10 +19,10 @@ import yaml
 from chaos.harness.clusters import Cluster
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
+from chaos.waiting import eventually
 from cp.auth.tokens import unverified_claims
 from cp.net.api_client import FAILURES
 from raftmesh.demo.cluster import HOST
-from raftmesh.demo.scenario import until
 from tests.support.dp.dns.queries import ask, query
 from tests.support.kuma_markers import with_kuma
 from tests.support.runners.collectors import METRICS_PORT, Collectors, collectors
@@ -89,7 +89,7 @@ async def is_ready(world: World, trial: Trial) -> None:
             assert each.process.running, each.process.log_tail()
             return (await world.ready(each))[0] == 200
 
-        await until(f"{each.name} is ready", is_live, STEP_S)
+        await eventually(is_live, f"{each.name} is ready", STEP_S)
 
 
 async def has_traffic(world: World, trial: Trial) -> None:
@@ -98,7 +98,7 @@ async def has_traffic(world: World, trial: Trial) -> None:
     async def is_answered() -> bool:
         return await world.call(trial, f"/from-{trial.client.name}") == (200, "from the application")
 
-    await until(f"{trial.client.name} reaches the service it calls", is_answered, STEP_S)
+    await eventually(is_answered, f"{trial.client.name} reaches the service it calls", STEP_S)
 
 
 async def has_names(world: World, trial: Trial) -> None:
@@ -111,7 +111,7 @@ async def has_names(world: World, trial: Trial) -> None:
             return False
         return answer[-4] == VIRTUAL  # the last answer is one address
 
-    await until(f"{trial.named.name} knows the names of the mesh", is_known, STEP_S)
+    await eventually(is_known, f"{trial.named.name} knows the names of the mesh", STEP_S)
 
 
 async def has_metrics(world: World, trial: Trial) -> None:
@@ -120,7 +120,9 @@ async def has_metrics(world: World, trial: Trial) -> None:
         assert "envoy_raftmesh_" not in text, "the statistics for the control plane are left out"
         return "app_orders_total" in text and "envoy_cluster_upstream_rq" in text
 
-    await until(f"{trial.client.name} publishes metrics of Envoy and the application", is_published, STEP_S)
+    await eventually(
+        is_published, f"{trial.client.name} publishes metrics of Envoy and the application", STEP_S
+    )
 
 
 async def has_telemetry(world: World, trial: Trial) -> None:
@@ -128,7 +130,7 @@ async def has_telemetry(world: World, trial: Trial) -> None:
         path = f"/from-{trial.client.name}"
         return world.backends.logged(path) and world.backends.traced(path)
 
-    await until(f"an access log and a span of {trial.client.name} arrive", has_arrived, STEP_S)
+    await eventually(has_arrived, f"an access log and a span of {trial.client.name} arrive", STEP_S)
 
 
 async def has_probes(world: World, trial: Trial) -> None:
@@ -139,7 +141,7 @@ async def has_probes(world: World, trial: Trial) -> None:
         first, second = (await world.plane.call("GET", path))["networking"]["inbound"]
         return (first.get("state", "Ready"), second.get("state")) == ("Ready", "NotReady")
 
-    await until(f"the service probe of {trial.client.name} has an effect", is_known, STEP_S)
+    await eventually(is_known, f"the service probe of {trial.client.name} has an effect", STEP_S)
 
 
 async def refuses_tokens(world: World, trial: Trial) -> None:
@@ -162,10 +164,10 @@ async def drain(world: World) -> None:
     async def are_stopping() -> bool:
         return all([await world.ready(trial.client) == (503, "TERMINATING") for trial in world.trials])
 
-    await until("all requests arrive", have_arrived, STEP_S)
+    await eventually(have_arrived, "all requests arrive", STEP_S)
     for trial in world.trials:
         trial.client.end()
-    await until("no proxy is ready any more", are_stopping, STEP_S)
+    await eventually(are_stopping, "no proxy is ready any more", STEP_S)
     assert not any(call.done() for call in calls)
     world.backends.release.set()
     assert await asyncio.gather(*calls) == [(200, "from the application")] * len(calls)
@@ -180,7 +182,7 @@ async def reports_traffic(world: World, trial: Trial) -> None:
         return any(each["source"]["name"] == trial.client.name and each["p95Ms"] for each in edges)
 
     if world.name == "raftmesh":
-        await until(f"the calls of {trial.client.name} are reported", is_on_the_map, STEP_S)
+        await eventually(is_on_the_map, f"the calls of {trial.client.name} are reported", STEP_S)
 
 
 async def uses_a_replaced_token(world: World, trial: Trial) -> None:
@@ -205,7 +207,7 @@ async def uses_a_replaced_token(world: World, trial: Trial) -> None:
     async def is_back() -> bool:
         return any(each["id"] not in before for each in await streams())
 
-    await until(f"{name} has a new stream", is_back, STEP_S)
+    await eventually(is_back, f"{name} has a new stream", STEP_S)
 
 
 ROWS: list[Callable[[World, Trial], Awaitable[None]]] = [

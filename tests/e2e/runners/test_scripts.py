@@ -11,8 +11,8 @@ import pytest
 
 from chaos.harness.mesh import MeshHarness
 from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
-from raftmesh.demo.scenario import until
 from tests.support.kuma_markers import needs_kuma
 from tests.support.runners.collectors import collectors
 from tests.support.runners.proxies import INBOUND_PORT, runner, start_mesh
@@ -62,5 +62,5 @@ async def test_bound_outbounds_serve_the_valid_rules_of_a_route(
                     return (response.status, response.headers.get("x-mark")) == (200, "valid")
             return False
 
-        await until("a request to the virtual IP takes the valid rule", is_routed, STEP_S)
+        await eventually(is_routed, "a request to the virtual IP takes the valid rule", STEP_S)
         assert (tmp_path / "dp.log").read_text()

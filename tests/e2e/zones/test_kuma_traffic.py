@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, MESH, App, serving
 from tests.support.zones.documents import of
@@ -140,8 +140,8 @@ async def test_kuma_calls_an_unreachable_zone_only_if_it_has_no_other(mixed: Mix
 
     await answers(west, mixed.ports.by_tags, {"east", "west"})
     await west.kill("backend")
-    await until("the ingress has no requests of Kuma", has_left, DEADLINE_S)
-    await until("the service of all zones has only the local instance", has_one_member, DEADLINE_S)
+    await eventually(has_left, "the ingress has no requests of Kuma", DEADLINE_S)
+    await eventually(has_one_member, "the service of all zones has only the local instance", DEADLINE_S)
     assert await caller.stat("cluster.*backend.*west.*msvc.*membership_total") == 1
     assert west.worker.live.view.get("Dataplane", MESH, "backend") is not None
     await west.revive("backend")

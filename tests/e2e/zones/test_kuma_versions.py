@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, App, serving
 from tests.support.zones.documents import IDENTITY
@@ -53,7 +53,7 @@ async def trust(top: GlobalControlPlane, zone: KumaZone) -> None:
     async def is_made() -> bool:
         return bool(await authority())
 
-    await until(f"zone {zone.name} has an authority", is_made, DEADLINE_S)
+    await eventually(is_made, f"zone {zone.name} has an authority", DEADLINE_S)
     await top.put("meshtrusts", "MeshTrust", f"of-{zone.name}", spec=await authority())
 
 
@@ -82,7 +82,7 @@ async def test_zones_of_both_lines_reach_each_other() -> None:
                     replies = [await top.request(port) for port in (to_new, to_old)]
                     return [reply.text for reply in replies] == ["new", "old"]
 
-                await until("both zones reach each other", answered, DEADLINE_S)
+                await eventually(answered, "both zones reach each other", DEADLINE_S)
         except BaseException:
             show_logs(old)
             show_logs(new)

@@ -13,10 +13,10 @@ from typing import NamedTuple
 import msgspec
 import pytest
 
+from chaos.waiting import eventually_blocking
 from dp.errors import RunnerError
 from dp.transparent_proxy import record
 from dp.transparent_proxy.agent_socket import READY, Outcome, socket_address, wait_for_agent
-from tests.support.waiting import eventually_blocking
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the node agent is root")
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from dp.cache.store import open_cache
 from dp.credentials.credential import Credential
 from dp.credentials.renewal import Outcome, TokenResponse
@@ -16,7 +17,6 @@ from dp.credentials.state import State, state_file
 from dp.errors import Busy
 from dp.options import Options
 from dp.workdir import locked_dir
-from tests.support.waiting import eventually
 
 
 @pytest.fixture

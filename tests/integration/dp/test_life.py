@@ -21,11 +21,11 @@ import pytest
 import yaml
 from aiohttp import web
 
+from chaos.waiting import eventually
 from dp.envoy.runtime_flags import FLAGS
 from dp.http.client import Address, Failed, Response, request_async
 from dp.ports import free_ports
 from tests.support.certificates import Certificate, make_certificate
-from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 

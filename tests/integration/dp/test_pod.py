@@ -11,6 +11,7 @@ from typing import Any
 import grpc.aio
 import pytest
 
+from chaos.waiting import eventually
 from cp.proxies.server.bootstrap_config import Parameters, build
 from dp.control_plane import bootstrap_request
 from dp.envoy.process import STANDARD_INPUT, Envoy, bundled_envoy, command_line
@@ -18,7 +19,6 @@ from dp.options import Options
 from dp.pod import TrustedCa
 from dp.ports import free_port
 from tests.support.certificates import Certificate, make_certificate
-from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.slow]
 

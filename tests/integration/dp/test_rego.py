@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from dp.opa.agent import Agent
 from dp.opa.rego import Module, RegoError, check_modules, write_bundle
 from tests.support.policies.opa import OPA, needs_opa
-from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.process, needs_opa]
 

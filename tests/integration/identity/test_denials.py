@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.identity.documents import MTLS, of_mesh
 from tests.support.identity.harness import apply, carry_out
 from tests.support.identity.traffic import OLD_ID, Migrating
@@ -27,7 +27,7 @@ async def test_denials_hold_with_either_certificate(monkeypatch: pytest.MonkeyPa
             async def is_answered() -> bool:
                 return (await mesh.request(mesh.ports.v1)).status == status
 
-            await until(f"web gets {status}", is_answered)
+            await eventually(is_answered, f"web gets {status}")
 
         async def denies(document: dict[str, Any]) -> str:
             """Returns the codes of the troubles and the answer to the write."""

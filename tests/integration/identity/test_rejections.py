@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from tests.support.identity.harness import carry_out
 from tests.support.policies.harness import DEADLINE_S, Services
 from tests.support.proxyless.harness import EVERYBODY, MTLS
-from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.envoy, pytest.mark.slow]
 

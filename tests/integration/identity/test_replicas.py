@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 import yaml
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from mesh.analysis.analyzers.denied_traffic import allow_all
 from raftmesh.demo.client import Api
 from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.identity.documents import MTLS, mesh
 from tests.support.identity.harness import SHORT_CONNECTIONS, carry_out
@@ -50,7 +50,7 @@ async def start(local: LocalMesh, api: Api) -> None:
 
     for replica in local.replicas:
         await replica.process.start()
-    await until("all replicas are ready", are_ready, DEADLINE_S)
+    await eventually(are_ready, "all replicas are ready", DEADLINE_S)
     # The migration to a MeshIdentity starts from `Mesh.mtls`.
     settings = mesh(**MTLS, meshServices={"mode": "Exclusive"})
     documents = settings, yaml.safe_load(allow_all("default")), SHORT_CONNECTIONS
@@ -64,7 +64,7 @@ async def start(local: LocalMesh, api: Api) -> None:
         ]
         await local.start_service(service, api)
     async with Traffic(outbound_of(local), workers=1) as traffic:
-        await until("both backends answer", is_answered, DEADLINE_S)
+        await eventually(is_answered, "both backends answer", DEADLINE_S)
 
 
 def outbound_of(local: LocalMesh) -> str:
@@ -84,7 +84,7 @@ async def test_transitions_outlive_the_leader(local: LocalMesh) -> None:
         async def has_new_leader() -> bool:
             return await api.leader(others) not in (None, name)
 
-        await until("there is a new leader", has_new_leader, DEADLINE_S)
+        await eventually(has_new_leader, "there is a new leader", DEADLINE_S)
         await carry_out(others[0], "migrate-identity")
         insights = (await api.get(others[0], "/dataplane-insights"))["items"]
     assert [each["mTLS"]["issuedBackend"] for each in insights] == [

@@ -11,13 +11,13 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from chaos.waiting import eventually
 from dp.errors import BootstrapRefused
 from dp.ports import free_ports
 from mesh.resource import PROXYLESS
 from raftmesh.cli import main
 from tests.support.policies.harness import DEADLINE_S, HOST, Services, World
 from tests.support.proxyless.harness import EVERYBODY, MTLS, GrpcMesh, xds
-from tests.support.waiting import eventually
 from tests.support.zones.documents import IDENTITY
 from tests.support.zones.harness import OWN, GlobalControlPlane, Zone
 

@@ -15,6 +15,7 @@ import pytest
 from chaos.builders import MTLS, dataplane, mesh, policy
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of, unvalidated
+from chaos.waiting import eventually
 from cp.api.encoding.documents import with_failure
 from cp.isolation import limits
 from cp.isolation.controller import CONTROLLER
@@ -34,7 +35,6 @@ from raftstore.errors import TooLarge
 from raftstore.types import Outcome, Txn
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.isolation.permissions import Json, permission
-from tests.support.waiting import eventually
 from tests.support.xds.envoy.worlds import node, rendered
 from xds.engine.incremental import _Recorder
 from xds.engine.turns import Breakers

@@ -15,13 +15,13 @@ from pathlib import Path
 import pytest
 
 from chaos.harness.namespaces import Network
+from chaos.waiting import REACTION_S, eventually
 from cp.runtime.background_tasks import BackgroundTasks
 from dp.transparent_proxy.agent_socket import READY, socket_address
 from kube.api.objects import Ref
 from kube.node_agent.agent import INSTALLERS_MAX, Agent, Waiting
 from kube.node_agent.installer import install_in
 from tests.support.packet_filters import needs_redirection
-from tests.support.waiting import eventually
 
 pytestmark = [needs_redirection, pytest.mark.long]
 
@@ -98,7 +98,7 @@ async def test_the_log_names_a_pod_whose_namespace_is_not_found(
     tasks = BackgroundTasks()
     agent = Agent("node", (), tmp_path, tasks)
     agent.pods.put(Ref("bank", "ledger"), "uid", Waiting("uid", "1", "192.0.2.2", "192.0.2.1", settings()))
-    (message,) = await eventually(lambda: caplog.messages, "the agent logs")
+    (message,) = await eventually(lambda: caplog.messages, "the agent logs", within_s=REACTION_S)
     await tasks.stop()
     assert "bank/ledger" in message
     assert "nodeAgent.netnsDir" in message
@@ -108,7 +108,9 @@ async def test_the_log_names_a_pod_whose_namespace_is_not_found(
 async def test_a_cancelled_installer_leaves_no_process_behind(namespace: int) -> None:
     earlier = set(children_of(os.getpid()))
     installing = asyncio.create_task(install_in(namespace, settings(*map(str, range(1000, 1500)))))
-    (installer,) = await eventually(lambda: set(children_of(os.getpid())) - earlier, "the installer runs")
+    (installer,) = await eventually(
+        lambda: set(children_of(os.getpid())) - earlier, "the installer runs", within_s=REACTION_S
+    )
 
     def stop_its_programs() -> list[int]:
         os.killpg(installer, signal.SIGSTOP)
@@ -117,7 +119,7 @@ async def test_a_cancelled_installer_leaves_no_process_behind(namespace: int) ->
             os.killpg(installer, signal.SIGCONT)
         return programs
 
-    await eventually(stop_its_programs, "the installer runs iptables")
+    await eventually(stop_its_programs, "the installer runs iptables", within_s=REACTION_S)
     installing.cancel()
     await asyncio.wait([installing])
     assert set(children_of(os.getpid())) <= earlier

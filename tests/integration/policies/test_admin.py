@@ -14,12 +14,12 @@ import aiohttp
 import msgspec
 import pytest
 
+from chaos.waiting import eventually
 from cp.http_errors import Problem
 from cp.pki.certificates.x509 import self_signed
 from cp.proxies.server.envoy_admin import EnvoyAdmin, target_of
 from dp.ports import free_ports
 from mesh.resource import Resource
-from raftmesh.demo.scenario import until
 from tests.support.policies.harness import HOST, MESH, Services
 from xds.types import SECRET
 
@@ -42,7 +42,7 @@ def stored(mesh: Services, kind: str) -> Resource:
 
 
 async def test_envoys_configuration_statistics_and_clusters(mesh: Services) -> None:
-    await until("the admin listener serves", lambda: reachable(mesh))
+    await eventually(lambda: reachable(mesh), "the admin listener serves")
     status, text = await asked(mesh, "xds?include_eds=true")
     dump: dict[str, Any] = json.loads(text)
     assert status == 200
@@ -62,7 +62,7 @@ async def test_envoys_configuration_statistics_and_clusters(mesh: Services) -> N
 
 
 async def test_without_the_control_planes_certificate_only_readiness_is_told(mesh: Services) -> None:
-    await until("the admin listener serves", lambda: reachable(mesh))
+    await eventually(lambda: reachable(mesh), "the admin listener serves")
     target = target_of(mesh.worker.live.view, stored(mesh, "Dataplane"))
     assert target.tls
     plain = f"http://{target.host}:{target.port}"
@@ -115,7 +115,7 @@ async def test_keys_reach_envoy_only_as_secrets(mesh: Services) -> None:
         async def verified() -> bool:
             return await mesh.says(port) == "verified"
 
-        await until("the external service accepts the proxy's certificate", verified)
+        await eventually(verified, "the external service accepts the proxy's certificate")
     for connection in mesh.worker.connections:
         for type_url, resources in (connection.stream.snapshot() or {}).items():
             with_keys = [name for name in resources if b"PRIVATE KEY" in resources[name].body]
@@ -123,7 +123,7 @@ async def test_keys_reach_envoy_only_as_secrets(mesh: Services) -> None:
 
 
 async def test_a_proxy_cannot_pass_the_admin_listener_of_another_for_its_own(mesh: Services) -> None:
-    await until("the admin listener serves", lambda: reachable(mesh))
+    await eventually(lambda: reachable(mesh), "the admin listener serves")
     target = target_of(mesh.worker.live.view, stored(mesh, "Dataplane"))
     of_other_mesh = replace(target, proxy=target.proxy._replace(mesh="other"))
     with pytest.raises(Problem, match="did not prove"):
@@ -133,7 +133,7 @@ async def test_a_proxy_cannot_pass_the_admin_listener_of_another_for_its_own(mes
 
 async def test_a_proxy_whose_stream_comes_from_another_address(mesh: Services) -> None:
     """As behind NAT or a load balancer. Whoever else listens at one of its addresses is sent no request."""
-    await until("the admin listener serves", lambda: reachable(mesh))
+    await eventually(lambda: reachable(mesh), "the admin listener serves")
     view, insight = mesh.worker.live.view, stored(mesh, "DataplaneInsight")
     metadata = {**insight.spec.metadata, "dataplane.address": "127.0.0.50"}
     translated = replace(insight, spec=msgspec.structs.replace(insight.spec, metadata=metadata))

@@ -8,8 +8,8 @@ import pytest
 from aiohttp import web
 
 from chaos.stored_resources import transaction_of
+from chaos.waiting import eventually
 from mesh.documents.codec import to_document
-from raftmesh.demo.scenario import until
 from raftstore.types import Key
 from tests.support.policies.harness import DEADLINE_S, Seen, Services
 
@@ -26,7 +26,7 @@ async def until_backends(mesh: Services, what: str, holds: Callable[[set[str]], 
     async def check() -> bool:
         return holds(set(await answers(mesh, 10)))
 
-    await until(what, check, DEADLINE_S)
+    await eventually(check, what, DEADLINE_S)
 
 
 async def test_meshloadbalancingstrategy_sticks_by_hash(mesh: Services) -> None:
@@ -39,7 +39,7 @@ async def test_meshloadbalancingstrategy_sticks_by_hash(mesh: Services) -> None:
         async def sticks() -> bool:
             return all([len(set(await answers(mesh, 5, x_user=user))) == 1 for user in users[:6]])
 
-        await until("each user stays at one backend", sticks)
+        await eventually(sticks, "each user stays at one backend")
         first = {user: (await answers(mesh, 1, x_user=user))[0] for user in users}
         assert set(first.values()) == {"v1", "v2"}, "all users at one backend: nothing is hashed"
         assert {user: (await answers(mesh, 1, x_user=user))[0] for user in users} == first
@@ -87,7 +87,7 @@ async def test_meshhealthcheck_does_not_keep_an_instance_that_is_not_ready(mesh:
         async def is_checked() -> bool:
             return "/health" in mesh.apps["v1"].paths()
 
-        await until("the checks have begun", is_checked, DEADLINE_S)
+        await eventually(is_checked, "the checks have begun", DEADLINE_S)
         await until_backends(mesh, "both pass them", lambda found: found == {"v1", "v2"})
         await set_state(mesh, "backend-v1", "NotReady")
         try:

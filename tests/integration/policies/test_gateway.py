@@ -17,8 +17,8 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.certificates import make_certificate
 from tests.support.identity.harness import SHORT_CONNECTIONS, apply, carry_out
 from tests.support.policies.fixtures import show_logs
@@ -133,7 +133,7 @@ async def answered(edge: Edge, status: int, port: int, path: str = "/served", ho
     async def so() -> bool:
         return (await edge.request(port, path, host=host, Accept_Encoding="identity")).status == status
 
-    await until(f"{port}{path} is answered {status}", so, DEADLINE_S)
+    await eventually(so, f"{port}{path} is answered {status}", DEADLINE_S)
 
 
 async def test_requests_from_outside_take_the_routes_of_the_gateway(edge: Edge) -> None:
@@ -163,7 +163,7 @@ async def test_tls_ends_at_the_gateway(edge: Edge) -> None:
         except aiohttp.ClientError:
             return False
 
-    await until("a verified connection is served", by_host, DEADLINE_S)
+    await eventually(by_host, "a verified connection is served", DEADLINE_S)
     assert await served(), "another host name is not that listener's"
 
 
@@ -171,7 +171,7 @@ async def test_connections_beyond_the_limit_of_a_listener_are_closed(edge: Edge)
     async def carried() -> bool:
         return await edge.says(edge.tcp) == "backend: hello"
 
-    await until("bytes reach the service", carried, DEADLINE_S)
+    await eventually(carried, "bytes reach the service", DEADLINE_S)
 
     async def limited() -> bool:
         async with asyncio.timeout(DEADLINE_S):
@@ -185,8 +185,8 @@ async def test_connections_beyond_the_limit_of_a_listener_are_closed(edge: Edge)
             finally:
                 writer.close()
 
-    await until("a second connection is closed while the first is open", limited, DEADLINE_S)
-    await until("the next one is served", carried, DEADLINE_S)
+    await eventually(limited, "a second connection is closed while the first is open", DEADLINE_S)
+    await eventually(carried, "the next one is served", DEADLINE_S)
 
 
 async def test_members_of_another_mesh_come_through_the_door(edge: Edge) -> None:
@@ -240,5 +240,5 @@ async def test_a_gateway_speaks_the_version_of_tls_on_which_the_mesh_insists(edg
             reply = await edge.request(edge.http, "/served", Accept_Encoding="identity")
             return reply.status == 200 and await edge.proxies["backend"].stat("ssl.versions.TLSv1.3$") > 0
 
-        await until("a request reaches the service over TLS 1.3", served, DEADLINE_S)
+        await eventually(served, "a request reaches the service over TLS 1.3", DEADLINE_S)
     await answered(edge, 200, edge.http)

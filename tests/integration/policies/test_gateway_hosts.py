@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, World
 from tests.support.xds.envoy.resources.gateway.cases import (
@@ -71,7 +71,7 @@ async def test_requests_take_their_route(edge: Gateway, case: Case) -> None:
     async def served() -> bool:
         return (await edge.request(port)).status != 0
 
-    await until(f"port {port} is open", served, DEADLINE_S)
+    await eventually(served, f"port {port} is open", DEADLINE_S)
     found: dict[str, str | int] = {}
     for request, _ in case.answers:
         reply = await edge.request(port, request.path, request.method, request.host, **request.headers)

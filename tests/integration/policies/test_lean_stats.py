@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
+from chaos.waiting import eventually
 from dp.envoy.draining import open_connections
-from raftmesh.demo.scenario import until
 from tests.support.policies.harness import HOST, Services
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
@@ -44,9 +44,9 @@ async def test_a_stopping_runner_sees_the_connections_of_its_application(mesh: S
         )
         return open_connections(text) == count
 
-    await until("no connection is open", lambda: are_open(0))
+    await eventually(lambda: are_open(0), "no connection is open")
     _, writer = await asyncio.open_connection(HOST, mesh.ports.lines)
     try:
-        await until("the connection is counted", lambda: are_open(1))
+        await eventually(lambda: are_open(1), "the connection is counted")
     finally:
         writer.close()

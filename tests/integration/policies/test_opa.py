@@ -19,10 +19,10 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
+from chaos.waiting import eventually
 from dp.http.messages import Request
 from dp.opa.agent import Agent
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import HOST, App, Seen, Services, serving
 from tests.support.policies.opa import OPA, modules, needs_opa
@@ -94,7 +94,7 @@ async def responds(mesh: Services, port: int, statuses: Mapping[str, int]) -> No
             statuses[path] for path in paths
         ]
 
-    await until(f"the statuses are {statuses}", as_wanted)
+    await eventually(as_wanted, f"the statuses are {statuses}")
 
 
 async def put_secret(mesh: Services, name: str, text: str) -> None:
@@ -140,7 +140,7 @@ is_admin if io.jwt.decode_verify(input.attributes.request.http.headers.token, ke
 
     async with mesh.policy("MeshOPA", {"targetRef": AT_V1, "default": {"appendPolicies": shared}}, "shared"):
         await write(mesh, {"appendPolicies": [{"rego": {"inline": base64.b64encode(old.encode()).decode()}}]})
-        await until("OPA decides", decided)
+        await eventually(decided, "OPA decides")
         mesh.apps["v1"].forget()
         assert await decided()
         assert mesh.apps["v1"].paths() == ["/a"]
@@ -170,7 +170,7 @@ async def inputs_of(mesh: Services, **body: Any) -> AsyncIterator[list[Any]]:
         await write(
             mesh, modules(f"package echo\nallow if http.send({sent}).status_code == 200", authConfig=auth)
         )
-        await until("OPA sends its input", is_noted)
+        await eventually(is_noted, "OPA sends its input")
         await mesh.settled()
         yield inputs
 
@@ -235,7 +235,7 @@ allow if [input.parsed_path[0], input.attributes.request.http.headers["content-t
 
     for port in (mesh.ports.v1, mesh.ports.v2):
         await responds(mesh, port, {"/a": 403})
-    await until("the allowed call arrives", lambda: arrives("v1", "/a"))
+    await eventually(lambda: arrives("v1", "/a"), "the allowed call arrives")
     assert not await arrives("v1", "/b")
     assert not await arrives("v2", "/a")
 
@@ -268,14 +268,14 @@ async def test_a_proxy_is_not_ready_before_its_opa(mesh: Services, monkeypatch: 
     async def is_unchecked() -> bool:
         return not agents(mesh) and await has_status(200)
 
-    await until("no policy applies", is_unchecked)
+    await eventually(is_unchecked, "no policy applies")
     monkeypatch.setattr(Agent, "_start", start_later)
     try:
         await write(mesh, modules(only("a")))
-        await until("the proxy is not ready", lambda: has_status(503))
+        await eventually(lambda: has_status(503), "the proxy is not ready")
     finally:
         may_start.set()
-    await until("the proxy is ready", lambda: has_status(200))
+    await eventually(lambda: has_status(200), "the proxy is ready")
     assert agents(mesh)
 
 
@@ -295,7 +295,7 @@ async def test_a_change_of_the_rego_fails_no_request(mesh: Services) -> None:
     try:
         wider = modules(only("a"), only("b"), authConfig={"timeout": "30s"})
         await enforce(mesh, wider, {"/b": 200, "/c": 403})
-        await until("the previous agent has ended", has_one_agent)
+        await eventually(has_one_agent, "the previous agent has ended")
     finally:
         calling.cancel()
     assert set(statuses) == {200}
@@ -317,7 +317,7 @@ async def test_a_slow_or_dead_agent_fails_closed_and_is_replaced(mesh: Services)
     async def has_none() -> bool:
         return not agents(mesh)
 
-    await until("OPA has ended with its policy", has_none)
+    await eventually(has_none, "OPA has ended with its policy")
 
 
 async def test_on_agent_failure_allow_covers_failures_but_not_broken_policies(mesh: Services) -> None:
@@ -335,7 +335,7 @@ async def test_on_agent_failure_allow_covers_failures_but_not_broken_policies(me
             return reason in mesh.opa_problems["backend-v1"]()
 
         await write(mesh, default | lenient)
-        await until(f"the runner reports {reason}", is_reported)
+        await eventually(is_reported, f"the runner reports {reason}")
         assert (await mesh.request(mesh.ports.v1, "/a")).status == 403
 
 
@@ -350,7 +350,7 @@ async def test_a_proxy_without_opa_fails_closed_and_is_named(mesh: Services) -> 
     async def is_diagnosed() -> bool:
         return "opa-absent" in json.dumps(await mesh.call("GET", "/problems"))
 
-    await until("the diagnosis names the policy", is_diagnosed)
+    await eventually(is_diagnosed, "the diagnosis names the policy")
     written = await write(mesh, modules(only("a"), authConfig={"onAgentFailure": "Allow"}), AT_V2)
     assert "which allow all requests" in written["text"]
     await responds(mesh, mesh.ports.v2, {"/b": 200})

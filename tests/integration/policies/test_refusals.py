@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.policies.harness import MESH, Services
 from tests.support.policies.refusals import BROKEN
 
@@ -36,7 +36,7 @@ async def test_a_refused_resource_is_told_everywhere_and_seldom_sent_again(mesh:
         async def refused() -> bool:
             return bool((await status(mesh)).get("rejections"))
 
-        await until("the insight tells what is refused", refused)
+        await eventually(refused, "the insight tells what is refused")
         told = await status(mesh)
         assert [each["name"] for each in told["rejections"]] == ["broken"]
         assert "LOGICAL_DNS" in told["rejections"][0]["message"]
@@ -53,7 +53,7 @@ async def test_a_refused_resource_is_told_everywhere_and_seldom_sent_again(mesh:
     async def forgotten() -> bool:
         return not (await stream(mesh))["rejections"] and not (await status(mesh)).get("rejections")
 
-    await until("nothing is refused any more", forgotten)
+    await eventually(forgotten, "nothing is refused any more")
 
 
 async def stream(mesh: Services) -> dict[str, Any]:
@@ -69,5 +69,5 @@ async def another_change_arrives(mesh: Services) -> None:
         async def acknowledged() -> bool:
             return bool((await stream(mesh))["responsesAcknowledged"] > before)
 
-        await until("another change is acknowledged", acknowledged)
+        await eventually(acknowledged, "another change is acknowledged")
         assert (await mesh.request(mesh.ports.v1)).status == 200

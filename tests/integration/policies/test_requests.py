@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from aiohttp import web
 
-from raftmesh.demo.scenario import ScenarioFailed, until
+from chaos.waiting import Timeout, eventually
 from tests.support.policies.harness import App, Reply, Seen, Services
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
@@ -25,7 +25,7 @@ async def reaches(mesh: Services, status: int, port: int, path: str = "/") -> Re
         reply = await mesh.request(port, path)
         return reply.status == status
 
-    await until(f"{path} is answered {status}", answered)
+    await eventually(answered, f"{path} is answered {status}")
     return reply
 
 
@@ -61,7 +61,7 @@ async def test_meshretry_tries_again_and_the_upstream_sees_it(mesh: Services) ->
             app.answer = every_third
             return (await mesh.request(mesh.ports.v1, "/retried")).status == 200
 
-        await until("two failures are not seen by the client", tried_again)
+        await eventually(tried_again, "two failures are not seen by the client")
         assert app.paths() == ["/retried"] * 3
 
 
@@ -101,7 +101,7 @@ async def test_meshcircuitbreaker_refuses_what_exceeds_its_limits(mesh: Services
             assert all(reply.headers.get("x-envoy-overloaded") == "true" for reply in refused)
             return len(refused) >= 3 and bool(done)
 
-        await until("requests beyond the limit are answered 503", overflows)
+        await eventually(overflows, "requests beyond the limit are answered 503")
         assert await mesh.proxies["web"].stat("upstream_rq_(active|pending)_overflow$") >= 3
 
 
@@ -122,8 +122,8 @@ async def test_meshcircuitbreaker_opens_for_an_endpoint_that_fails(mesh: Service
             return {reply.text for reply in replies} == {"v2"}
 
         try:
-            await until("the failing endpoint gets no more requests", taken_out)
-        except ScenarioFailed as failed:
+            await eventually(taken_out, "the failing endpoint gets no more requests")
+        except Timeout as failed:
             known = await mesh.proxies["web"].stats("backend__.*(outlier_detection|membership)")
             raise AssertionError(f"{failed}; Envoy counts {known}") from failed
         assert await mesh.proxies["web"].stat("outlier_detection.ejections_active$") >= 1
@@ -156,5 +156,5 @@ async def test_meshfaultinjection_delays(mesh: Services) -> None:
             return reply.status == 200 and reply.took_s >= 0.3 and delayed
 
         before = await mesh.proxies["backend-v1"].stat("fault.delays_injected$")
-        await until("requests are held back", held_back)
+        await eventually(held_back, "requests are held back")
         assert app.seen

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.policies.harness import Reply, Services
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
@@ -36,7 +36,7 @@ async def only(mesh: Services, text: str, path: str = "/", **headers: str) -> No
         replies = [await mesh.request(mesh.ports.backend, path, **headers) for _ in range(10)]
         return {reply.text for reply in replies} == {text}
 
-    await until(f"only {text} answers {path}", by_it)
+    await eventually(by_it, f"only {text} answers {path}")
 
 
 async def test_meshhttproute_splits_by_weight(mesh: Services) -> None:
@@ -54,7 +54,7 @@ async def test_meshhttproute_splits_by_weight(mesh: Services) -> None:
         async def both() -> bool:
             return (await mesh.request(mesh.ports.backend)).text == "v2"
 
-        await until("v2 gets its share", both)
+        await eventually(both, "v2 gets its share")
         counts = Counter([(await mesh.request(mesh.ports.backend)).text for _ in range(REQUESTS)])
         assert counts.keys() == {"v1", "v2"}
         assert 16 <= counts["v2"] <= 64, counts
@@ -80,7 +80,7 @@ async def test_meshhttproute_redirects(mesh: Services) -> None:
             reply = await mesh.request(mesh.ports.backend, "/old/page")
             return reply.status == 301
 
-        await until("the client is sent elsewhere", redirected)
+        await eventually(redirected, "the client is sent elsewhere")
         assert reply.headers["location"].startswith("http://other.test")
         assert reply.headers["location"].endswith("/old/page")
 
@@ -101,7 +101,7 @@ async def test_meshhttproute_rewrites_paths_and_headers(mesh: Services) -> None:
             await mesh.request(mesh.ports.backend, "/old/page?a=1")
             return mesh.apps["v1"].paths() == ["/new/page?a=1"]
 
-        await until("the upstream sees the new path", rewritten)
+        await eventually(rewritten, "the upstream sees the new path")
         assert {name.lower(): value for name, value in mesh.apps["v1"].seen[0].headers.items()}[
             "x-routed"
         ] == "yes"
@@ -117,7 +117,7 @@ async def test_meshhttproute_mirrors(mesh: Services) -> None:
             assert reply.text == "v1", "the copy's answer is nobody's"
             return "/mirrored" in mesh.apps["v2"].paths()
 
-        await until("the other backend sees a copy", mirrored)
+        await eventually(mirrored, "the other backend sees a copy")
 
 
 async def test_meshtcproute_moves_bytes_to_another_backend(mesh: Services) -> None:
@@ -131,12 +131,12 @@ async def test_meshtcproute_moves_bytes_to_another_backend(mesh: Services) -> No
         async def moved() -> bool:
             return await mesh.says(mesh.ports.lines) == "v2: hello"
 
-        await until("the other backend answers", moved)
+        await eventually(moved, "the other backend answers")
 
     async def back() -> bool:
         return await mesh.says(mesh.ports.lines) == "v1: hello"
 
-    await until("the first backend answers again", back)
+    await eventually(back, "the first backend answers again")
 
 
 async def test_meshproxypatch_adds_a_header(mesh: Services) -> None:
@@ -160,10 +160,10 @@ async def test_meshproxypatch_adds_a_header(mesh: Services) -> None:
         async def patched() -> bool:
             return (await mesh.request(mesh.ports.v1)).headers.get("x-patched") == "yes"
 
-        await until("answers carry the header", patched)
+        await eventually(patched, "answers carry the header")
         assert "x-patched" not in (await mesh.request(mesh.ports.v2)).headers
 
     async def gone() -> bool:
         return "x-patched" not in (await mesh.request(mesh.ports.v1)).headers
 
-    await until("answers carry it no more", gone)
+    await eventually(gone, "answers carry it no more")

@@ -18,9 +18,9 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
+from chaos.waiting import eventually
 from cp.pki.certificates.ca_backends import backend_of
 from cp.pki.certificates.x509 import Ca
-from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, Seen, Services
 from tests.support.policies.security import Secured, allowing
@@ -63,7 +63,7 @@ async def statuses(mesh: Services, wanted: tuple[int, int]) -> None:
             (await mesh.request(mesh.ports.v2)).status,
         )
 
-    await until(f"the backends answer {wanted}", answered)
+    await eventually(answered, f"the backends answer {wanted}")
 
 
 async def test_traffic_is_encrypted(mesh: Services) -> None:
@@ -89,7 +89,7 @@ async def test_meshtrafficpermission_closes_tcp_connections(mesh: Services) -> N
         async def closed() -> bool:
             return await mesh.says(mesh.ports.lines) == ""
 
-        await until("the connection is closed", closed)
+        await eventually(closed, "the connection is closed")
 
 
 async def test_without_a_meshtrafficpermission_nobody_may(mesh: Services) -> None:
@@ -140,13 +140,13 @@ async def test_meshtrafficpermission_by_identity_of_bytes(mesh: Services) -> Non
         async def closed() -> bool:
             return await mesh.says(mesh.ports.lines) == ""
 
-        await until("the connection is closed", closed)
+        await eventually(closed, "the connection is closed")
     async with mesh.policy("MeshTrafficPermission", {**AT_V1, **by_identity(allow=("Exact", WEB_ID))}):
 
         async def open_again() -> bool:
             return await mesh.says(mesh.ports.lines) == "v1: hello"
 
-        await until("the connection is served", open_again)
+        await eventually(open_again, "the connection is served")
 
 
 def for_caller(identity: str, default: Any, others: Any = None) -> Any:
@@ -180,7 +180,7 @@ async def test_meshratelimit_of_one_caller(mesh: Services) -> None:
         async def unlimited() -> bool:  # more than the one request that the other rule lets pass
             return [(await mesh.request(mesh.ports.v1)).status for _ in range(5)] == [200] * 5
 
-        await until("requests are not limited", unlimited)
+        await eventually(unlimited, "requests are not limited")
 
 
 async def test_meshfaultinjection_of_one_caller(mesh: Services) -> None:
@@ -210,7 +210,7 @@ async def test_meshaccesslog_of_one_caller(mesh: Services) -> None:
             lines = path.read_text().splitlines() if path.exists() else []
             return "HTTP/2|/by-caller" in lines and "-|-" in lines
 
-        await until(f"{path.name} has a request and a connection", so, DEADLINE_S)
+        await eventually(so, f"{path.name} has a request and a connection", DEADLINE_S)
 
     async with mesh.policy("MeshAccessLog", for_caller(WEB_ID, of_web, of_others)):
         await logged(paths[0])
@@ -236,7 +236,7 @@ async def test_certificates_are_renewed_while_requests_go_on(mesh: Services) -> 
         assert (await mesh.request(mesh.ports.v1)).status == 200
         return all([await serials(mesh, proxy) - known for proxy, known in before.items()])
 
-    await until("both ends have new certificates", renewed)
+    await eventually(renewed, "both ends have new certificates")
 
 
 async def handshake(mesh: Services, directory: Path, highest: ssl.TLSVersion) -> str | None:
@@ -272,7 +272,7 @@ async def test_meshtls_enforces_the_lowest_version(mesh: Services, tmp_path: Pat
         async def refused() -> bool:
             return await handshake(mesh, tmp_path, ssl.TLSVersion.TLSv1_2) is None
 
-        await until("a client of TLS 1.2 is refused", refused)
+        await eventually(refused, "a client of TLS 1.2 is refused")
         assert await handshake(mesh, tmp_path, ssl.TLSVersion.TLSv1_3) == "TLSv1.3"
         await statuses(mesh, (200, 200))
 
@@ -283,7 +283,7 @@ async def test_meshtls_lets_plain_traffic_in_when_permissive(mesh: Services) -> 
         async def plain() -> bool:
             return (await mesh.request(mesh.inbounds["v1"])).text == "v1"
 
-        await until("a plain request is answered", plain)
+        await eventually(plain, "a plain request is answered")
         await statuses(mesh, (200, 200))
         assert (await mesh.request(mesh.inbounds["v2"])).status == 0
 

@@ -14,11 +14,11 @@ import pytest
 import pytest_asyncio
 
 from chaos.builders import MTLS, Json
+from chaos.waiting import eventually
 from cp.pki.certificates.issuer import backend_of_issuer
 from cp.pki.certificates.x509 import Ca
 from dp.ports import free_ports
 from tests.support.policies.harness import HOST, World
-from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.policies.harness import HOST, Seen, Services
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
@@ -32,7 +32,7 @@ async def test_meshaccesslog_writes_a_line_for_each_request(mesh: Services) -> N
             await mesh.request(mesh.ports.v1, "/logged?a=1")
             return path.exists() and "/logged" in path.read_text()
 
-        await until("the log has a line", written)
+        await eventually(written, "the log has a line")
     method, url, status, services = path.read_text().splitlines()[-1].split(" ")
     assert (method, url, status) == ("GET", "/logged?a=1", "200")
     source, _, destination = services.partition("->")
@@ -54,7 +54,7 @@ async def test_policies_write_only_to_the_directory_of_the_runner(mesh: Services
             kinds = {each["type"] for each in found if each["code"] == "log-not-written"}
             return inside.exists() and kinds == {"MeshAccessLog", "MeshHealthCheck"}
 
-        await until("one file is written, and the others are reported", reported)
+        await eventually(reported, "one file is written, and the others are reported")
         assert list(mesh.directory.glob("*.log")) == []
 
 
@@ -87,7 +87,7 @@ async def test_meshtrace_reports_a_span(mesh: Services) -> None:
             await mesh.request(mesh.ports.v1, "/traced")
             return bool(traced_by("CLIENT") & traced_by("SERVER"))
 
-        await until("the collector has spans of both sides of one trace", reported)
+        await eventually(reported, "the collector has spans of both sides of one trace")
     traced = [span for span in spans if is_traced(span)]
     assert all(span["tags"]["team"] == "shop" for span in traced)
     assert all(span["tags"]["kuma.mesh"] == "default" for span in traced)
@@ -118,12 +118,12 @@ async def test_meshmetric_serves_envoys_metrics(mesh: Services) -> None:
             ]
             return reply.status == 200 and any(float(line.split()[-1]) > 0 for line in lines)
 
-        await until("the metrics count the requests", scraped)
+        await eventually(scraped, "the metrics count the requests")
 
     async def closed() -> bool:
         return (await mesh.request(metrics, "/metrics")).status == 0
 
-    await until("the port is closed again", closed)
+    await eventually(closed, "the port is closed again")
 
 
 @contextlib.asynccontextmanager
@@ -142,9 +142,9 @@ async def tracing(mesh: Services, kind: str, **sampling: int) -> AsyncIterator[N
         return ("traceparent" in headers or "x-b3-sampled" in headers) == expected
 
     # Otherwise the headers of the former policy would be taken for the effect of this one.
-    await until("no proxy traces", lambda: is_tracing(False))
+    await eventually(lambda: is_tracing(False), "no proxy traces")
     async with mesh.policy("MeshTrace", spec):
-        await until("a proxy traces", lambda: is_tracing(True))
+        await eventually(lambda: is_tracing(True), "a proxy traces")
         await mesh.settled()
         yield
 

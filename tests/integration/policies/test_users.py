@@ -15,8 +15,8 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
+from chaos.waiting import eventually
 from dp.ports import free_port
-from raftmesh.demo.scenario import until
 from tests.support.cli.running import Cli
 from tests.support.cp.auth.login import glewlwyd
 from tests.support.policies.binding import BOUND, WITHOUT_RBAC
@@ -167,7 +167,7 @@ async def test_tokens_are_needed_without_mtls_and_a_tcp_port_is_closed(mesh: Sho
         async def says() -> bool:
             return await mesh.says(mesh.ports.lines) == line
 
-        await until(f"the TCP port says {line!r}", says)
+        await eventually(says, f"the TCP port says {line!r}")
 
     async with (
         mesh.policy("MeshTLS", inbound(whole, mode="Permissive")),
@@ -253,7 +253,7 @@ async def test_keys_follow_their_issuer_and_are_kept_while_it_is_away(mesh: Shop
         async def has_failed_twice() -> bool:
             return len(server.seen) >= fetched + 2
 
-        await until("the keys are older than their cacheDuration", has_failed_twice)
+        await eventually(has_failed_twice, "the keys are older than their cacheDuration")
         assert await mesh.status(port, token=new.token()) == 200
 
 
@@ -278,7 +278,7 @@ async def has_share(mesh: Shop, proxy: str, tokens: int) -> None:
         _, text = await mesh.proxies[proxy].admin.request("GET", "/config_dump")
         return f'"max_tokens": {tokens},' in json.dumps(json.loads(text))
 
-    await until(f"{proxy} has a bucket of {tokens}", is_configured)
+    await eventually(is_configured, f"{proxy} has a bucket of {tokens}")
     await mesh.drained()
 
 

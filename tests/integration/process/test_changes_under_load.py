@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable
 import pytest
 import yaml
 
+from chaos.waiting import eventually
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
 from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from raftmesh.demo.zones import PERMISSION
 from tests.support.process.changes_under_load import MESH, Changes
@@ -60,4 +60,4 @@ async def test_no_request_fails_whatever_changes(cluster: LocalMesh, api: Api) -
         async def noticed() -> bool:
             return traffic.tally.failed > 0
 
-        await until("failures are counted", noticed)
+        await eventually(noticed, "failures are counted")

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 import raftmesh
+from chaos.waiting import eventually
 from raftmesh.demo.client import Api
 from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.scenario import until
 from tests.support.howto.pages import PAGES, matches, steps
 from tests.support.paths import ROOT
 
@@ -59,7 +59,7 @@ async def test_the_pages_work_and_the_client_outlives_its_replica(
     async def has_new_leader() -> bool:
         return await api.leader(addresses[1:]) not in (None, leader)
 
-    await until("a new leader", has_new_leader)
+    await eventually(has_new_leader, "a new leader")
     assert (await asyncio.to_thread(writer.get, "Mesh", "first")).version == first.index
     second = await asyncio.to_thread(writer.apply, {"type": "Mesh", "name": "second"})
     assert [(await asyncio.to_thread(next, watch)).index for _ in range(2)] == [first.index, second.index]

@@ -9,10 +9,10 @@ from typing import Any
 import aiohttp
 import pytest
 
+from chaos.waiting import eventually
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.scenario import until
 from tests.support.process.cluster_api import path, timeout_policy
 from tests.support.process.fixtures import default_mesh, led, ready
 
@@ -83,11 +83,11 @@ async def test_a_leader_killed_under_writes_loses_none_and_repeats_none(cluster:
                 task.result()
         return len(writers.acknowledged) >= count
 
-    await until("some writes", lambda: written(KILL_AFTER))
+    await eventually(lambda: written(KILL_AFTER), "some writes")
     victim = await leader_of(cluster, api)
     await victim.process.kill()
     before = len(writers.acknowledged)
-    await until("writes go on without the leader", lambda: written(before + KILL_AFTER))
+    await eventually(lambda: written(before + KILL_AFTER), "writes go on without the leader")
     writers.stop.set()
     await asyncio.wait_for(asyncio.gather(*tasks), WITHIN_S)
 
@@ -160,10 +160,10 @@ async def test_a_minority_says_why_it_takes_no_writes_and_still_reads(cluster: L
             return error.status == 503 and "no quorum" in str(error) and others_named
         return False
 
-    await until("a 503 that names the quorum", refused)
+    await eventually(refused, "a 503 that names the quorum")
     assert (await api.get(survivor.api, path("before")))["name"] == "before"
     assert not (await api.get(survivor.api, "/cluster"))["hasQuorum"]
 
     await others[0].process.start()
-    await until("a leader again", led(api, [survivor, others[0]]))
+    await eventually(led(api, [survivor, others[0]]), "a leader again")
     assert await api.put(survivor.api, path("after"), timeout_policy("after")) > index

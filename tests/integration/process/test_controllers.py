@@ -9,11 +9,11 @@ import signal
 import aiohttp
 import pytest
 
+from chaos.waiting import eventually
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
 from tests.support.cp.process.run import store_of
-from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from chaos.waiting import eventually
 from mesh.admission.defaults import default_mesh, default_policies
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import ready
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -38,7 +38,7 @@ async def test_defaults_are_created_once(cluster: LocalMesh, api: Api) -> None:
     async def complete() -> bool:
         return set(await written(api, first)) >= WANTED
 
-    await until("all defaults", complete)
+    await eventually(complete, "all defaults")
     leader = await api.leader([first.api])
     killed = next(replica for replica in cluster.replicas if replica.name == leader)
     await killed.process.kill()

@@ -15,6 +15,7 @@ import pytest
 import yaml
 
 from chaos import builders
+from chaos.waiting import eventually
 from cp.api.routing import all_routes
 from cp.net.api_client import FAILURES, ApiClient
 from cp.pki.encryption.master_keys import new_master_key
@@ -24,7 +25,6 @@ from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import HOST, Cluster, Replica
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import stop_all
-from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import default_mesh, init_mesh, ready
 
@@ -57,7 +57,7 @@ async def answers(api: Api, replica: Replica, path: str, text: str) -> None:
         except (ApiError, *FAILURES) as error:
             return text in str(error)
 
-    await until(f"{replica.name}{path} answers {text}", contains, WAIT_S)
+    await eventually(contains, f"{replica.name}{path} answers {text}", WAIT_S)
 
 
 async def cli(replica: Replica, *arguments: str) -> int:
@@ -155,7 +155,7 @@ async def start_traffic(mesh: LocalMesh, api: Api) -> Traffic:
         async def is_served() -> bool:
             return probe.tally.ok > 0
 
-        await until("a request is served", is_served, WAIT_S)
+        await eventually(is_served, "a request is served", WAIT_S)
     return Traffic(outbound, workers=1, reuse=False)
 
 

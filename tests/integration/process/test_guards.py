@@ -20,13 +20,13 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from chaos.builders import MTLS, mesh, policy
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import python
 from raftmesh.demo.proxies import make_proxy
-from raftmesh.demo.scenario import until
 from raftmesh.demo.zones import PERMISSION
 from tests.support.process.fixtures import init_mesh, ready
 
@@ -88,8 +88,8 @@ class World:
             # Outlier detection keeps the share of one failing instance low.
             return bool(errors) == (FAILED in wanted)
 
-        await until(f"responses of {wanted}", holds, STEP_S)
-        await until(f"counts of {wanted}", is_counted, STEP_S)
+        await eventually(holds, f"responses of {wanted}", STEP_S)
+        await eventually(is_counted, f"counts of {wanted}", STEP_S)
 
     async def kill_leader(self) -> None:
         leader = await self.api.leader([each.api for each in self.cluster.replicas])
@@ -327,7 +327,7 @@ async def backend_has(world: World, *severities: str) -> list[Json]:
         ]
         return tuple(problem["severity"] for problem in problems) == severities
 
-    await until(f"problems of the severities {severities}", holds, STEP_S)
+    await eventually(holds, f"problems of the severities {severities}", STEP_S)
     return problems
 
 
@@ -350,7 +350,7 @@ async def test_a_silenced_problem_fails_neither_doctor_nor_the_metrics(tmp_path:
                 )
             return set(series) == {("backend", "silenced"), ("db", "error")}
 
-        await until("only db raises an alert", only_db_alerts, STEP_S)
+        await eventually(only_db_alerts, "only db raises an alert", STEP_S)
         _, row = (await world.cli("silence", "list")).splitlines()
         await world.cli("silence", "expire", row.split()[0])
         await backend_has(world, "error")

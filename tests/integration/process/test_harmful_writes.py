@@ -19,13 +19,13 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from chaos.builders import MTLS, mesh, policy
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import python
 from raftmesh.demo.proxies import make_proxy
-from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import ready
 from tests.support.xds.envoy.worlds import Json
 
@@ -55,7 +55,7 @@ class World:
         async def holds() -> bool:
             return {way: await self.call(way, path) for way in wanted} == wanted
 
-        await until(f"statuses {wanted}", holds, STEP_S)
+        await eventually(holds, f"statuses {wanted}", STEP_S)
 
     async def request(self, method: str, path: str, body: Json | None = None) -> tuple[int, Json]:
         async with self.http.request(method, self.address + path, json=body) as response:
@@ -144,7 +144,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
             stack.push_async_callback(proxy.process.kill)
             await proxy.start(await proxy.bound_token(api, replica.api))
             # Otherwise, the first calls by tag would be TCP connections.
-            await until(f"{name} is registered", partial(made.has, document), STEP_S)
+            await eventually(partial(made.has, document), f"{name} is registered", STEP_S)
         yield made
 
 
@@ -154,7 +154,7 @@ async def both_calls_are_seen(world: World) -> None:
         await world.request("GET", "/traffic?live=true")
         return len((await world.request("GET", "/traffic/calls"))[1]["calls"]) == 2
 
-    await until("both calls are seen", holds, STEP_S)
+    await eventually(holds, "both calls are seen", STEP_S)
 
 
 async def a_subset_without_instances(world: World) -> None:
@@ -172,7 +172,7 @@ async def a_subset_without_instances(world: World) -> None:
     async def is_diagnosed() -> bool:
         return "has no instance with version=v1" in (await world.cli("doctor"))[1]
 
-    await until("doctor names the subset", is_diagnosed, STEP_S)
+    await eventually(is_diagnosed, "doctor names the subset", STEP_S)
     assert await world.request("DELETE", "/meshes/default/meshhttproutes/split") == (200, {})
     await world.statuses_become(service=200, tag=200)
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Cluster
 from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import add_probe, ready
 
@@ -52,7 +52,7 @@ async def test_a_running_mesh_joins(cluster: LocalMesh, api: Api, tmp_path: Path
         for service in cluster.services[1:]:
             await cluster.start_service(service, api)
         async with Traffic(cluster.url) as probe:
-            await until("requests flow", lambda: _answered(probe))
+            await eventually(lambda: _answered(probe), "requests flow")
         before = await streams(api, cluster)
         async with Traffic(cluster.url) as traffic:
             zone = ("--cp-address", cluster.replicas[0].api)
@@ -68,7 +68,7 @@ async def test_a_running_mesh_joins(cluster: LocalMesh, api: Api, tmp_path: Path
             first = cluster.services[0]
             add_probe(cluster, first)
             await first.start(replica, api)
-            await until("requests reach the new instance", lambda: _reached(traffic, "v1"))
+            await eventually(lambda: _reached(traffic, "v1"), "requests reach the new instance")
             assert traffic.tally.failed == 0, traffic.tally.failures
         assert before <= await streams(api, cluster)
         status, out = await raftmesh("zone", "status", *zone)

@@ -16,13 +16,13 @@ import aiohttp
 import pytest
 import yaml
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import HOST, Replica
 from raftmesh.demo.launcher import replica_command, replica_process
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import Process, python
-from raftmesh.demo.scenario import until
 from raftstore.service.backup import read_backup
 from tests.support.paths import ROOT
 from tests.support.process.cluster import corrupt
@@ -182,8 +182,8 @@ async def test_a_replica_joins_as_observer_serves_and_is_promoted(
     assert "the token is revoked" in await machines.refusal("cp-4", revoked.read_text())
     token = (await succeed("cluster", "token", "--observer", "--valid-for", "10m", *at(second))).strip()
     joined = await machines.join("cp-4", token)
-    await until("it is ready", lambda: api.ready(joined.api))
-    await until("it is an observer", lambda: role_is(joined, "cp-4", "observer"))
+    await eventually(lambda: api.ready(joined.api), "it is ready")
+    await eventually(lambda: role_is(joined, "cp-4", "observer"), "it is an observer")
     assert (await api.get(joined.api, f"{path('before')}?index={index}"))["name"] == "before"
     index = await api.put(joined.api, path("through-it"), timeout_policy("through-it"))
     assert (await api.get(first.api, f"{path('through-it')}?index={index}"))["name"] == "through-it"
@@ -192,7 +192,7 @@ async def test_a_replica_joins_as_observer_serves_and_is_promoted(
     assert not list(data_dir(joined).rglob("ca.key")), "the key of an operator's CA is not passed on"
 
     assert await succeed("cluster", "promote", "cp-4", *at(joined)) == "cp-4 is a voter\n"
-    await until("the leader counts it", lambda: role_is(first, "cp-4", "follower"))
+    await eventually(lambda: role_is(first, "cp-4", "follower"), "the leader counts it")
     assert "cp-4 is already a voter" in await fail("cluster", "promote", "cp-4", *at(first))
     assert "limit of uses" in await machines.refusal("cp-5", token)
 
@@ -205,7 +205,7 @@ async def test_observers_do_not_count_for_the_quorum(
     await default_mesh(api, cluster)
     token = (await succeed("cluster", "token", "--observer", *at(first))).strip()
     observer = await machines.join("cp-4", token)
-    await until("it is an observer", lambda: role_is(first, "cp-4", "observer"))
+    await eventually(lambda: role_is(first, "cp-4", "observer"), "it is an observer")
     for replica in others:
         await replica.process.kill()
 
@@ -216,9 +216,9 @@ async def test_observers_do_not_count_for_the_quorum(
             return error.status == 503
         return False
 
-    await until("one voter of three with an observer takes no writes", refused)
+    await eventually(refused, "one voter of three with an observer takes no writes")
     await others[0].process.start()
-    await until("a leader again", led(api, [first, others[0]]))
+    await eventually(led(api, [first, others[0]]), "a leader again")
     await observer.process.kill()
     assert await api.put(first.api, path("after"), timeout_policy("after"))
 
@@ -232,11 +232,11 @@ async def test_a_dead_replica_is_replaced_by_one_command(
     await dead.process.kill()
     token = (await succeed("cluster", "token", "--replace", dead.name, *at(first))).strip()
     joined = await machines.join("cp-4", token)
-    await until("it votes", lambda: role_is(first, "cp-4", "follower"))
+    await eventually(lambda: role_is(first, "cp-4", "follower"), "it votes")
     found = await members(first)
     assert set(found) == {"replica-1", "replica-2", "cp-4"}
     await cluster.replicas[1].process.kill()
-    await until("the new one and one other are a quorum", led(api, [first, joined]))
+    await eventually(led(api, [first, joined]), "the new one and one other are a quorum")
 
     async def listens() -> bool:
         try:
@@ -244,7 +244,7 @@ async def test_a_dead_replica_is_replaced_by_one_command(
         except (aiohttp.ClientError, OSError):
             return False
 
-    await until("the new one answers", listens)
+    await eventually(listens, "the new one answers")
     index = await api.put(joined.api, path("after"), timeout_policy("after"))
     assert (await api.get(first.api, f"{path('after')}?index={index}"))["name"] == "after"
 
@@ -267,12 +267,12 @@ async def test_the_leader_is_removed_after_it_handed_over(
     others = [replica for replica in cluster.replicas if replica is not leader]
     told = await succeed("cluster", "remove", leader.name, *at(leader))
     assert told == f"{leader.name} is removed; its process can be stopped permanently\n"
-    await until("it is not ready any more", lambda: unready(api, leader))
+    await eventually(lambda: unready(api, leader), "it is not ready any more")
     done = await raftmesh("cluster", "members", *at(leader))
     assert f"{leader.name} was removed from the cluster, and its data is outdated" in done.err
-    await until("it answers for the others no more", lambda: read_is_refused(api, leader))
+    await eventually(lambda: read_is_refused(api, leader), "it answers for the others no more")
     await leader.process.stop()
-    await until("another leads", led(api, others))
+    await eventually(led(api, others), "another leads")
     assert set(await members(others[0])) == {replica.name for replica in others}
     assert await api.put(others[1].api, path("after"), timeout_policy("after"))
 
@@ -287,7 +287,7 @@ async def test_leadership_moves_and_bad_input_is_told_in_one_line(
         await succeed("cluster", "transfer-leader", other.name, *at(leader))
         == f"{other.name} is the leader\n"
     )
-    await until("it is told to all", led(api, cluster.replicas))
+    await eventually(led(api, cluster.replicas), "it is told to all")
     assert f"{other.name:<10}" in await succeed("cluster", "members", *at(leader))
     for arguments, why in [
         (("transfer-leader", "nobody"), "not another voter"),
@@ -369,15 +369,15 @@ async def test_a_corrupt_replica_says_so_and_is_rebuilt_by_a_flag(
         again = Process(broken.name, command, broken.process.log_path)
         machines.replicas.append(Replica(broken.name, again, broken.api, broken.cp, broken.config_path))
         await again.start()
-        await until("it is ready", lambda: api.ready(broken.api))
-        await until("it is a follower again", lambda: role_is(first, broken.name, "follower"))
+        await eventually(lambda: api.ready(broken.api), "it is ready")
+        await eventually(lambda: role_is(first, broken.name, "follower"), "it is a follower again")
         kept = sorted(p.name for p in data_dir(broken).glob("set-aside-*"))
         assert kept == ["set-aside-1"], attempt
         await again.stop()
     await again.start()
-    await until("it is ready", lambda: api.ready(broken.api))
+    await eventually(lambda: api.ready(broken.api), "it is ready")
     await second.process.kill()
-    await until("it counts for the quorum", led(api, [first, machines.replicas[-1]]))
+    await eventually(led(api, [first, machines.replicas[-1]]), "it counts for the quorum")
     assert await api.put(broken.api, path("after"), timeout_policy("after"))
 
 
@@ -412,8 +412,8 @@ async def test_a_backup_becomes_a_new_cluster(cluster: LocalMesh, api: Api, mach
     raft |= {"listen": f"{HOST}:{port}", "embedded": "never"}
     restored = machines.make("new-1", raft)
     await restored.process.start()
-    await until("it is ready", lambda: api.ready(restored.api))
-    await until("it leads itself", led(api, [restored]))
+    await eventually(lambda: api.ready(restored.api), "it is ready")
+    await eventually(led(api, [restored]), "it leads itself")
     await verify(restored, cluster.ca_path)  # proxies that trust the old cluster come back
     assert (await api.get(restored.api, path("kept")))["name"] == "kept"
     assert set(await members(restored)) == {"new-1"}
@@ -421,9 +421,9 @@ async def test_a_backup_becomes_a_new_cluster(cluster: LocalMesh, api: Api, mach
 
     token = (await succeed("cluster", "token", *at(restored))).strip()
     await machines.join("new-2", token)
-    await until("the second one waits for a third", lambda: role_is(restored, "new-2", "observer"))
+    await eventually(lambda: role_is(restored, "new-2", "observer"), "the second one waits for a third")
     await succeed("cluster", "promote", "new-2", *at(restored))
-    await until("it grows again", lambda: role_is(restored, "new-2", "follower"))
+    await eventually(lambda: role_is(restored, "new-2", "follower"), "it grows again")
 
 
 @pytest.mark.long
@@ -474,17 +474,17 @@ async def test_a_lost_quorum_goes_on_with_the_survivor(
     assert (data_dir(first) / "set-aside-1" / "wal").is_dir()
 
     await first.process.start()
-    await until("it leads alone", led(api, [first]))
-    await until("it serves", lambda: api.ready(first.api))
+    await eventually(led(api, [first]), "it leads alone")
+    await eventually(lambda: api.ready(first.api), "it serves")
     assert (await api.get(first.api, path("kept")))["name"] == "kept"
     assert await api.put(first.api, path("after"), timeout_policy("after")) > index
     assert set(await members(first)) == {"replica-1"}
     token = (await succeed("cluster", "token", *at(first))).strip()
     joined = await machines.join("cp-4", token)
-    await until("the second one waits for a third", lambda: role_is(first, "cp-4", "observer"))
+    await eventually(lambda: role_is(first, "cp-4", "observer"), "the second one waits for a third")
     await succeed("cluster", "promote", "cp-4", *at(first))
-    await until("it grows again", lambda: role_is(first, "cp-4", "follower"))
-    await until("the joiner serves", lambda: api.ready(joined.api))
+    await eventually(lambda: role_is(first, "cp-4", "follower"), "it grows again")
+    await eventually(lambda: api.ready(joined.api), "the joiner serves")
     assert (await api.get(joined.api, path("after")))["name"] == "after"
 
 
@@ -532,5 +532,5 @@ async def test_a_removed_replicas_name_may_be_used_again(
     assert "valid for" in await machines.refusal("cp-9", token)
     former_address = yaml.safe_load(gone.config_path.read_text())["raft"]["listen"]
     await machines.join(gone.name, token)
-    await until("it votes", lambda: role_is(leader, gone.name, "follower"))
+    await eventually(lambda: role_is(leader, gone.name, "follower"), "it votes")
     assert (await members(first))[gone.name]["address"] != former_address

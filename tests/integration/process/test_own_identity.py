@@ -12,11 +12,11 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from chaos.builders import MTLS
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.proxies import MESH, dataplane, make_proxy
-from raftmesh.demo.scenario import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
@@ -52,7 +52,7 @@ async def test_selectors_that_are_written_later_find_only_what_a_token_contains(
         http = await stack.enter_async_context(aiohttp.ClientSession())
         stack.push_async_callback(replica.process.kill)
         await replica.process.start()
-        await until("the replica is ready", lambda: api.ready(replica.api), STEP_S)
+        await eventually(lambda: api.ready(replica.api), "the replica is ready", STEP_S)
         narrow = await api.dataplane_token(replica.api, MESH, "web-1", tags={"kuma.io/service": ["web"]})
         # Only the certificates of `Mesh.mtls` contain tags, by which a permission with `from` grants rights.
         mesh = {"type": "Mesh", "name": MESH, "mtls": MTLS, "meshServices": {"mode": "Exclusive"}}
@@ -66,7 +66,7 @@ async def test_selectors_that_are_written_later_find_only_what_a_token_contains(
         async def are_registered() -> bool:
             return bool((await api.get(replica.api, f"/meshes/{MESH}/dataplanes"))["total"] == 2)
 
-        await until("both proxies are registered", are_registered, STEP_S)
+        await eventually(are_registered, "both proxies are registered", STEP_S)
         allowed = {"targetRef": {"kind": "MeshSubset", "tags": TEAM}, "default": {"action": "Allow"}}
         ports = [{"port": 80, "targetPort": "main", "appProtocol": "http"}]
         for kind, spec in (
@@ -89,6 +89,6 @@ async def test_selectors_that_are_written_later_find_only_what_a_token_contains(
                 "RBAC: access denied",
             )
 
-        await until("requests reach the service", have_settled, STEP_S)
+        await eventually(have_settled, "requests reach the service", STEP_S)
         assert {await call("bank") for _ in range(20)} == {"bank"}
         assert await call("web") == "RBAC: access denied"

@@ -11,10 +11,10 @@ import pytest
 import yaml
 
 from chaos.fake_envoy import Connection, FakeEnvoy
+from chaos.waiting import eventually
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.scenario import until
 from tests.support.cp.proxies.world import node
 from tests.support.process.fixtures import default_mesh, ready
 from xds.types import CLUSTER
@@ -85,7 +85,7 @@ async def test_proxies_that_are_cut_at_once_leave_nothing_behind(quick: LocalMes
     async def nothing_is_left() -> bool:
         return await left(api, quick.replicas)
 
-    await until("all proxies are gone", nothing_is_left)
+    await eventually(nothing_is_left, "all proxies are gone")
     events = (await api.get(quick.replicas[0].api, "/history?kind=Dataplane&size=1000"))["items"]
     assert len(events) > PROXIES // 10, "hardly any was registered"
     for each in channels:
@@ -102,11 +102,11 @@ async def test_a_proxy_that_dies_with_its_replica_is_taken_away(quick: LocalMesh
         async def is_known() -> bool:
             return not await left(api, survivors)
 
-        await until("the proxy is registered", is_known)
+        await eventually(is_known, "the proxy is registered")
         await victim.process.kill()
         await connection.close()
 
     async def nothing_is_left() -> bool:
         return await left(api, survivors)
 
-    await until("it is gone", nothing_is_left)
+    await eventually(nothing_is_left, "it is gone")

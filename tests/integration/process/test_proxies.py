@@ -13,12 +13,13 @@ import pytest
 import pytest_asyncio
 import yaml
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import Service
-from raftmesh.demo.scenario import ROUTE_PATH, route_to, until
+from raftmesh.demo.scenario import ROUTE_PATH, route_to
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import default_mesh, ready, views_are_right
 
@@ -71,8 +72,8 @@ async def running(started: LocalMesh, client: Api) -> LocalMesh:
 
         with contextlib.suppress(ApiError):
             await client.delete(started.replicas[0].api, ROUTE_PATH)
-        await until("both backends answer through the proxies", both)
-    await until("all proxies are connected", lambda: all_connected(client, started))
+        await eventually(both, "both backends answer through the proxies")
+    await eventually(lambda: all_connected(client, started), "all proxies are connected")
     return started
 
 
@@ -112,7 +113,7 @@ async def test_a_proxy_that_moves_is_sent_nothing_it_has(running: LocalMesh, cli
             now = await streams(client, survivors)
             return all(proxy in now and now[proxy]["subscribedTypes"] >= 2 for proxy in moving)
 
-        await until("the proxies are connected elsewhere", moved)
+        await eventually(moved, "the proxies are connected elsewhere")
         after = await streams(client, survivors)
         assert {proxy: after[proxy]["resourcesSent"] for proxy in moving} == dict.fromkeys(moving, 0)
         assert all(after[proxy]["resourcesKnown"] > 0 for proxy in moving)
@@ -127,14 +128,14 @@ async def test_a_change_is_sent_acknowledged_and_moves_traffic(running: LocalMes
             async def moved(version: str = version) -> bool:
                 return set(traffic.tally.versions_since(time.monotonic() - 0.3)) == {version}
 
-            await until(f"all traffic at {version}", moved)
+            await eventually(moved, f"all traffic at {version}")
         assert traffic.tally.failed == 0, list(traffic.tally.failures)
 
     async def acknowledged() -> bool:
         found = (await streams(client, running.replicas)).values()
         return all(each["responsesAcknowledged"] == each["responsesSent"] for each in found)
 
-    await until("everything sent is acknowledged", acknowledged)
+    await eventually(acknowledged, "everything sent is acknowledged")
     assert all(each["responsesRejected"] == 0 for each in (await streams(client, running.replicas)).values())
 
 
@@ -148,20 +149,20 @@ async def test_a_proxy_that_leaves_in_order_is_deregistered(running: LocalMesh, 
         async def gone() -> bool:
             return not any([await exists(client, replica, path) for replica in running.replicas])
 
-        await until("its Dataplane is gone from every replica", gone)
+        await eventually(gone, "its Dataplane is gone from every replica")
         seen = time.monotonic()
 
         async def elsewhere() -> bool:
             return set(traffic.tally.versions_since(seen)) == {"v1"}
 
-        await until("traffic goes to the other instance", elsewhere)
+        await eventually(elsewhere, "traffic goes to the other instance")
 
     await leaving.proxy.start()
 
     async def back() -> bool:
         return await exists(client, running.replicas[2], path)
 
-    await until("it is registered again", back)
+    await eventually(back, "it is registered again")
 
 
 @pytest.mark.long
@@ -175,7 +176,7 @@ async def test_proxies_stay_while_replicas_restart(running: LocalMesh, client: A
             await ready(client, running.replicas)
             assert await exists(client, replica, path)
 
-        await until("all proxies are connected", lambda: all_connected(client, running))
+        await eventually(lambda: all_connected(client, running), "all proxies are connected")
         assert traffic.tally.failed == 0, list(traffic.tally.failures)
 
 
@@ -188,12 +189,12 @@ async def test_envoys_keep_serving_without_any_control_plane(running: LocalMesh,
         async def goes_on() -> bool:
             return traffic.tally.ok > served + 50
 
-        await until("requests go on without a control plane", goes_on)
+        await eventually(goes_on, "requests go on without a control plane")
         for replica in running.replicas:
             await replica.process.start()
         await ready(client, running.replicas)
 
-        await until("all proxies are connected again", lambda: all_connected(client, running))
+        await eventually(lambda: all_connected(client, running), "all proxies are connected again")
         sent = {
             proxy: each["resourcesSent"] for proxy, each in (await streams(client, running.replicas)).items()
         }

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from raftstore.errors import StoreError, Unavailable, UnknownOutcome
 from raftstore.port import Store
 from raftstore.types import (
@@ -27,7 +28,6 @@ from raftstore.types import (
     Txn,
 )
 from tests.support.process.cluster import DEADLINE_S, Cluster, StoreProcess
-from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.process
 

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 import yaml
 
+from chaos.waiting import eventually
 from cp.auth.tokens import SKEW_S
 from dp.envoy.adoption import left_running
 from dp.http.client import Address, Failed, request_async
@@ -21,7 +22,6 @@ from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import Service
-from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.changes_under_load import MESH, Changes
 from tests.support.process.fixtures import add_probe, init_mesh
@@ -76,7 +76,7 @@ class Runners:
             texts.append(found.text)
             return found.status == status
 
-        await until(f"/ready of {service.name} answers {status}", answers, 60)
+        await eventually(answers, f"/ready of {service.name} answers {status}", 60)
         return texts[-1]
 
     async def restart(self) -> None:
@@ -136,8 +136,8 @@ async def test_tokens_renew_themselves_while_everything_restarts(
 
     async with Traffic(outbound, workers=2, reuse=False) as traffic:
         changes, began_s, rounds = Changes(cluster, api, traffic), time.monotonic(), 0
-        await until("the first tokens have expired", first_tokens_expired, lifetime_s + 30)
-        await until("the renewals are known, although no stream was opened again", renewals_are_known)
+        await eventually(first_tokens_expired, "the first tokens have expired", lifetime_s + 30)
+        await eventually(renewals_are_known, "the renewals are known, although no stream was opened again")
         while not rounds or time.monotonic() < began_s + lifetimes * lifetime_s:
             await runners.restart()
             await changes.replicas()  # every stream is opened again

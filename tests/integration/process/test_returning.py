@@ -11,11 +11,11 @@ import grpc.aio
 import pytest
 
 from chaos.fake_envoy import Connection, FakeEnvoy
+from chaos.waiting import eventually
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import MESH, dataplane
-from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import ready
 from xds.proto import msg
 from xds.types import ENDPOINT
@@ -106,7 +106,7 @@ async def test_a_replica_that_returns_without_a_quorum_takes_no_new_endpoints_fr
             return bool((await api.get(returning.api, "/cluster")).get("staleReason"))
         return False
 
-    await until("the replica that returned says why proxies wait", serves_proxies)
+    await eventually(serves_proxies, "the replica that returned says why proxies wait")
     assert not await api.ready(returning.api)
     sent.clear()
     again = proxies.connect(envoy, returning)

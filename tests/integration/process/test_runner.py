@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import MESH
-from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import default_mesh, ready
 from tests.support.process.telemetry import telemetry_arrives
 
@@ -73,7 +73,7 @@ async def test_what_a_runner_says_and_how_it_ends(mesh: LocalMesh, api: Api, tmp
         status, said = await ended(*flags(mesh, token))
         assert (status, f"process {running.pid}" in said) == (75, True), said
 
-        await until("the proxy listens", lambda: listens(service.inbound))
+        await eventually(lambda: listens(service.inbound), "the proxy listens")
         await telemetry_arrives(api, mesh.replicas[0], service)
         _, idle = await asyncio.open_connection(HOST, service.inbound)  # which a drain would wait for
         running.send_signal(signal.SIGINT)

@@ -15,6 +15,7 @@ from functools import partial
 import pytest
 import yaml
 
+from chaos.waiting import eventually
 from dp.envoy.admin import Admin
 from dp.http.client import Address, Failed
 from mesh.analysis.counters import diagnose_counters, parse_statistics
@@ -23,7 +24,6 @@ from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.proxies import Service
-from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.cp.process.run import store_of
 from tests.support.process.fixtures import add_probe, default_mesh, ready
@@ -86,7 +86,7 @@ async def wait_for(api: Api, mesh: LocalMesh, service: Service, wanted: str) -> 
     async def has_it() -> bool:
         return (await state(api, mesh, service))[0] == wanted
 
-    await until(f"{service.name} is {wanted}", has_it)
+    await eventually(has_it, f"{service.name} is {wanted}")
 
 
 def answered_by(traffic: Traffic, *versions: str) -> Callable[[], Awaitable[bool]]:
@@ -104,17 +104,17 @@ async def test_only_services_that_answer_get_traffic(mesh: LocalMesh, api: Api) 
     for service in mesh.services:
         await wait_for(api, mesh, service, "Ready")
     async with Traffic(mesh.url, workers=2) as traffic:
-        await until("both backends answer", answered_by(traffic, "v1", "v2"))
+        await eventually(answered_by(traffic, "v1", "v2"), "both backends answer")
         await first.process.kill()
         await wait_for(api, mesh, first, "NotReady")
-        await until("only the other one is asked", answered_by(traffic, "v2"))
+        await eventually(answered_by(traffic, "v2"), "only the other one is asked")
         failed = traffic.tally.failed
         await asyncio.sleep(INTERVAL_S)
         assert traffic.tally.failed == failed, list(traffic.tally.failures)
 
         await first.process.start()
         await wait_for(api, mesh, first, "Ready")
-        await until("both answer again", answered_by(traffic, "v1", "v2"))
+        await eventually(answered_by(traffic, "v1", "v2"), "both answer again")
 
         # Another replica takes over: the states stay, without a write.
         before = [await state(api, mesh, service) for service in mesh.services]
@@ -126,10 +126,10 @@ async def test_only_services_that_answer_get_traffic(mesh: LocalMesh, api: Api) 
         admin = Admin(Address(str(mesh.directory / f"{second.name}-proxy" / "kuma-envoy-admin.sock")))
         await admin.request("POST", "/healthcheck/fail")
         await wait_for(api, mesh, second, "NotReady")
-        await until("the other one has all traffic", answered_by(traffic, "v1"))
+        await eventually(answered_by(traffic, "v1"), "the other one has all traffic")
         await admin.request("POST", "/healthcheck/ok")
         await wait_for(api, mesh, second, "Ready")
-        await until("both answer after the drain", answered_by(traffic, "v1", "v2"))
+        await eventually(answered_by(traffic, "v1", "v2"), "both answer after the drain")
         await second.proxy.stop()
         assert traffic.tally.failed == failed, list(traffic.tally.failures)
 
@@ -171,7 +171,7 @@ async def test_health_and_traffic_share_a_connection_and_leave_a_failed_replica(
         # The streams of health and of tap stay open, and count as successes, too.
         return sum(each[1] for each in counts) == 2 and any(each[1] == 2 and each[2] > 2 for each in counts)
 
-    await until("health and traffic are reported", partial(both_are_at, cluster.replicas))
+    await eventually(partial(both_are_at, cluster.replicas), "health and traffic are reported")
     assert sorted(each[:2] for each in counts) == [(0, 0), (0, 0), (1, 2)]
     failed = cluster.replicas[counts.index(max(counts))]
     others = [each for each in cluster.replicas if each is not failed]
@@ -185,9 +185,9 @@ async def test_health_and_traffic_share_a_connection_and_leave_a_failed_replica(
             os.kill(store_of(failed.process.pid), signal.SIGSTOP)
         else:
             os.killpg(failed.process.pid, signal.SIGKILL if fault == "killed" else signal.SIGSTOP)
-            await until("both have moved", partial(both_are_at, others))
+            await eventually(partial(both_are_at, others), "both have moved")
         await service.process.kill()
-        await until("another replica has recorded the failure", is_recorded)
+        await eventually(is_recorded, "another replica has recorded the failure")
     finally:
         await failed.process.kill()
     counters = parse_statistics((await admin.request("GET", "/stats"))[1])
@@ -208,7 +208,7 @@ async def test_reports_reach_the_last_replica_without_a_quorum(cluster: LocalMes
             return await admin.is_initialized()
         return False
 
-    await until("Envoy has its configuration", is_initialized)
+    await eventually(is_initialized, "Envoy has its configuration")
     for replica in cluster.replicas[1:]:
         await replica.process.kill()
 
@@ -218,4 +218,4 @@ async def test_reports_reach_the_last_replica_without_a_quorum(cluster: LocalMes
             in (await admin.request("GET", "/stats?usedonly"))[1]
         )
 
-    await until("a report has gone on to the replica that is left", is_retried)
+    await eventually(is_retried, "a report has gone on to the replica that is left")

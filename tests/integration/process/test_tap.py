@@ -16,6 +16,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from dp.envoy.process import find_envoy
 from dp.ports import free_ports
@@ -23,7 +24,6 @@ from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.proxies import Proxy, dataplane, make_proxy, mesh_service
-from raftmesh.demo.scenario import until
 from tests.support.cp.observability.taps import DEADLINE_S, tapping
 from tests.support.process.fixtures import _without_tokens, init_mesh, ready  # noqa: F401
 
@@ -64,7 +64,7 @@ class World:
             expected = self.bootstrap_keys + (3 if is_on else 0)
             return await self.stats(proxy, "runtime.num_keys") == {"runtime.num_keys": expected}
 
-        await until(f"the tap of {proxy} is {'on' if is_on else 'off'}", holds, DEADLINE_S)
+        await eventually(holds, f"the tap of {proxy} is {'on' if is_on else 'off'}", DEADLINE_S)
 
 
 async def application(request: web.BaseRequest) -> web.Response:
@@ -125,7 +125,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
                     return response.status == 200
             return False
 
-        await until("backend responds", is_served, 2 * DEADLINE_S)
+        await eventually(is_served, "backend responds", 2 * DEADLINE_S)
         found.reader, found.writer = await asyncio.open_connection(HOST, found.port)
         stack.callback(found.writer.close)
         yield found
@@ -175,7 +175,7 @@ async def a_lost_replica_ends_its_taps(world: World) -> None:
                 await world.call(b"/after")
                 return process.returncode is not None
 
-            await until("the command has gone on at another replica", has_ended, DEADLINE_S)
+            await eventually(has_ended, "the command has gone on at another replica", DEADLINE_S)
             await world.logs("backend-1", is_on=False)
     finally:
         with contextlib.suppress(ProcessLookupError):

@@ -21,13 +21,13 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from chaos.builders import policy
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import python
 from raftmesh.demo.proxies import make_proxy
-from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import init_mesh, ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
@@ -64,7 +64,7 @@ class World:
         async def holds() -> bool:
             return {name: await self.call(name) for name in wanted} == wanted
 
-        await until(f"statuses {wanted}", holds, STEP_S)
+        await eventually(holds, f"statuses {wanted}", STEP_S)
 
     async def answer(
         self, path: str, condition: Callable[[Json], object], *calls: str, replica: int = 0
@@ -78,7 +78,7 @@ class World:
                 found.update(await self.api.get(self.cluster.replicas[replica].api, path))
             return bool(found and condition(found))
 
-        await until(path, holds, STEP_S)
+        await eventually(holds, path, STEP_S)
         return found
 
     def command(self, *arguments: str) -> list[str]:

@@ -17,11 +17,11 @@ import pytest_asyncio
 import yaml
 
 from chaos.fault_proxy import FaultProxy
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import HOST, Cluster, Replica
-from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from raftmesh.demo.zone_changes import KIND, history, policy
 from raftmesh.demo.zone_scenario import all_zones_connected
@@ -75,7 +75,7 @@ class Running:
             except (ApiError, *FAILURES):
                 return False
 
-        await until("all zones are connected", all_linked)
+        await eventually(all_linked, "all zones are connected")
 
 
 def change(path: Path, *keys: str, value: Any) -> None:
@@ -136,7 +136,7 @@ async def flows(started: Running) -> None:
         async def answered() -> bool:
             return len(probe.tally.recent) >= 10 and all(version for _, version in probe.tally.recent)
 
-        await until("requests reach the other zone", answered)
+        await eventually(answered, "requests reach the other zone")
 
 
 @asynccontextmanager
@@ -148,7 +148,7 @@ async def none_failed(traffic: Traffic) -> AsyncIterator[None]:
         assert traffic.tally.failed == 0, traffic.tally.failures
         return traffic.tally.ok > before + 20
 
-    await until("requests go on", goes_on)
+    await eventually(goes_on, "requests go on")
 
 
 @pytest.mark.long
@@ -164,7 +164,7 @@ async def test_global_is_away(started: Running, traffic: Traffic) -> None:
         await replica.process.start()
     await started.until_linked()
 
-    await until("Global has the policy of the zone", lambda: started.has(global_, path))
+    await eventually(lambda: started.has(global_, path), "Global has the policy of the zone")
 
 
 async def test_a_replica_of_global_is_away(started: Running, traffic: Traffic) -> None:
@@ -176,7 +176,7 @@ async def test_a_replica_of_global_is_away(started: Running, traffic: Traffic) -
     async with none_failed(traffic):
         await victim.process.kill()
         path = await started.writes(global_, 4)
-        await until("the zone has the policy", lambda: started.has(started.zones.zones[0].cluster, path))
+        await eventually(lambda: started.has(started.zones.zones[0].cluster, path), "the zone has the policy")
     assert await started.copies(zone) == before + 1
     await victim.process.start()
 
@@ -190,7 +190,7 @@ async def test_the_control_plane_of_a_zone_is_away(started: Running, traffic: Tr
         path = await started.writes(started.zones.global_, 2)
         await asyncio.sleep(AWAY_S)
     await zone.replicas[0].process.start()
-    await until("the zone has the policy", lambda: started.has(zone, path))
+    await eventually(lambda: started.has(zone, path), "the zone has the policy")
 
 
 async def test_a_zone_is_cut_off_from_global(started: Running, traffic: Traffic) -> None:
@@ -202,15 +202,15 @@ async def test_a_zone_is_cut_off_from_global(started: Running, traffic: Traffic)
         sides = [cluster.replicas[0].api for cluster in (global_, zone.cluster)]
         return {bool((await started.api.get(side, link))["connected"]) for side in sides} == {is_connected}
 
-    await until("both sides are connected", lambda: both_say(True))
+    await eventually(lambda: both_say(True), "both sides are connected")
     async with none_failed(traffic):
         started.to_global.how.silent = True
         path = await started.writes(global_, 3)
-        await until("both sides notice", lambda: both_say(False))
+        await eventually(lambda: both_say(False), "both sides notice")
         assert not await started.has(zone.cluster, path)
     started.to_global.how.silent = False
     started.to_global.reset()
-    await until("the zone has the policy", lambda: started.has(zone.cluster, path))
+    await eventually(lambda: started.has(zone.cluster, path), "the zone has the policy")
 
 
 async def test_zones_are_cut_off_from_each_other(started: Running, traffic: Traffic) -> None:
@@ -220,14 +220,14 @@ async def test_zones_are_cut_off_from_each_other(started: Running, traffic: Traf
     document = {"type": "MeshTimeout", "mesh": "default", "name": "impatient", "spec": {"to": to}}
     path = "/meshes/default/meshtimeouts/impatient"
     await started.api.put(started.zones.global_.running_replicas()[0].api, path, document)
-    await until("the zone has the policy", lambda: started.has(started.zones.zones[0].cluster, path))
+    await eventually(lambda: started.has(started.zones.zones[0].cluster, path), "the zone has the policy")
     started.to_ingress.how.silent = True
     started.to_ingress.reset()
 
     async def refused() -> bool:
         return any("504" in failure for failure in traffic.tally.failures)
 
-    await until("the proxy ends requests with 504", refused)
+    await eventually(refused, "the proxy ends requests with 504")
     started.to_ingress.how.silent = False
     started.to_ingress.reset()
     await flows(started)

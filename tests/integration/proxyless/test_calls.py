@@ -13,11 +13,11 @@ import pytest
 import pytest_asyncio
 import yaml
 
+from chaos.waiting import eventually
 from dp.proxyless.probes import Endpoint, client_context, probe
 from mesh.registry import POLICY_KINDS
 from tests.support.policies.harness import HOST, MESH
 from tests.support.proxyless.harness import MTLS, PORT, PUT, TOOLS, GrpcMesh, xds
-from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 LONG = [pytest.mark.slow, pytest.mark.long]

@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from chaos.waiting import eventually
 from dp.errors import BootstrapRefused
 from dp.ports import free_ports
 from dp.proxyless.runner import serving
@@ -23,7 +24,6 @@ from mesh.resource import PROXYLESS
 from tests.support.identity.harness import SHORT_CONNECTIONS, apply, command
 from tests.support.policies.harness import HOST
 from tests.support.proxyless.harness import EVERYBODY, MTLS, PORT, TOOLS, GrpcMesh, application, inbound, xds
-from tests.support.waiting import eventually
 from tests.support.zones.documents import IDENTITY
 from tests.support.zones.harness import OWN, GlobalControlPlane, Zone
 

@@ -11,12 +11,12 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.cli import main
 from raftmesh.demo.launcher import replica_process
 from tests.support.policies.harness import ENVIRON, HOST
 from tests.support.proxyless.harness import MTLS, GrpcMesh, xds
-from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.process]
 BACKEND = xds("backend")

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from chaos.memory.admission import admit_all
+from chaos.waiting import eventually
 from dp.ports import free_port
-from tests.support.waiting import eventually
 from tests.support.xds.envoy_rig import PROMPT_S, Journal, rig, unknown_filter
 from tests.support.xds.fixtures import cluster, endpoints, listener, route
 from xds.protocol.effects import Nacked, Send

@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
+from chaos.waiting import eventually
 from cp.pki.certificates.x509 import self_signed
 from dp.ports import free_ports
-from tests.support.waiting import eventually
 from tests.support.xds.envoy_rig import Rig, rig, unknown_filter
 from tests.support.xds.fixtures import ADS, cluster, endpoints, listener, route
 from xds.encode import encode

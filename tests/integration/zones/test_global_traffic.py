@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
+from chaos.waiting import eventually
 from cp.observability.traffic.service import DISABLED
 from kds.events.link import ACTOR as LINK
-from raftmesh.demo.scenario import until
 from tests.support.cli.running import Cli
 from tests.support.cp.observability.taps import tapping
 from tests.support.policies.harness import DEADLINE_S, MESH, World
@@ -57,7 +57,7 @@ async def traffic(zones: TwoZones, at: World, condition: Callable[[Json], object
         return bool(condition(found))
 
     try:
-        await until("the traffic is shown", holds, DEADLINE_S)
+        await eventually(holds, "the traffic is shown", DEADLINE_S)
     except Exception as error:
         error.add_note(str(found))
         raise
@@ -116,7 +116,7 @@ async def test_a_denial_in_another_zone_is_foreseen_and_then_explained(zones: Tw
         causes = [(each["code"], each.get("calls")) for each in problems if each["severity"] == "error"]
         return any("denied" in code and calls and calls[0]["caller"] == "web" for code, calls in causes)
 
-    await until("Global's problems name the denial", is_diagnosed, DEADLINE_S)
+    await eventually(is_diagnosed, "Global's problems name the denial", DEADLINE_S)
 
 
 async def test_a_zone_offers_no_undo_for_what_global_has_written(zones: TwoZones, cli: Cli) -> None:

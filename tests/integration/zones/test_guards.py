@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.policies.harness import DEADLINE_S, MESH
 from tests.support.zones.harness import TwoZones
 from tests.support.zones.traffic import ALLOWED, PERMISSION, SETTINGS, WEB, answers
@@ -30,7 +30,7 @@ async def outcome(zones: TwoZones, kind: str, name: str, spec: dict[str, Any]) -
         guard.update(await zones.top.call("GET", f"/guards/{guard['id']}"))
         return bool(guard["state"] != "watching")
 
-    await until("the guard ends", has_ended, 90)
+    await eventually(has_ended, "the guard ends", 90)
     return dict(guard)
 
 
@@ -53,7 +53,7 @@ async def test_global_keeps_a_good_change_and_undoes_one_that_fails_calls_betwee
             await answers(west, west.ports.elsewhere, {"east"})
             calling = asyncio.create_task(keep_calling())
             try:
-                await until("Global has the calls", is_counted, DEADLINE_S)
+                await eventually(is_counted, "Global has the calls", DEADLINE_S)
                 to = [{"targetRef": {"kind": "Mesh"}, "default": {"http": {"requestTimeout": "9s"}}}]
                 good = await outcome(zones, "MeshTimeout", "t", {"to": to})
                 assert good["state"] == "kept", good

@@ -13,8 +13,8 @@ from typing import Any
 import aiohttp
 import pytest
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.identity.documents import identity, mesh, of_mesh, permission
 from tests.support.identity.harness import (
     SHORT_CONNECTIONS,
@@ -132,16 +132,16 @@ async def test_raftmesh_and_kuma_call_each_other(
     try:
         await apply(top, identity(), permission(*CALLERS))
         await asyncio.gather(own.start_control_plane(), kuma.start())
-        await until("both zones have an authority", have_authorities, DEADLINE_S)
+        await eventually(have_authorities, "both zones have an authority", DEADLINE_S)
         own_port, kuma_port = free_ports(2)
         async with serving(App("kuma")) as app:
             ports = await asyncio.gather(
                 start_own_proxies(own, own_port, kuma_port),
                 start_proxies(kuma, app, kuma_port, "own", own_port),
             )
-            await until("each zone refuses the certificates of the other", are_refused, DEADLINE_S)
+            await eventually(are_refused, "each zone refuses the certificates of the other", DEADLINE_S)
             assert await command(top.api, "trust-zones", "--yes") == 0
-            await until("both zones reach each other", are_answered, DEADLINE_S)
+            await eventually(are_answered, "both zones reach each other", DEADLINE_S)
         assert await command(top.api, "rotate-ca", "--yes") == 1
         assert "zone kuma runs Kuma" in capsys.readouterr().err
     finally:
@@ -178,10 +178,10 @@ async def test_the_same_under_a_global_of_kuma(directory: Path, line: str) -> No
             stack.push_async_callback(each.close)
             stack.callback(show_logs, each)
         await asyncio.gather(own.start_control_plane(), kuma.start())
-        await until("both zones have an authority", have_authorities, DEADLINE_S)
+        await eventually(have_authorities, "both zones have an authority", DEADLINE_S)
         await top.apply(of_mesh("MeshTrust", f"zone-{n}", **spec) for n, spec in enumerate(await trusts()))
         (own_port, kuma_port), app = free_ports(2), await own.app("kuma")
         ports = await asyncio.gather(
             start_own_proxies(own, own_port, kuma_port), start_proxies(kuma, app, kuma_port, "own", own_port)
         )
-        await until("both zones reach each other", are_answered, DEADLINE_S)
+        await eventually(are_answered, "both zones reach each other", DEADLINE_S)

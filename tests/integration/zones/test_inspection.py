@@ -12,8 +12,8 @@ import aiohttp
 import pytest
 
 from chaos.harness.kuma import RAFTMESH, program
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.policies.harness import DEADLINE_S, HOST, MESH
 from tests.support.zones.changes import dataplane
 from tests.support.zones.harness import OWN, GlobalControlPlane, Zone
@@ -86,7 +86,7 @@ async def inspect(api: str) -> None:
             # Each aspect has its own stream.
             return len(copies) == 2 and all([(await ask("running", each))[0] == 200 for each in ASPECTS])
 
-        await until("Global reaches the proxy", is_reached, DEADLINE_S)
+        await eventually(is_reached, "Global reaches the proxy", DEADLINE_S)
         for aspect, expected in ASPECTS.items():
             status, text = await ask("absent", aspect)
             assert status >= 400 and status != 404, text

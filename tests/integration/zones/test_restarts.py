@@ -12,7 +12,7 @@ import pytest
 from chaos.harness.clusters import Cluster
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.cp.confirmations import confirmation_of
 from tests.support.zones.changes import dataplane, mesh_document, timeout
 from tests.support.zones.stores import until_equal
@@ -142,7 +142,7 @@ async def until_refused(world: Linked) -> None:
             for zone in world.zones
         )
 
-    await until("Global refuses zones that it does not know", refused, STEP_S)
+    await eventually(refused, "Global refuses zones that it does not know", STEP_S)
 
 
 async def until_held(side: Cluster, kind: str) -> None:
@@ -150,7 +150,7 @@ async def until_held(side: Cluster, kind: str) -> None:
         found: list[dict[str, Any]] = (await link_of(side, "east")).get("held", [])
         return any(each["kind"] == kind for each in found)
 
-    await until(f"{side.name} holds deletions of {kind}", held, STEP_S)
+    await eventually(held, f"{side.name} holds deletions of {kind}", STEP_S)
 
 
 async def allow_deletions(side: Cluster) -> None:

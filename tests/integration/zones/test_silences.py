@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.policies.harness import MESH
 from tests.support.zones.harness import TwoZones
 from tests.support.zones.traffic import ALLOWED, PERMISSION, SETTINGS, WEB, answers
@@ -32,7 +32,7 @@ async def test_a_silence_of_global_or_of_a_zone_applies_in_both() -> None:
                     ids[position] = denials[0]["id"]
                 return True
 
-            await until(f"the denial has the severity {severity}", holds, 60)
+            await eventually(holds, f"the denial has the severity {severity}", 60)
 
         try:
             await zones.start(SETTINGS, (*PERMISSION, ALLOWED))

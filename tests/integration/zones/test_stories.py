@@ -23,7 +23,7 @@ import pytest
 from chaos.builders import secret
 from chaos.harness.clusters import Cluster
 from chaos.harness.mesh import MeshHarness
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.zones.changes import dataplane, mesh_document, timeout
 from tests.support.zones.stores import until_equal
 from tests.support.zones.stories import (
@@ -156,7 +156,7 @@ async def a_zone_is_deleted(world: Linked) -> None:
         """Refused while the zone is connected."""
         return (await world.top.ask("DELETE", "/zones/east")).status in (200, 404)
 
-    await until("the zone is deleted", deleted, STEP_S)
+    await eventually(deleted, "the zone is deleted", STEP_S)
     await west.until_lacks("ZoneIngress", "ingress")
     await west.until_lacks("MeshService", "backend")
     await world.top.until_lacks("Dataplane", "dp-3")

@@ -11,12 +11,11 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from mesh.proxies.unreachable import UNREACHABLE_LABEL
-from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, MESH, Seen
-from tests.support.waiting import eventually
 from tests.support.zones.harness import OWN, TwoZones, Zone
 from tests.support.zones.traffic import ALLOWED, BACKEND, PERMISSION, SETTINGS, WEB, answers
 
@@ -118,7 +117,7 @@ async def test_a_timeout_for_the_service_of_another_zone(zones: TwoZones) -> Non
     short = {"to": [{"targetRef": OF_EAST, "default": {"http": {"requestTimeout": "300ms"}}}]}
     try:
         async with zones.top.policy("MeshTimeout", short):
-            await until("the request times out", times_out, DEADLINE_S)
+            await eventually(times_out, "the request times out", DEADLINE_S)
     finally:
         released.set()
         app.forget()
@@ -147,7 +146,7 @@ async def test_traffic_leaves_through_the_egress_if_the_mesh_wants_it(zones: Two
     async def used() -> bool:
         return (await west.request(west.ports.elsewhere)).text == "east" and await passed() > 0
 
-    await until("the egress passes requests on", used, DEADLINE_S)
+    await eventually(used, "the egress passes requests on", DEADLINE_S)
     # The cluster that fails over checks its new endpoint on its own, and may not have found it healthy yet.
     await west.kill("backend")
     await answers(west, west.ports.everywhere, {"east"})
@@ -163,7 +162,7 @@ async def test_traffic_leaves_through_the_egress_if_the_mesh_wants_it(zones: Two
     async def passed_bytes() -> int:
         return await west.proxies["egress"].stat("cluster.default.*backend.*upstream_cx_tx_bytes_total")
 
-    await until("requests bypass the egress again", is_direct, DEADLINE_S)
+    await eventually(is_direct, "requests bypass the egress again", DEADLINE_S)
 
 
 async def test_an_external_service_that_only_another_zone_may_reach(zones: TwoZones) -> None:
@@ -197,9 +196,9 @@ async def test_an_ingress_that_dies_gets_no_traffic(zones: TwoZones) -> None:
         return any(UNREACHABLE_LABEL in each.labels for each in west.worker.live.view.list("ZoneIngress"))
 
     async with west.load(west.ports.elsewhere) as found:
-        await until("the second ingress has traffic", is_used, DEADLINE_S)
+        await eventually(is_used, "the second ingress has traffic", DEADLINE_S)
         await east.kill("second")
-        await until("the other zone knows that the ingress is unreachable", is_unreachable, DEADLINE_S)
+        await eventually(is_unreachable, "the other zone knows that the ingress is unreachable", DEADLINE_S)
     assert found.keys() == {"east"}, found
     del east.proxies["second"]
     await east.call("DELETE", "/zoneingresses/second")
@@ -218,7 +217,7 @@ async def test_a_mesh_may_have_an_ingress_of_its_own(zones: TwoZones) -> None:
         await answers(west, west.ports.elsewhere, {"east"})
         return await own.stat("cluster.*backend.*upstream_cx_total") > 0
 
-    await until("the ingress of the mesh has traffic", is_used, DEADLINE_S)
+    await eventually(is_used, "the ingress of the mesh has traffic", DEADLINE_S)
     await east.call("DELETE", f"/meshes/{MESH}/meshzoneaddresses/public")
 
 

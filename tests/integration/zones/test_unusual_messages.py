@@ -14,9 +14,9 @@ import pytest
 
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
+from chaos.waiting import eventually
 from kds.kuma.messages import message_class, parse, serialize
 from mesh.resource import ORIGIN
-from raftmesh.demo.scenario import until
 from tests.support.zones.changes import dataplane, timeout
 from tests.support.zones.documents import of
 from tests.support.zones.relay import Relay, adding, entries
@@ -46,7 +46,7 @@ async def until_reported(world: Linked, kind: str, text: str) -> None:
         problems = (await link_of(side, "east")).get("problems", ())
         return any(each["kind"] == kind and text in f"{each['name']} {each['reason']}" for each in problems)
 
-    await until(f"{side.name} reports {text!r} for {kind}", is_reported, STEP_S)
+    await eventually(is_reported, f"{side.name} reports {text!r} for {kind}", STEP_S)
 
 
 # --- invalid-policy-nack ------------------------------------------------------------------

@@ -17,13 +17,13 @@ import pytest
 import yaml
 
 from chaos.commands import run
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.cli.processes.demo import all_ready, first_response, start_replicas
 from raftmesh.demo.client import Api
 from raftmesh.demo.launcher import THIS_BUILD
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import BACKEND, MESH, make_proxy, make_service, mesh_service
-from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 
 PERMISSION = """
@@ -128,7 +128,7 @@ async def running_shop(directory: Path) -> AsyncIterator[Shop]:
         async def signs_tokens() -> bool:
             return "admin-user-token" in str(await shop.get("/global-secrets"))
 
-        await until("the cluster has its signing keys", signs_tokens)
+        await eventually(signs_tokens, "the cluster has its signing keys")
         token = await edge.bound_token(api, shop.url)
         await run(*THIS_BUILD, "mesh", "init", "--wait=1m", f"--cp-address={shop.url}")
         await mesh.declare_services(api)

@@ -14,7 +14,8 @@ from chaos.commands import run
 from chaos.harness.isolation import with_mounts
 from chaos.harness.machines import Machine
 from chaos.harness.namespaces import Network
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from tests.support.howto.pages import BLOCK_S, command_in, matches
 
 OUTPUT_S = 180
@@ -104,7 +105,7 @@ class Host(Machine):
             return matches(shown, printed)
 
         try:
-            await until(f"`{script}` on {self.name} prints {shown!r}", is_shown, OUTPUT_S, POLL_S)
+            await eventually(is_shown, f"`{script}` on {self.name} prints {shown!r}", OUTPUT_S, poll_s=POLL_S)
         except RigFailed as error:
             raise RigFailed(f"{error}; it prints:\n{printed}") from None
 
@@ -128,7 +129,7 @@ class Host(Machine):
         async def has_ended() -> bool:
             return not process.running
 
-        await until(f"{name} on {self.name} has ended", has_ended, OUTPUT_S)
+        await eventually(has_ended, f"{name} on {self.name} has ended", OUTPUT_S)
         await process.start()
 
     async def boot(self) -> None:

@@ -6,8 +6,8 @@ import subprocess
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 
+from chaos.waiting import Timeout, eventually_blocking
 from tests.support.paths import ROOT
-from tests.support.waiting import Timeout, eventually_blocking
 
 WHEELS = ROOT / "compose/wheels"
 COMMAND_S = 120

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.identity.documents import MTLS, OUTBOUNDS, sidecar
 from tests.support.identity.harness import apply
 from tests.support.policies.harness import World
@@ -25,7 +25,7 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     try:
         await found.start({**MTLS, "meshServices": {"mode": "Everywhere"}})
         await apply(found, sidecar("web", *OUTBOUNDS), sidecar("api"))
-        await until("the mesh has its services and its authority", is_complete)
+        await eventually(is_complete, "the mesh has its services and its authority")
         yield found
     finally:
         await found.close()

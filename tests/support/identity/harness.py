@@ -8,8 +8,8 @@ import json
 from collections import Counter
 from collections.abc import AsyncIterator
 
+from chaos.waiting import eventually
 from raftmesh.cli import main
-from raftmesh.demo.scenario import until
 from tests.support.identity.documents import Document, of_mesh
 from tests.support.policies.harness import DEADLINE_S, Proxy, World
 
@@ -67,7 +67,7 @@ async def without_failures(world: World, *http: int, lines: int = 0) -> AsyncIte
             await asyncio.sleep(0.02)
 
     ports = [port for port in (*http, lines) if port]
-    await until("all destinations answer", works, DEADLINE_S)
+    await eventually(works, "all destinations answer", DEADLINE_S)
     clients = [asyncio.create_task(client(port)) for port in ports]
     try:
         yield

@@ -19,7 +19,8 @@ import aiohttp
 
 from chaos.commands import CommandFailed, missing, run
 from chaos.harness.machines import Machine
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from tests.support.kubernetes.pods import Json, Pod, is_ready, session_in
 from tests.support.programs import CONDA_PROGRAMS
 
@@ -206,7 +207,7 @@ class Kubernetes:
             return True
 
         try:
-            await until("the API server accepts the objects", is_applied, START_S / 3, 2 * POLL_S)
+            await eventually(is_applied, "the API server accepts the objects", START_S / 3, poll_s=2 * POLL_S)
         except RigFailed as error:
             raise RigFailed(f"{error}: {last}") from None
 
@@ -249,7 +250,7 @@ class Kubernetes:
 
             try:
                 what = f"{count} pods with {selector} in {namespace} are ready"
-                return list(map(Pod.of, await until(what, ready, within_s, POLL_S)))
+                return list(map(Pod.of, await eventually(ready, what, within_s, poll_s=POLL_S)))
             except RigFailed as error:
                 raise RigFailed(
                     f"{error}\n{await self.kubectl('get', 'pods,events', '-n', namespace)}"

@@ -22,7 +22,8 @@ from typing import ClassVar, NamedTuple
 import yaml
 
 from chaos.commands import missing, run
-from chaos.trials import RigFailed, merged, until
+from chaos.trials import RigFailed, merged
+from chaos.waiting import eventually
 from tests.support.kubernetes.cluster import POLL_S, START_S, Kubernetes
 from tests.support.kubernetes.pods import Json
 from tests.support.paths import ROOT
@@ -93,7 +94,7 @@ class Tool(abc.ABC):
             return bool(condition(last := await self._state()))
 
         try:
-            await until(what, is_reached, START_S, 2 * POLL_S)
+            await eventually(is_reached, what, START_S, poll_s=2 * POLL_S)
         except RigFailed as error:
             raise RigFailed(f"{error}: {last.text}") from None
         return last

@@ -9,8 +9,8 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator
 
+from chaos.waiting import eventually
 from tests.support.kubernetes.pods import Pod, get
-from tests.support.waiting import eventually
 
 PAUSE_S = 0.04
 

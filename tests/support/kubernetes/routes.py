@@ -6,6 +6,7 @@ import base64
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
+from chaos.waiting import eventually
 from cp.pki.certificates.x509 import Pair
 from kube.api.cache import Objects
 from kube.api.objects import Ref
@@ -17,7 +18,6 @@ from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.derived import Json, kept_by, settings
-from tests.support.waiting import eventually
 
 KINDS = (*(watch.kind for watch in ROUTES.values()), GATEWAY, GATEWAY_CLASS, REFERENCE_GRANT)
 

@@ -15,6 +15,7 @@ import aiohttp
 from chaos.fault_proxy import FaultProxy
 from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_KEYS
+from chaos.waiting import eventually
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from kube.api.client import Api, ApiFailure
@@ -27,7 +28,6 @@ from mesh.resource import Resource
 from tests.support.cp import worker
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.custom_resources import ALL, custom, timeout
-from tests.support.waiting import eventually
 
 POLL_S = 0.1  # between requests
 CRD = ApiKind("apiextensions.k8s.io", "v1", "CustomResourceDefinition", "customresourcedefinitions", False)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import yaml
 
-from chaos.trials import until
+from chaos.waiting import eventually
 from mesh.registry import KINDS, POLICY_KINDS
 from tests.support.kubernetes.cluster import POLL_S, START_S, Kubernetes
 from tests.support.kubernetes.images import APP, APP_PORT
@@ -72,7 +72,7 @@ async def roll_out(
             async with api.get(url, params={"labelSelector": f"app={name},version!={version}"}) as response:
                 return not (await response.json())["items"]
 
-        await until(f"the earlier pods of {name} are gone", are_gone, START_S / 2, POLL_S)
+        await eventually(are_gone, f"the earlier pods of {name} are gone", START_S / 2, poll_s=POLL_S)
 
 
 def mesh_without_retries(name: str, mode: str = "Exclusive") -> list[Json]:

@@ -15,11 +15,11 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from mesh.kinds.removed import REMOVED
 from mesh.registry import KINDS
 from raftmesh.demo.client import Api
-from raftmesh.demo.scenario import until
 from tests.support.kumactl import control_planes
 from tests.support.migration.documents import DOCUMENTS, HOST
 from tests.support.migration.traffic import BEHAVIOURS, Traffic, observe, running
@@ -60,7 +60,7 @@ async def _settled(traffic: Traffic) -> dict[str, Any]:
         return rounds[-3:] == [rounds[-1]] * 3 and "no response" not in rounds[-1].values()
 
     try:
-        await until("the observations agree", agree, STEP_S)
+        await eventually(agree, "the observations agree", STEP_S)
     finally:
         print(json.dumps(rounds[-1], indent=1))
     return rounds[-1]

@@ -24,6 +24,7 @@ import aiohttp
 from aiohttp import web
 
 from chaos.memory.store import MemoryStore
+from chaos.waiting import eventually
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from dp.control_plane import fetch_bootstrap, with_admin_port
@@ -38,7 +39,6 @@ from dp.transparent_proxy.resolution import resolve
 from dp.workdir import work_dir, write_bootstrap
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
-from raftmesh.demo.scenario import until
 from xds.envoy.proxies.audit import audit, copy_held
 from xds.envoy.proxies.derived_config import demand_of
 from xds.model.identity.provider import IdentityProvider
@@ -263,7 +263,7 @@ class World:
                 stream["responsesSent"] == stream["responsesAcknowledged"] for stream in found
             )
 
-        await until("every proxy acknowledged everything", all_acknowledged)
+        await eventually(all_acknowledged, "every proxy acknowledged everything")
         self.equals_full()
 
     def equals_full(self) -> None:
@@ -330,7 +330,7 @@ class World:
         proxy = Proxy(name, options.work_dir, Admin(address))
         await self._stack.enter_async_context(running(command_line(binary, config, options), proxy))
         self.proxies[name] = proxy
-        await until(f"the Envoy of {name} is live", proxy.admin.is_live)
+        await eventually(proxy.admin.is_live, f"the Envoy of {name} is live")
         return proxy
 
     # --- traffic ---
@@ -411,7 +411,7 @@ class Services(World):
             replies = [await self.request(port) for port in (self.ports.v1, self.ports.v2)]
             return [reply.text for reply in replies] == ["v1", "v2"]
 
-        await until("both backends answer", served)
+        await eventually(served, "both backends answer")
         for app in self.apps.values():
             app.forget()
 

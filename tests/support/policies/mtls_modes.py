@@ -10,12 +10,12 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from typing import Any, ClassVar
 
+from chaos.waiting import eventually
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import find_envoy
 from dp.http.client import Address
 from dp.ports import free_ports
 from mesh.records import MTLS_STEP
-from raftmesh.demo.scenario import until
 from tests.support.policies.harness import HOST, MESH, Proxy, running
 from tests.support.policies.security import Secured
 
@@ -36,7 +36,7 @@ class Switched(Secured):
         async def followed() -> bool:
             return not MTLS_STEP.all(self.worker.live.view)
 
-        await until(f"all proxies are in the mode {mode}", followed)
+        await eventually(followed, f"all proxies are in the mode {mode}")
         await self.settled()
 
     @contextlib.asynccontextmanager
@@ -95,6 +95,6 @@ class WithKumaDp(Switched):
             proxy.admin = Admin(admin_address(bootstrap.read_bytes()))
             return await proxy.admin.is_live()
 
-        await until(f"the Envoy of {name} is live", is_live)
+        await eventually(is_live, f"the Envoy of {name} is live")
         self.proxies[name] = proxy
         return proxy

@@ -16,11 +16,11 @@ import aiohttp
 
 from chaos.builders import MTLS
 from chaos.commands import run_blocking
+from chaos.waiting import eventually
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from dp.ports import free_ports
 from mesh.kinds.base import required
-from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, ENVIRON, HOST, MESH, App, World, serving
 
@@ -74,7 +74,7 @@ class Lazy(World):
         async def is_served() -> bool:
             return await self.fetch(address) == "backend"
 
-        await until("the backend serves", is_served)
+        await eventually(is_served, "the backend serves")
 
     async def caller(self, name: str, client: str) -> None:
         """Start an instance of the service `web`, which gets what is sent from an address."""
@@ -94,7 +94,7 @@ class Lazy(World):
                 return all(each.stream.session.quiet() for each in self.worker.connections)
             return False
 
-        await until("every proxy has what a build from scratch gives", is_settled)
+        await eventually(is_settled, "every proxy has what a build from scratch gives")
         assert not any(stream["responsesRejected"] for stream in await self.streams())
 
     async def start_again(self) -> None:
@@ -131,7 +131,7 @@ class Lazy(World):
             status = stored and stored.status
             return bool(status and status.vips and status.addresses and status.tls.status == "Ready")
 
-        await until(f"{name} is ready", is_ready)
+        await eventually(is_ready, f"{name} is ready")
         return name, (await self.call("GET", f"/meshes/{MESH}/meshservices/{name}"))["status"]["vips"][0][
             "ip"
         ]

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 
 PROGRAM = os.environ.get("RATELIMIT", "")
 needs_service = pytest.mark.skipif(
@@ -56,7 +56,7 @@ async def _listening(command: list[str], port: int, environ: dict[str, str] | No
         return False
 
     try:
-        await until(f"{command[0]} listens", accepts)
+        await eventually(accepts, f"{command[0]} listens")
         yield
     finally:
         if process.returncode is None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.policies.security import Secured
 
 MTLS = {"mtls": {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}}
@@ -63,7 +63,7 @@ class Shop(Secured):
         async def has_status() -> bool:
             return await self.status(port, path, **more) == status
 
-        await until(f"{path} gets status {status}", has_status)
+        await eventually(has_status, f"{path} gets status {status}")
         await self.drained()
 
     async def drained(self) -> None:
@@ -74,4 +74,4 @@ class Shop(Secured):
             return not any([await proxy.stat(pattern) for proxy in self.proxies.values()])
 
         await self.settled()
-        await until("no listener drains", is_drained)
+        await eventually(is_drained, "no listener drains")

@@ -6,10 +6,11 @@ import time
 from typing import Any
 
 from chaos import builders
+from chaos.waiting import eventually
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
 from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.scenario import ROUTE_PATH, route_to, until
+from raftmesh.demo.scenario import ROUTE_PATH, route_to
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import ready
 
@@ -34,7 +35,7 @@ class Changes:
         async def moved() -> bool:
             return set(self.traffic.tally.versions_since(time.monotonic() - 0.7)) == set(versions)
 
-        await until(f"requests are served by {versions}", moved)
+        await eventually(moved, f"requests are served by {versions}")
 
     async def insights(self) -> list[dict[str, Any]]:
         found = await self.api.get(self.replica, f"{MESH}/dataplanes/_overview")
@@ -50,10 +51,10 @@ class Changes:
 
         async def applied() -> bool:
             async with Traffic(inbound, workers=1, reuse=False) as plain:
-                await until("an answer", lambda: _any(plain))
+                await eventually(lambda: _any(plain), "an answer")
                 return bool(plain.tally.failed) == (mode == "STRICT")
 
-        await until(f"the inbounds are in the mode {mode}", applied)
+        await eventually(applied, f"the inbounds are in the mode {mode}")
 
     async def certificates(self) -> None:
         def regenerations(insight: dict[str, Any]) -> int:
@@ -64,7 +65,7 @@ class Changes:
         async def renewed() -> bool:
             return all(regenerations(each) > before for each in await self.insights())
 
-        await until("all certificates are renewed", renewed)
+        await eventually(renewed, "all certificates are renewed")
 
     async def route(self) -> None:
         await self.api.put(self.replica, ROUTE_PATH, route_to("v2"))

@@ -22,6 +22,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
+from chaos.waiting import Timeout, eventually
 from dp.ports import free_ports
 from raftstore.errors import StoreError, Unavailable
 from raftstore.net.certificates import create_ca, issue
@@ -29,7 +30,6 @@ from raftstore.port import Status
 from raftstore.service.client import SocketStore
 from raftstore.types import Outcome, Txn
 from tests.support.paths import ROOT
-from tests.support.waiting import Timeout, eventually
 
 DEADLINE_S = 30.0
 

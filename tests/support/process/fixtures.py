@@ -11,13 +11,14 @@ import pytest
 import yaml
 
 from chaos.commands import run
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.launcher import THIS_BUILD
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import Service
-from raftmesh.demo.scenario import STEP_TIMEOUT_S, until
+from raftmesh.demo.scenario import STEP_TIMEOUT_S
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -46,7 +47,7 @@ async def views_are_right(mesh: LocalMesh) -> None:
                     pass  # the test left it in a state in which it serves nothing
                 return True
 
-            await until(f"{replica.name} compares its view with its store", compared)
+            await eventually(compared, f"{replica.name} compares its view with its store")
             assert sum(found) == 0, replica.process.log_tail()
 
 
@@ -102,8 +103,8 @@ async def ready(api: Api, replicas: list[Replica]) -> None:
             assert replica.process.running, replica.process.log_tail()
         return all([await api.ready(replica.api) for replica in replicas])
 
-    await until("all replicas are ready", all_ready)
-    await until("a leader", led(api, replicas))
+    await eventually(all_ready, "all replicas are ready")
+    await eventually(led(api, replicas), "a leader")
 
 
 async def default_mesh(api: Api, cluster: LocalMesh) -> None:
@@ -118,7 +119,7 @@ async def default_mesh(api: Api, cluster: LocalMesh) -> None:
             return False
         return True
 
-    await until("the default mesh", there)
+    await eventually(there, "the default mesh")
 
 
 async def init_mesh(api: Api, replica: Replica) -> str:

@@ -12,11 +12,11 @@ import grpc.aio
 import yaml
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Replica
 from raftmesh.demo.proxies import MESH, Service
-from raftmesh.demo.scenario import until
 
 TEXT = b"# TYPE jobs_total counter\njobs_total 3\n"
 # Envoy writes access logs after 10 s, or 64 KiB.
@@ -119,9 +119,9 @@ async def telemetry_arrives(api: Api, replica: Replica, service: Service) -> Non
         async def is_pushed() -> bool:
             return {"jobs_total", "envoy_server_live"} <= pushed.names
 
-        await until("Prometheus scrapes the proxy and its application", is_scraped)
-        await until("the collector gets metrics", is_pushed)
-        await until("the collector gets access logs", is_logged)
+        await eventually(is_scraped, "Prometheus scrapes the proxy and its application")
+        await eventually(is_pushed, "the collector gets metrics")
+        await eventually(is_logged, "the collector gets access logs")
 
 
 async def put(api: Api, replica: Replica, kind: str, config: Mapping[str, Any]) -> None:

@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from chaos.waiting import eventually
 from dp.options import Options
 from dp.ports import free_ports
 from dp.proxyless.files import GRPC_VARIABLES
@@ -29,7 +30,6 @@ from dp.proxyless.runner import serving
 from mesh.resource import PROXYLESS
 from tests.support.paths import ROOT
 from tests.support.policies.harness import HOST, MESH, World
-from tests.support.waiting import eventually
 
 HERE = Path(__file__).parent
 PORT = 8080

@@ -6,13 +6,13 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftstore.net.certificates import create_ca, issue
 from raftstore.port import Store
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.settings import StoreConfig
 from raftstore.types import Bookmark, Commit, Event, Key, Put, SnapshotChunk, SnapshotEnd, SnapshotStart, Txn
-from tests.support.waiting import eventually
 
 DEADLINE_S = 60.0
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from chaos.memory.admission import admit_all
+from chaos.waiting import eventually
 from dp.ports import free_port
-from tests.support.waiting import eventually
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints, listener, route
 from tests.support.xds.real_envoy import Envoy, bootstrap, running, upstream
 from xds.proto import msg

@@ -15,8 +15,8 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.policies.harness import DEADLINE_S, HOST, MESH, Proxy, World, running
 
 OWN = {"kuma.io/origin": "zone"}
@@ -93,7 +93,7 @@ class Zone(World):
         async def has_mesh() -> bool:
             return self.worker.live.view.get("Mesh", "", MESH) is not None
 
-        await until(f"zone {self.name} has the mesh", has_mesh, DEADLINE_S)
+        await eventually(has_mesh, f"zone {self.name} has the mesh", DEADLINE_S)
 
     async def start_in_mesh(self) -> None:
         """Connect, and start the proxies."""
@@ -135,7 +135,7 @@ class Zone(World):
         """Start the Envoy of a proxy that was killed again, with the same bootstrap."""
         killed: Proxy = self.proxies[name]
         await self._stack.enter_async_context(running(killed.command, killed))
-        await until(f"the Envoy of {name} is live", killed.admin.is_live, DEADLINE_S)
+        await eventually(killed.admin.is_live, f"the Envoy of {name} is live", DEADLINE_S)
 
     async def kill(self, name: str) -> None:
         process = self.proxies[name].process

@@ -16,12 +16,12 @@ from typing import Any
 
 import aiohttp
 
+from chaos.waiting import eventually
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import find_envoy
 from dp.http.client import Address
 from dp.ports import free_ports
 from mesh.proxies.types import TYPE_OF_KIND
-from raftmesh.demo.scenario import until
 from tests.support.policies.harness import DEADLINE_S, HOST, MESH, Proxy, running
 from tests.support.zones.record import Kuma
 
@@ -63,7 +63,7 @@ class KumaZone:
         pem = await asyncio.to_thread(ssl.get_server_certificate, (HOST, self.cp.ports["DP_SERVER"]))
         self._ca = self.directory / "ca.pem"
         self._ca.write_text(pem)
-        await until(f"Kuma's zone {self.name} has the mesh", lambda: self.cp.has_mesh(MESH), DEADLINE_S)
+        await eventually(lambda: self.cp.has_mesh(MESH), f"Kuma's zone {self.name} has the mesh", DEADLINE_S)
 
     async def close(self) -> None:
         await self._stack.aclose()
@@ -102,5 +102,5 @@ class KumaZone:
             proxy.admin = Admin(admin_address(bootstrap.read_bytes()))
             return await proxy.admin.is_live()
 
-        await until(f"the Envoy of {name} is live", is_live, DEADLINE_S)
+        await eventually(is_live, f"the Envoy of {name} is live", DEADLINE_S)
         return proxy

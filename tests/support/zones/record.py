@@ -24,11 +24,11 @@ import yaml
 from cryptography import x509
 
 from chaos.fake_envoy import Connection, FakeEnvoy
+from chaos.waiting import eventually
 from dp.control_plane import fetch_bootstrap
 from dp.options import Options
 from dp.ports import free_ports
 from mesh.registry import KINDS
-from raftmesh.demo.scenario import until
 from tests.support.paths import FIXTURES
 from tests.support.zones import documents
 from tests.support.zones.reach import Json, destinations, server_names
@@ -85,7 +85,7 @@ class Kuma:
                 self._program, "run", env=environ, stdout=log, stderr=log
             )
         try:
-            await until("the control plane answers", self._answers, 60.0)
+            await eventually(self._answers, "the control plane answers", 60.0)
             yield
         finally:
             process.kill()
@@ -183,7 +183,9 @@ async def main(line: str) -> int:
             for document in on_global():
                 if document["type"] == "Mesh":
                     mesh = document["name"]
-                    await until(f"{name} has {mesh}", lambda zone=zone, mesh=mesh: zone.has_mesh(mesh), 60.0)
+                    await eventually(
+                        lambda zone=zone, mesh=mesh: zone.has_mesh(mesh), f"{name} has {mesh}", 60.0
+                    )
             await zone.apply(in_zone(name))
         await asyncio.sleep(20)  # statuses are written every five seconds, and then travel
         found = await observe(zones[VIEWER])

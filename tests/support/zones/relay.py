@@ -13,6 +13,7 @@ from typing import Any
 
 import grpc
 
+from chaos.waiting import eventually
 from kds.kuma.messages import (
     GLOBAL_TO_ZONE,
     ZONE_TO_GLOBAL,
@@ -25,7 +26,6 @@ from kds.kuma.messages import (
 from mesh.naming import hashed_name
 from mesh.resource import DISPLAY_NAME, ZONE
 from raftmesh.demo.cluster import HOST
-from raftmesh.demo.scenario import until
 from tests.support.kds.record import METHODS, OPTIONS
 
 _ANSWER_S = 90.0
@@ -48,7 +48,7 @@ class Direction:
         async def is_answered() -> bool:
             return bool(list(self._answers(kind, name)))
 
-        await until(f"the response with {kind} {name} is answered", is_answered, _ANSWER_S)
+        await eventually(is_answered, f"the response with {kind} {name} is answered", _ANSWER_S)
         return next(self._answers(kind, name))
 
     def _answers(self, kind: str, name: str) -> Iterator[str]:

@@ -8,6 +8,7 @@ from typing import Any
 
 from chaos.harness.clusters import Cluster
 from chaos.harness.kuma import RAFTMESH
+from chaos.waiting import Timeout, eventually
 from chaos.zones.expected import expected_copies, present_copies
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
@@ -17,7 +18,6 @@ from mesh.kinds.base import Kds
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.demo.scenario import ScenarioFailed, until
 from tests.support.kds.rules.clusters import kuma_2_14, kuma_3_0
 from tests.support.zones.stories import STEP_S, Linked
 
@@ -51,7 +51,7 @@ async def known_kinds(side: Cluster) -> set[str]:
 
 
 async def until_equal(world: Linked) -> None:
-    """Wait until all stores are as the rules say. Raises ScenarioFailed with the differences."""
+    """Wait until all stores are as the rules say. Raises Timeout with the differences."""
     found: Differences = {}
 
     async def equal() -> bool:
@@ -60,9 +60,9 @@ async def until_equal(world: Linked) -> None:
         return not found
 
     try:
-        await until("the stores are as the rules say", equal, STEP_S / 2)
-    except ScenarioFailed as error:
-        raise ScenarioFailed(f"{error}: {found}") from None
+        await eventually(equal, "the stores are as the rules say", STEP_S / 2)
+    except Timeout as error:
+        raise Timeout(f"{error}: {found}") from None
 
 
 async def differences(world: Linked) -> Differences:
@@ -107,7 +107,7 @@ def _compared(
 ) -> Differences:
     """named: kinds of which only the names are compared. Meshes of Kuma 3.0 have no settings. It has no tags
     either."""
-    there, due = _documents(predue, named), _documents(expected, named)
+    there, due = _documents(present, named), _documents(expected, named)
     found = {}
     for key in there.keys() | due.keys():
         has, must = there.get(key, {}), due.get(key, {})

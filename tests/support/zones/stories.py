@@ -14,7 +14,7 @@ from chaos.fault_proxy import FaultProxy
 from chaos.harness.clusters import KDS_PORT, Cluster
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
-from chaos.trials import until
+from chaos.waiting import eventually
 from tests.support.kuma_markers import with_kuma
 from tests.support.zones.relay import Relay
 
@@ -62,7 +62,7 @@ class Linked:
         async def has_tried() -> bool:
             return wire.accepted > accepted
 
-        await until(f"zone {zone} tries to connect again", has_tried, STEP_S)
+        await eventually(has_tried, f"zone {zone} tries to connect again", STEP_S)
         yield
         wire.redirect(target)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.policies.harness import DEADLINE_S
 from tests.support.zones.harness import Zone
 
@@ -26,4 +26,4 @@ async def answers(zone: Zone, port: int, wanted: set[str]) -> None:
         replies = [await zone.request(port) for _ in range(10)]
         return {reply.text if reply.status == 200 else str(reply.status) for reply in replies} == wanted
 
-    await until(f"answers of {wanted}", answered, DEADLINE_S)
+    await eventually(answered, f"answers of {wanted}", DEADLINE_S)

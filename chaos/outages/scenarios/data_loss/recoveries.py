@@ -12,7 +12,7 @@ from chaos.outages.promises import NeverBackwards
 from chaos.outages.rig import Rig
 from chaos.outages.scenarios.data_loss.restores import NARROWED, held, is_released, is_served, watch_until
 from chaos.outages.trial import scenario
-from chaos.trials import until
+from chaos.waiting import eventually
 from cp.limits import RECONNECT_S
 
 
@@ -59,7 +59,7 @@ async def _zone_comes_back(rig: Rig, *, has_backup: bool) -> None:
     await asyncio.gather(former.stop(), first_ingress.stop())
     await global_.put(rig.permission("allow-all", {"*": "Allow", "stock": "Deny", "stock-tcp": "Deny"}))
     await global_.raftmesh("mesh", "rotate-ca", "--yes")
-    await until("stock is denied", lambda: _is_denied(stock, "front"))
+    await eventually(lambda: _is_denied(stock, "front"), "stock is denied")
 
     async def are_stopped_proxies_deleted() -> bool:
         listed = str([await global_.call("GET", path) for path in ("/zone-ingresses", "/dataplanes")])
@@ -119,7 +119,7 @@ async def quorum_is_recovered(rig: Rig) -> None:
     await traffic.served_by(backend)
     await cluster.put(rig.permission("allow-all", NARROWED))
     await former.stop()
-    await until("backend is denied", lambda: _is_denied(backend, "web"))
+    await eventually(lambda: _is_denied(backend, "web"), "backend is denied")
     await asyncio.gather(*(each.die() for each in lost))
     await survivor.start(wait=False)
     await rig.watch(20)

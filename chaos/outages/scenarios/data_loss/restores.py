@@ -17,7 +17,7 @@ from chaos.harness.traffic import request
 from chaos.outages.promises import NeverBackwards
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import until
+from chaos.waiting import eventually
 
 RELEASE_S = 150.0
 NARROWED = {"*": "Allow", "backend": "Deny"}
@@ -67,7 +67,7 @@ async def narrowed_after_a_backup(rig: Rig, cluster: Cluster, *, rotates: bool) 
         rig.check(await is_denied(), "the wider permission has returned")
         return (await held(cluster)).get("web-1") == "differs"
 
-    await until("backend is denied", is_denied)
+    await eventually(is_denied, "backend is denied")
     await cluster.restore(backup)
     await cluster.start()
     await watch_until(rig, "web-1 is held", is_held)

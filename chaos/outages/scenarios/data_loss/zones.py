@@ -15,7 +15,8 @@ from chaos.harness.traffic import request
 from chaos.outages.promises import NamingIsUnnoticed, NeverBackwards, TenantsAreApart
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 
 CA = f"/meshes/{MESH}/secrets/{MESH}.ca-builtin-cert-ca"
 BACKENDS = ("backend", "backend" + TCP)
@@ -28,7 +29,7 @@ async def _link(global_: Cluster, zone: str, field: str, *, has: bool = True) ->
     async def is_so() -> bool:
         return bool((await global_.call("GET", f"/zone-links/{zone}"))[field]) is has
 
-    await until(f"{field} of {zone} is {has}", is_so, 90.0, 0.5)
+    await eventually(is_so, f"{field} of {zone} is {has}", 90.0, poll_s=0.5)
 
 
 async def _trusted_cas(rig: Rig, cluster: Cluster) -> set[str]:
@@ -67,7 +68,7 @@ async def global_loses_a_permission(rig: Rig) -> None:
     async def has_arrived() -> bool:
         return len(await east.names(f"/meshes/{MESH}/meshtrafficpermissions")) == 2
 
-    await until("the new policy is in the zone", has_arrived, 60.0, 0.25)
+    await eventually(has_arrived, "the new policy is in the zone", 60.0, poll_s=0.25)
     await rig.watch(3)
 
 
@@ -192,7 +193,7 @@ async def many_sets_of_tags(rig: Rig) -> None:
 
     try:
         await rig.traffic(web, "late", late)
-        await until("the other zone knows all instances", have_crossed, 60.0, 0.5)
+        await eventually(have_crossed, "the other zone knows all instances", 60.0, poll_s=0.5)
     except RigFailed as error:
         rig.check(False, str(error))
     await rig.watch(5)

@@ -13,7 +13,7 @@ import pytest_asyncio
 from chaos.commands import CommandFailed
 from chaos.harness.machines import PROXY_UID, Machine
 from chaos.harness.namespaces import CLIENT_ADDRESS, CLIENT_ADDRESS_V6
-from tests.support.waiting import eventually
+from chaos.waiting import eventually
 
 pytestmark = [
     pytest.mark.process,

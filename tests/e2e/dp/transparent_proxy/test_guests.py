@@ -28,6 +28,7 @@ from chaos.harness.machines import PROXY_UID, Machine, as_user
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.namespaces import CLIENT_ADDRESS, CLIENT_ADDRESS_V6, CLIENT_NAMESPACE, SUBNET, entered
 from chaos.harness.proxies import Proxy
+from chaos.waiting import eventually
 from dp.dns.message import question_of, record, response
 from dp.dns.service import NAMES_FILE
 from dp.transparent_proxy import programs
@@ -35,7 +36,6 @@ from dp.transparent_proxy import record as records
 from dp.transparent_proxy.installation import filters, install, is_installed, uninstall
 from dp.transparent_proxy.rules import Protection
 from dp.transparent_proxy.settings import Settings, merge_settings
-from raftmesh.demo.scenario import until
 from tests.support.dp.dns.queries import NAMES, addresses, query
 
 pytestmark = [
@@ -219,7 +219,7 @@ async def redirect(site: Site, address: str, **more: Any) -> Settings:
     async def listens() -> bool:
         return f"{address}:16053 " in await site.machine.run("ss", "-ltn")
 
-    await until("the runner follows the rules", listens)
+    await eventually(listens, "the runner follows the rules")
     return settings
 
 

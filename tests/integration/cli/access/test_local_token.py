@@ -18,6 +18,7 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
+from chaos.waiting import eventually
 from cp.auth.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
 from dp.ports import free_ports
 from raftmesh.api.transport import local_token
@@ -27,7 +28,6 @@ from raftmesh.demo import client
 from raftmesh.demo.cluster import Cluster
 from raftmesh.demo.launcher import replica_process
 from raftmesh.demo.processes import Process
-from raftmesh.demo.scenario import until
 from tests.support.cli.arguments import parse_flags
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import ApiFactory
@@ -78,7 +78,7 @@ async def replica(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Rep
     await made.process.start()
     try:
         async with client.Api() as api:
-            await until("all workers are ready", lambda: api.ready(f"http://{HOST}:{diagnostics}"))
+            await eventually(lambda: api.ready(f"http://{HOST}:{diagnostics}"), "all workers are ready")
         yield made
         assert made.token not in made.process.log_path.read_text()
     finally:
@@ -164,7 +164,7 @@ async def test_a_replica_without_a_quorum_can_be_administered(cli: Cli, tmp_path
 
     await lonely.process.start()
     try:
-        await until("the replica answers", shows_members)
+        await eventually(shows_members, "the replica answers")
         assert (await cli("gui", "--no-browser", "--cp-address", lonely.api)).status == 0
         assert (await ask(f"{lonely.api}/cluster"))[0] == 401
     finally:
@@ -265,7 +265,7 @@ async def test_gui_opens_a_link_that_works_once(
     async def has_opened() -> bool:
         return opened.exists()
 
-    await until("the browser starts", has_opened)
+    await eventually(has_opened, "the browser starts")
     redirecting = Path(opened.read_text().strip().removeprefix("file://"))
     assert link in redirecting.read_text() and stat.S_IMODE(redirecting.stat().st_mode) == 0o600
     assert (await ask(f"{replica.url}/who-am-i", code))[0] == 401

@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.cli.doctor import bundle
-from raftmesh.demo.scenario import until
 from tests.support.cli.running import Cli, Host
 from tests.support.cp.worker import Api
 from tests.support.policies.harness import DEADLINE_S, MESH, World
@@ -133,7 +133,7 @@ async def test_no_secret_of_any_kind_is_in_a_bundle(world: World, cli: Cli, tmp_
         missing.difference_update({each for each in missing if f"planted-{each}" in dump})
         return not missing
 
-    await until("the secrets are in Envoy's configuration", envoy_has_them, DEADLINE_S)
+    await eventually(envoy_has_them, "the secrets are in Envoy's configuration", DEADLINE_S)
     file = tmp_path / "bundle.tar.gz"
     ran = await cli("doctor", "--bundle", str(file), "--cp-address", world.api)
     files = files_of(file)

@@ -20,6 +20,7 @@ import pytest
 import yaml
 
 from chaos.trials import path_of
+from chaos.waiting import Timeout, eventually
 from cp.net.api_client import FAILURES
 from cp.pki.certificates.x509 import new_ca
 from dp.ports import free_ports
@@ -28,7 +29,6 @@ from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import Process
 from raftmesh.demo.proxies import make_service, mesh_service
-from raftmesh.demo.scenario import ScenarioFailed, until
 from tests.support.cp import worker
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.pki.external.servers import environ_with, mesh_with
@@ -71,7 +71,7 @@ class World:
                     assert error.status >= 500, error
             return False
 
-        await until(f"{document['type']} is written", is_written, STEP_S)
+        await eventually(is_written, f"{document['type']} is written", STEP_S)
 
     async def query(self, query: str) -> list[dict[str, Any]]:
         found = await self.api.get(self.prometheus, "/api/v1/query?" + urlencode({"query": query}))
@@ -97,8 +97,8 @@ class World:
                     empty.pop(0)
             return not empty
 
-        with contextlib.suppress(ScenarioFailed):
-            await until("queries have results", all_have_data, STEP_S)
+        with contextlib.suppress(Timeout):
+            await eventually(all_have_data, "queries have results", STEP_S)
         missing = [query for query in empty if not await has_data(query)]
         assert not missing, "\n".join(missing)
 

@@ -9,6 +9,7 @@ import aiohttp
 import pytest
 
 from chaos.memory.store import MemoryStore
+from chaos.waiting import REACTION_S, eventually
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from raftstore.errors import Unavailable
@@ -17,7 +18,6 @@ from tests.support.cp.api.preconditions import timeout
 from tests.support.cp.api.resources.crud import T1, TIMEOUT
 from tests.support.cp.auth.access import SETTINGS, user
 from tests.support.cp.worker import ENVIRON, Api, ApiFactory
-from tests.support.waiting import eventually
 
 
 class Behind(MemoryStore):
@@ -71,7 +71,7 @@ async def test_a_user_who_was_revoked_elsewhere_gets_no_token(make_api: ApiFacto
     request = asyncio.create_task(
         other.call("POST", "/tokens/user", {"name": "spare", "validFor": "1h"}, headers=eve)
     )
-    await eventually(lambda: store.state.index > index or request.done())
+    await eventually(lambda: store.state.index > index or request.done(), within_s=REACTION_S)
     store.news.set()
     assert (await request).status == 401
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.waiting import REACTION_S, eventually
 from cp.runtime.reconciliation import stalls
 from cp.runtime.reconciliation.controller import Context, Controller
 from tests.support.cp.worker import Api
-from tests.support.waiting import eventually
 
 
 async def test_a_controller_that_cannot_start_is_listed(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -16,7 +16,9 @@ async def test_a_controller_that_cannot_start_is_listed(api: Api, monkeypatch: p
 
     environment = api.worker.environment
     await eventually(
-        lambda: environment.running >= environment.leader_controllers > set(), "all controllers run"
+        lambda: environment.running >= environment.leader_controllers > set(),
+        "all controllers run",
+        within_s=REACTION_S,
     )
     with pytest.raises(RuntimeError):
         await Controller(name="broken", state=fail, reconcile=lambda *_: None).run(environment)

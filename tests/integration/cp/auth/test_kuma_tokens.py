@@ -13,8 +13,8 @@ import pytest
 from chaos.harness.clusters import PROXY_PORT, Cluster
 from chaos.harness.mesh import MeshHarness
 from chaos.trials import path_of
+from chaos.waiting import eventually
 from cp.auth.tokens import USER, ZONE, unverified_claims
-from raftmesh.demo.scenario import until
 from tests.support.cp.auth.endpoints import DELTA, MESH, REQUESTS, Endpoints, grpc_call, started, store
 from tests.support.cp.auth.token_life import ISSUER, REMOTE
 from tests.support.cp.worker import ApiFactory
@@ -124,7 +124,7 @@ async def test_a_zone_of_kuma_obeys_a_revocation_on_global(harness: MeshHarness,
         async def is_revoked() -> bool:
             return "revoked" in await refusal(east, token)
 
-        await until("the zone admits the token", is_admitted)
+        await eventually(is_admitted, "the zone admits the token")
         for which in ({"name": "db"}, {"id": unverified_claims(token)["jti"]}):
             await top.call("POST", "/tokens/revocations", {"type": "dataplane", "mesh": "default"} | which)
-        await until("the zone refuses it", is_revoked)
+        await eventually(is_revoked, "the zone refuses it")

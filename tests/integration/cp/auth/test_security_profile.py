@@ -10,6 +10,7 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
+from chaos.waiting import REACTION_S, eventually
 from cp.auth.tokens import TEN_YEARS_S, unverified_claims
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
@@ -21,7 +22,6 @@ from raftstore.state.snapshot import header_of
 from tests.support.cli.running import Cli, cli
 from tests.support.cp.auth.access import apply, until_there, user
 from tests.support.cp.worker import ENVIRON, Api, ApiFactory
-from tests.support.waiting import eventually
 
 __all__ = ["cli"]
 
@@ -87,7 +87,7 @@ async def test_plain_http_of_a_new_cluster_is_only_on_loopback(is_new: bool) -> 
 
     starting = asyncio.create_task(worker.start())
     try:
-        await eventually(lambda: "apiServer.http.port" in worker.ports)
+        await eventually(lambda: "apiServer.http.port" in worker.ports, within_s=REACTION_S)
         assert not listens_on("127.0.0.2")
         store.refuse = None
         if not is_new:

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
+from chaos.waiting import REACTION_S, eventually
 from cp.auth import tokens
 from cp.auth.revocations import name_in
 from cp.auth.token_watch import TokenWatch
 from cp.auth.tokens import issue, unverified_claims
 from tests.support.cp.auth.endpoints import CLIENTS, REQUESTS, STREAMS, started
 from tests.support.cp.worker import ApiFactory
-from tests.support.waiting import eventually
 from xds.server import health
 
 TYPES = {"user": "user", "sidecar": "dataplane", "ingress": "zone", "zone": "zone"}
@@ -47,7 +47,7 @@ async def test_a_revocation_ends_open_streams(
         for by in ("id", "name"):
             token = issue(api.worker.live.view, keys, claims, int(time.time()), 600)
             stream = asyncio.ensure_future(endpoints.outcome(path, token))
-            await eventually(lambda: token in admitted or stream.done())  # noqa: B023
+            await eventually(lambda: token in admitted or stream.done(), within_s=REACTION_S)  # noqa: B023
             asked = {"type": TYPES[client], "mesh": keys.mesh}
             assert (await api.call("POST", "/tokens/revocations", asked | {by: "another"})).status == 200
             assert not stream.done(), stream.result()
@@ -71,7 +71,7 @@ async def test_streams_of_proxies_and_zones_outlive_their_token_until_it_is_revo
     for path in STREAMS[client]:
         token = issue(api.worker.live.view, keys, claims, int(time.time()), 600)
         stream = asyncio.ensure_future(endpoints.outcome(path, token))
-        await eventually(lambda: token in admitted or stream.done())  # noqa: B023
+        await eventually(lambda: token in admitted or stream.done(), within_s=REACTION_S)  # noqa: B023
         with monkeypatch.context() as later:
             later.setattr(tokens, "SKEW_S", -3600)
             assert "the token has expired" in await endpoints.outcome(REQUESTS[client], token)

@@ -14,6 +14,7 @@ import jwt
 import pytest
 
 from chaos import builders
+from chaos.waiting import REACTION_S, eventually
 from cp.auth.proxy_claims import check_names
 from cp.auth.revocations import KEPT_S
 from cp.auth.token_keys import Verifier
@@ -33,7 +34,6 @@ from tests.support.cli.running import Cli
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.waiting import eventually
 
 ISSUER = {"RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true"}
 
@@ -241,12 +241,12 @@ async def test_records_are_deleted_after_their_join_token(
 ) -> None:
     for name, valid_for in (("web-1", "1m"), ("web-2", "2h")):
         await plane.enroll(await plane.join_token(validFor=valid_for), dataplane(name))
-    await eventually(lambda: plane.records() == 4)
+    await eventually(lambda: plane.records() == 4, within_s=REACTION_S)
     monkeypatch.setattr(pruning, "LOOK_S", 0.01)
     worker, later_s = plane.api.worker, time.time() + 120 + KEPT_S
     monkeypatch.setattr(worker.live.clock, "now", lambda: later_s)
     running = asyncio.create_task(run_controller(pruning.CONTROLLER, worker.store, worker.live))
-    await eventually(lambda: plane.records() == 2)
+    await eventually(lambda: plane.records() == 2, within_s=REACTION_S)
     running.cancel()
 
 
@@ -305,7 +305,7 @@ async def problems(plane: Plane, code: str, count: int) -> list[dict[str, Any]]:
         ]
         return len(matches) == count
 
-    await eventually(are_listed, poll_s=0.1)
+    await eventually(are_listed, poll_s=0.1, within_s=REACTION_S)
     return matches
 
 

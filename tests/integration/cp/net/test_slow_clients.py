@@ -14,12 +14,12 @@ from aiohttp import web
 from hypothesis import given
 from hypothesis import strategies as st
 
+from chaos.waiting import REACTION_S, eventually
 from cp.api.app import create_app
 from cp.auth.tokens import USER, issue, user_claims
 from cp.net.slow_clients import ClientTimeouts, Deadlines, Site
 from tests.support.cp.api.resources.crud import T1, TIMEOUT
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.waiting import eventually
 from xds.limits import CALL_CPU_S
 from xds.server.budgets import CpuBudget, MemoryBudget
 
@@ -85,17 +85,17 @@ async def test_only_heads_are_waited_for(api: Api) -> None:
     """Not the pause between two requests: that is the idle timeout's matter."""
     async with served(api) as (port, timeouts):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        await eventually(lambda: bool(timeouts.heads))
+        await eventually(lambda: bool(timeouts.heads), within_s=REACTION_S)
         for _ in range(2):
             writer.write(GET[:9])
-            await eventually(lambda: bool(timeouts.heads))
+            await eventually(lambda: bool(timeouts.heads), within_s=REACTION_S)
             writer.write(GET[9:])
             assert (await answer_of(reader)).startswith(b"HTTP/1.1 200")
             assert not timeouts.heads and not timeouts.writes
         writer.write(GET[:9])
-        await eventually(lambda: bool(timeouts.heads))
+        await eventually(lambda: bool(timeouts.heads), within_s=REACTION_S)
         writer.close()
-        await eventually(lambda: not timeouts.heads)
+        await eventually(lambda: not timeouts.heads, within_s=REACTION_S)
 
 
 async def test_a_watch_has_all_the_time_that_it_wants(api: Api) -> None:
@@ -125,7 +125,7 @@ async def test_who_reads_nothing_is_let_go(api: Api) -> None:
         await loop.sock_connect(client, ("127.0.0.1", port))
         request = GET.replace(b"/meshes", policies.encode())
         await loop.sock_sendall(client, request * 100)
-        await eventually(lambda: bool(timeouts.writes))
+        await eventually(lambda: bool(timeouts.writes), within_s=REACTION_S)
         async with asyncio.timeout(SOON_S):
             with pytest.raises(ConnectionError):
                 while True:  # what is sent after the connection was cut is answered by a reset
@@ -141,7 +141,9 @@ async def test_unfinished_heads_stay_within_the_budget_of_their_address(api: Api
         connections = [await asyncio.open_connection("127.0.0.1", port) for _ in range(4)]
         for number, (_, writer) in enumerate(connections):
             writer.write(GET[:-2] + b"X-Filler: " + b"x" * 8000 + b"\r\n")
-            await eventually(lambda n=number: timeouts.memory.total_bytes > min(n + 1, 3) * 8000)  # type: ignore[misc]
+            await eventually(
+                lambda n=number: timeouts.memory.total_bytes > min(n + 1, 3) * 8000, within_s=REACTION_S
+            )  # type: ignore[misc]
         with contextlib.suppress(ConnectionError):
             assert await asyncio.wait_for(connections[0][0].read(), SOON_S) == b""
         for reader, writer in connections[1:]:
@@ -155,7 +157,7 @@ async def test_unfinished_heads_stay_within_the_budget_of_their_address(api: Api
 async def test_forged_tokens_are_charged_to_their_address(make_api: ApiFactory) -> None:
     """The budget pays for a few, and is not refilled during the test."""
     api = await make_api(RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true")
-    await eventually(lambda: USER.exist(api.worker.live.view))
+    await eventually(lambda: USER.exist(api.worker.live.view), within_s=REACTION_S)
     valid = issue(api.worker.live.view, USER, user_claims("a", ["mesh-system:admin"]), int(time.time()), 3600)
     async with served(api) as (port, timeouts):
         timeouts.cpu = CpuBudget(share=1e-9, burst_s=5 * CALL_CPU_S)

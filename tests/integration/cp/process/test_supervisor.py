@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from cp.limits import HEALTHY_AFTER_S
 from cp.process.supervisor import Supervisor, run_directory
 from cp.runtime.metrics import ProcessRestarts
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import StoreUnusable, Unusable
-from tests.support.waiting import eventually
 
 WAIT_S = 20.0
 

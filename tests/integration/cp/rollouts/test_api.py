@@ -11,6 +11,7 @@ import pytest
 import raftmesh
 from chaos.builders import secret
 from chaos.stored_resources import transaction_of
+from chaos.waiting import REACTION_S, eventually
 from cp.auth.builtin_roles import PREFIX
 from cp.auth.users import ONLY_MESH
 from mesh.kinds.security.revoked_instances import revocation_list_name
@@ -20,7 +21,6 @@ from raftmesh.api.headers import REQUEST_ID_HEADER
 from tests.support.cp.auth.access import until_there, user
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.identity.documents import MTLS, identity, mesh, sidecar
-from tests.support.waiting import eventually
 
 ROLLOUTS = "/meshes/default/rollouts"
 OWNER = f"{PREFIX}mesh-owner:default"
@@ -42,7 +42,7 @@ async def api(make_api: ApiFactory) -> Api:
     stream = {"id": "1", "connectTime": "2026-01-01T00:00:00Z", "disconnectTime": "2026-01-01T00:00:01Z"}
     insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web", "subscriptions": [stream]}
     await api.store.submit(transaction_of(insight))
-    await eventually(lambda: ca_key(api))
+    await eventually(lambda: ca_key(api), within_s=REACTION_S)
     return api
 
 
@@ -51,7 +51,7 @@ async def reaches(api: Api, state: str) -> Any:
         rollout = (await api.get(ROLLOUTS)).json["items"][0]
         return rollout["state"] == state and rollout
 
-    return await eventually(newest, f"the rollout is {state}")
+    return await eventually(newest, f"the rollout is {state}", within_s=REACTION_S)
 
 
 async def write_secret(api: Api, rollout: Rollout) -> None:
@@ -77,7 +77,7 @@ async def test_a_rotation_completes_without_its_client_and_discloses_no_key(api:
     assert [event["actor"] for event in events] == ["jane"] * 4
 
     assert (await api.delete("/meshes/default")).status == 200
-    await eventually(lambda: not ROLLOUT_RUNS.all(api.worker.live.view))
+    await eventually(lambda: not ROLLOUT_RUNS.all(api.worker.live.view), within_s=REACTION_S)
 
 
 async def test_the_python_client_pauses_skips_resumes_and_aborts(api: Api) -> None:
@@ -160,7 +160,7 @@ async def test_an_owner_cannot_leave_forbidden_writes_for_an_administrator_to_re
 async def test_a_rollout_that_an_earlier_build_left_is_paused_and_can_be_resumed(api: Api) -> None:
     foreign = Rollout("rotate-ca", Issuer(), Issuer(identities=(identity() | {"mesh": "other"},)))
     await api.store.submit(transaction_of(secret(RECORD, msgspec.json.encode(foreign))))
-    await eventually(lambda: rollout_of(api.worker.live.view, "default"))
+    await eventually(lambda: rollout_of(api.worker.live.view, "default"), within_s=REACTION_S)
     resume = f"{ROLLOUTS}/{(await reaches(api, 'Paused'))['id']}/resume"
     assert "no valid rollout" in (await api.call("POST", resume, {})).text
     await write_secret(api, Rollout("rotate-ca", Issuer(), Issuer(), "drop"))

@@ -10,6 +10,7 @@ from functools import partial
 import pytest
 
 from chaos.stored_resources import transaction_of
+from chaos.waiting import REACTION_S, eventually
 from cp.services import host_addresses
 from cp.services.host_addresses import CONTROLLER, HostAddresses, Lookup, look_up
 from mesh.proxies.host_addresses import ip_of
@@ -17,7 +18,6 @@ from raftstore.types import Delete, Key, Txn
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.cp.services.host_addresses import INGRESS, record
 from tests.support.cp.worker import Api
-from tests.support.waiting import eventually
 from tests.support.xds.envoy.worlds import resource
 
 
@@ -33,12 +33,12 @@ async def test_the_record_of_a_name_is_deleted_when_its_last_user_is(
     live, lookups = api.worker.live, []
     task = asyncio.create_task(look_up_hosts(api, lambda name: lookups.append(name) or ["10.0.0.9"]))
     await api.store.submit(transaction_of(INGRESS, INGRESS | {"name": "j"}))
-    await eventually(lambda: ip_of(live.view, "ingress.test"))
+    await eventually(lambda: ip_of(live.view, "ingress.test"), within_s=REACTION_S)
     await api.store.submit(Txn((Delete(Key("ZoneIngress", "", "i")),)))
     lookups.clear()
-    await eventually(lambda: len(lookups) > 2)
+    await eventually(lambda: len(lookups) > 2, within_s=REACTION_S)
     await api.store.submit(Txn((Delete(Key("ZoneIngress", "", "j")),)))
-    await eventually(lambda: not ip_of(live.view, "ingress.test"))
+    await eventually(lambda: not ip_of(live.view, "ingress.test"), within_s=REACTION_S)
     task.cancel()
 
 

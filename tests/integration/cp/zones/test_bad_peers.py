@@ -10,13 +10,13 @@ from typing import Any
 import grpc.aio
 import pytest
 
+from chaos.waiting import REACTION_S, eventually
 from cp.zones import supervision
 from kds.kuma import messages
 from kds.kuma.messages import DeltaRequest, DeltaResponse, parse, serialize
 from kds.kuma.node import make_node
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import Zone, allow, connected
-from tests.support.waiting import eventually
 
 MIB = 1 << 20
 
@@ -31,10 +31,10 @@ async def api(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> AsyncIte
         await allow(api, zone)
     west = Zone(api, "west")
     async with connected(west) as connection:
-        await eventually(lambda: west.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: west.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         yield api
         await api.mesh("last")
-        await eventually(lambda: west.live.view.get("Mesh", "", "last"))
+        await eventually(lambda: west.live.view.get("Mesh", "", "last"), within_s=REACTION_S)
         assert not connection.done()
 
 

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from chaos.waiting import REACTION_S, eventually
 from mesh.records import LINK_STATUS
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import DATAPLANE, Zone, allow, connected
 from tests.support.kds.rules.producers import WEB
-from tests.support.waiting import eventually
 
 OF_PRODUCER = {"kuma.io/zone": "east", "k8s.kuma.io/namespace": "shop", "kuma.io/policy-role": "producer"}
 TIMEOUT = {
@@ -40,7 +40,7 @@ async def test_the_administrator_sees_a_policy_that_stays_in_its_zone_and_may_de
     east = Zone(api, "east")
     await east.put(TIMEOUT, DATAPLANE)
     async with connected(east):
-        await eventually(lambda: copies(api, "MeshTimeout") and copies(api, "Dataplane"))
+        await eventually(lambda: copies(api, "MeshTimeout") and copies(api, "Dataplane"), within_s=REACTION_S)
     for path in ("/zone-links/east", "/cluster/checks"):
         assert "raftmesh zone allow east --producer-policies" in (await api.get(path)).text
     for kind, path in (("MeshTimeout", "meshtimeouts"), ("Dataplane", "dataplanes")):
@@ -56,7 +56,10 @@ async def test_a_zone_beyond_its_budget_is_reported_and_others_go_on(api: Api) -
     for zone in (east, west):
         await zone.put(*(DATAPLANE | {"name": f"dp-{number}"} for number in range(3)))
     async with connected(east), connected(west):
-        await eventually(lambda: (link := LINK_STATUS.get(api.worker.live.view, "east")) and link.refused)
-        await eventually(lambda: len(copies(api, "Dataplane", "west")) == 3)
+        await eventually(
+            lambda: (link := LINK_STATUS.get(api.worker.live.view, "east")) and link.refused,
+            within_s=REACTION_S,
+        )
+        await eventually(lambda: len(copies(api, "Dataplane", "west")) == 3, within_s=REACTION_S)
         assert len(copies(api, "Dataplane")) == 2
         assert "raftmesh zone allow east --max-resources" in (await api.get("/cluster/checks")).text

@@ -11,6 +11,7 @@ import grpc.aio
 import pytest
 
 from chaos.stored_resources import resource, transaction_of
+from chaos.waiting import REACTION_S, eventually
 from cp.auth import tokens
 from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, unverified_claims
 from cp.proxies.server.stream_authorization import TokenAdmission
@@ -29,7 +30,6 @@ from tests.support.cli.running import Cli, cli  # noqa: F401
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.credentials import ISSUERS, view, zone_token
 from tests.support.cp.zones.kuma_client import Zone, allow, connected
-from tests.support.waiting import eventually
 from xds.config_source import NodeInfo, StreamRefused
 
 KEYS = of_dataplanes("default")
@@ -43,7 +43,7 @@ async def api(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
         **ISSUERS, RAFTMESH_MODE="global", RAFTMESH_MULTIZONE_GLOBAL_KDS_ZONE_INSIGHT_FLUSH_INTERVAL="1s"
     )
     await api.mesh()
-    await eventually(lambda: ZONE.exist(view(api)))
+    await eventually(lambda: ZONE.exist(view(api)), within_s=REACTION_S)
     return api
 
 
@@ -64,7 +64,7 @@ async def start_zone(
         **token,
         **ISSUERS,
     )
-    await eventually(lambda: view(zone).get("Mesh", "", "default"))
+    await eventually(lambda: view(zone).get("Mesh", "", "default"), within_s=REACTION_S)
     return zone
 
 
@@ -94,7 +94,7 @@ async def reconnect(api: Api) -> None:
 
     before = subscriptions()
     await api.put("/zone-links/east/permissions", {"from": ["127.0.0.1"]})
-    await eventually(lambda: subscriptions() > before)
+    await eventually(lambda: subscriptions() > before, within_s=REACTION_S)
 
 
 async def advice(api: Api, text: str) -> bool:
@@ -111,9 +111,9 @@ async def test_global_and_a_zone_revoke_by_issuer(api: Api, make_api: ApiFactory
         token = await dataplane_token(cluster)
         assert is_valid(west, token)
         assert (await cluster.call("POST", "/tokens/revocations", {"issuedBy": issuer})).status == 200
-        await eventually(lambda token=token: not is_valid(west, token))
+        await eventually(lambda token=token: not is_valid(west, token), within_s=REACTION_S)
     await api.call("POST", "/tokens/revocations", {"type": "dataplane", "mesh": "default", "id": "later"})
-    await eventually(lambda: "later" in tokens.read_revocations(view(west), KEYS).ids)
+    await eventually(lambda: "later" in tokens.read_revocations(view(west), KEYS).ids, within_s=REACTION_S)
     assert not is_valid(west, token)
     assert is_valid(west, await dataplane_token(west))
 
@@ -131,10 +131,10 @@ async def test_tokens_of_a_zone_are_valid_only_there_and_those_of_global_everywh
     assert (await north.call("POST", "/tokens/zone", {"zone": "west", "scope": ["cp"]})).status == 400
 
     await api.store.submit(of_global(tokens.key_document(KEYS, tokens.new_key(), 2)))
-    await eventually(lambda: KEYS.shared_serials(view(north)) == {1, 2})
+    await eventually(lambda: KEYS.shared_serials(view(north)) == {1, 2}, within_s=REACTION_S)
     newer = await dataplane_token(north)
     await api.delete(f"/meshes/default/secrets/{KEYS.prefix}-1")
-    await eventually(lambda: not is_valid(north, of_north))
+    await eventually(lambda: not is_valid(north, of_north), within_s=REACTION_S)
     assert is_valid(north, newer), "a rotation on Global ends the older tokens of zones, and only these"
 
 
@@ -170,16 +170,20 @@ async def test_after_the_upgrade_a_zone_gives_up_the_private_keys_and_its_tokens
         )
         zone = await start_zone(api, make_api, "east")
         await eventually(
-            lambda: len(list(KEYS.serials(view(zone)))) == 13 and LINK_STATUS.get(view(api), "east")
+            lambda: len(list(KEYS.serials(view(zone)))) == 13 and LINK_STATUS.get(view(api), "east"),
+            within_s=REACTION_S,
         )
         await api.store.submit(
             Txn(tuple(Delete(Key(*each.key("east"))) for each in (ZONE_TAKEOVER, ZONE_HOLDER)))
         )
     token = tokens.sign(pem, "1", {"Mesh": "default"}, int(time.time()), 600)
     await reconnect(api)
-    await eventually(lambda: pem not in private_keys(view(zone)))
+    await eventually(lambda: pem not in private_keys(view(zone)), within_s=REACTION_S)
     assert is_valid(zone, token)
-    await eventually(lambda: position.read(view(zone), "east")[0].releases[1].endswith(f"/{frames.RULES}"))
+    await eventually(
+        lambda: position.read(view(zone), "east")[0].releases[1].endswith(f"/{frames.RULES}"),
+        within_s=REACTION_S,
+    )
     assert not position.read(view(zone), "east")[0].held
 
 
@@ -188,13 +192,14 @@ async def test_speaking_the_protocol_of_kuma_is_not_enough_to_get_private_keys(a
     zone = Zone(api, "east", token=zone_token(api, "east"))
     async with connected(zone):
         await eventually(
-            lambda: (link := LINK_STATUS.get(view(api), "east")) and link.withheld and link.lag_events == 0
+            lambda: (link := LINK_STATUS.get(view(api), "east")) and link.withheld and link.lag_events == 0,
+            within_s=REACTION_S,
         )
         assert zone.live.view.list("GlobalSecret") and not private_keys(zone.live.view)
         assert await advice(api, "raftmesh zone allow east --signing-keys")
     await api.put("/zone-links/east/permissions", {"signingKeys": True})
     async with connected(zone):
-        await eventually(lambda: KEYS.exist(zone.live.view))
+        await eventually(lambda: KEYS.exist(zone.live.view), within_s=REACTION_S)
     assert private_keys(zone.live.view) == {next(KEYS.serials(view(api)))[1]}
 
 
@@ -224,13 +229,15 @@ async def test_a_zone_gets_nothing_of_other_meshes(api: Api, make_api: ApiFactor
     async with connected(kuma):
         for held in (zone.worker.live, kuma.live):
             kinds = ("ZoneIngress", "Secret", "GlobalSecret", "Mesh")
-            await eventually(lambda held=held, kinds=kinds: all(map(held.view.list, kinds)))  # type: ignore[misc]
+            await eventually(
+                lambda held=held, kinds=kinds: all(map(held.view.list, kinds)), within_s=REACTION_S
+            )  # type: ignore[misc]
             assert not mentions_other(held.view)
     await api.put("/zone-links/east/permissions", {"meshes": []})
-    await eventually(lambda: of_dataplanes("other").shared_serials(view(zone)))
-    await eventually(lambda: view(zone).get("GlobalSecret", "", "other-password"))
+    await eventually(lambda: of_dataplanes("other").shared_serials(view(zone)), within_s=REACTION_S)
+    await eventually(lambda: view(zone).get("GlobalSecret", "", "other-password"), within_s=REACTION_S)
     await api.put("/zone-links/east/permissions", {"meshes": ["default"]})
-    await eventually(lambda: not mentions_other(view(zone)))
+    await eventually(lambda: not mentions_other(view(zone)), within_s=REACTION_S)
 
 
 @pytest.mark.parametrize("meshes", [["default"], []])
@@ -263,7 +270,7 @@ async def test_a_key_that_a_zone_brought_admits_no_other_zone(api: Api) -> None:
     pem = tokens.new_key()
     brought = tokens.key_document(ZONE, pem) | {"labels": {tokens.KNOWN_TO_ZONE: "east"}}
     assert (await api.put(f"/global-secrets/{brought['name']}", brought)).status == 200
-    await eventually(lambda: ZONE.shared_serials(view(api)) == {1, 2})
+    await eventually(lambda: ZONE.shared_serials(view(api)) == {1, 2}, within_s=REACTION_S)
     admission = ZoneAdmission(api.worker.config, api.worker.live)
     forged = tokens.sign(pem, "1", tokens.zone_claims("west", ["cp"]), int(time.time()), 1000)
     with pytest.raises(CallRefused, match="known to zone east"):
@@ -282,14 +289,15 @@ async def test_a_zone_renews_its_token_keeps_it_and_takes_a_replaced_file(
     file, old = tmp_path / "east.token", zone_token(api, "east", age_s=600)
     file.write_text(old)
     zone = await start_zone(api, make_api, "east", token_file=file)
-    await eventually(lambda: newest(zone) != old)
+    await eventually(lambda: newest(zone) != old, within_s=REACTION_S)
     expires_s = unverified_claims(newest(zone))["exp"]
     assert expires_s >= unverified_claims(old)["exp"] + 600
     await eventually(
         lambda: (
             (link := LINK_STATUS.get(view(api), "east"))
             and (link.token_expires_s, link.token_renews) == (expires_s, True)
-        )
+        ),
+        within_s=REACTION_S,
     )
 
     # The configured token expires. The next connection needs the renewed one, which is in the zone's log.
@@ -299,6 +307,11 @@ async def test_a_zone_renews_its_token_keeps_it_and_takes_a_replaced_file(
 
     revocation = {"type": "zone", "id": unverified_claims(old)["jti"]}
     assert (await api.call("POST", "/tokens/revocations", revocation)).status == 200
-    await eventually(lambda: (link := LINK_STATUS.get(view(zone), "east")) and "revoked" in link.last_error)
+    await eventually(
+        lambda: (link := LINK_STATUS.get(view(zone), "east")) and "revoked" in link.last_error,
+        within_s=REACTION_S,
+    )
     file.write_text(zone_token(api, "east"))
-    await eventually(lambda: (link := LINK_STATUS.get(view(zone), "east")) and link.connected)
+    await eventually(
+        lambda: (link := LINK_STATUS.get(view(zone), "east")) and link.connected, within_s=REACTION_S
+    )

@@ -9,6 +9,7 @@ import pytest
 
 from chaos.builders import dataplane, mesh
 from chaos.memory.store import MemoryStore
+from chaos.waiting import REACTION_S, eventually
 from cp.auth.tokens import unverified_claims
 from cp.enrollment.join_tokens import CannotEnroll
 from cp.zones.enrollment.client import request_enrollment
@@ -21,7 +22,6 @@ from raftmesh.api.transport.join_token import parse_join_token
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.identity.documents import root
-from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -41,7 +41,7 @@ async def on_global(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Ap
         RAFTMESH_MULTIZONE_GLOBAL_KDS_TLS_ENABLED="true",
         RAFTMESH_DEFAULTS_SKIP_MESH_CREATION="false",
     )
-    await eventually(lambda: api.worker.live.view.list("Mesh"))
+    await eventually(lambda: api.worker.live.view.list("Mesh"), within_s=REACTION_S)
     return api
 
 
@@ -72,7 +72,10 @@ async def refusal(cli: Cli, zone: Api, token: str, *flags: str) -> str:
 
 async def leave(zone: Api, on_global: Api, name: str = "east") -> None:
     assert (await zone.delete("/global-link")).status == 200
-    await eventually(lambda: not on_global.worker.live.view.get("ZoneInsight", "", name).spec.is_online)
+    await eventually(
+        lambda: not on_global.worker.live.view.get("ZoneInsight", "", name).spec.is_online,
+        within_s=REACTION_S,
+    )
 
 
 async def test_unnamed_clusters_join_and_trust_each_other(
@@ -86,18 +89,20 @@ async def test_unnamed_clusters_join_and_trust_each_other(
 
     for name, zone in (("east", east), ("west", west)):
         assert (await cli("mesh", "init", api=zone)).status == 0
-        await eventually(lambda zone=zone: trusted(zone))
+        await eventually(lambda zone=zone: trusted(zone), within_s=REACTION_S)
         token = await invite(cli, on_global, name)
         assert f"{name} is connected" in await join(cli, zone, token)
     assert "west is connected" in await join(cli, west, token)
-    await eventually(lambda: len(trusted(east)) == len(trusted(west)) == 2)
-    await eventually(lambda: LINK_STATUS.get(east.worker.live.view, "east").token_renews)
-    await eventually(lambda: GLOBAL_REPLICAS.get(east.worker.live.view) == [kds_url(on_global)])
+    await eventually(lambda: len(trusted(east)) == len(trusted(west)) == 2, within_s=REACTION_S)
+    await eventually(lambda: LINK_STATUS.get(east.worker.live.view, "east").token_renews, within_s=REACTION_S)
+    await eventually(
+        lambda: GLOBAL_REPLICAS.get(east.worker.live.view) == [kds_url(on_global)], within_s=REACTION_S
+    )
     assert not on_global.worker.live.view.list("Secret")
 
     await leave(west, on_global, "west")
     assert (await cli("zone", "remove", "west", api=on_global)).status == 0
-    await eventually(lambda: len(trusted(east)) == 1)
+    await eventually(lambda: len(trusted(east)) == 1, within_s=REACTION_S)
 
 
 async def test_an_interrupted_join_continues_only_in_its_cluster(
@@ -125,7 +130,9 @@ async def test_a_name_stays_with_a_cluster_that_is_away(
     assert "belongs to another cluster" in as_administrator.err
 
     assert (await cli("zone", "remove", "east", api=on_global)).status == 0
-    await eventually(lambda: not on_global.worker.live.view.get("Config", "", "zone-removal.east"))
+    await eventually(
+        lambda: not on_global.worker.live.view.get("Config", "", "zone-removal.east"), within_s=REACTION_S
+    )
     await join(cli, other, token)
 
 
@@ -136,7 +143,7 @@ async def test_a_new_join_token_replaces_a_revoked_zone_token(api: Api, on_globa
     assert (
         await cli("revoke", "token", "--id", unverified_claims(zone_token)["jti"], api=on_global)
     ).status == 0
-    await eventually(lambda: not LINK_STATUS.get(api.worker.live.view, "east").connected)
+    await eventually(lambda: not LINK_STATUS.get(api.worker.live.view, "east").connected, within_s=REACTION_S)
     await join(cli, api, await invite(cli, on_global))
     assert "is revoked" in await refusal(cli, api, first)
 
@@ -166,7 +173,7 @@ async def test_only_the_first_zone_brings_its_mesh_ca(make_api: ApiFactory, on_g
     for zone in (east, other):
         await zone.put("/meshes/default", mesh(mtls=BUILTIN))
         await zone.put("/meshes/default/dataplanes/web", dataplane("web"))
-        await eventually(lambda zone=zone: zone.worker.live.view.list("Secret"))
+        await eventually(lambda zone=zone: zone.worker.live.view.list("Secret"), within_s=REACTION_S)
     assert "copied to Global: Mesh default" in await join(cli, east, await invite(cli, on_global))
     error = await refusal(cli, other, await invite(cli, on_global, "west"))
     assert "has another CA on Global" in error and "north" in error
@@ -196,8 +203,10 @@ async def test_unchanged_default_policies_give_way_to_those_of_global(
     def origins(kind: str) -> set[str]:
         return {policy.origin for policy in api.worker.live.view.list(kind)}
 
-    await eventually(lambda: origins("MeshTimeout") == origins("MeshCircuitBreaker") == {"global"})
-    await eventually(lambda: origins("MeshRetry") == {"global", "zone"})
+    await eventually(
+        lambda: origins("MeshTimeout") == origins("MeshCircuitBreaker") == {"global"}, within_s=REACTION_S
+    )
+    await eventually(lambda: origins("MeshRetry") == {"global", "zone"}, within_s=REACTION_S)
 
     # The edited one still overrides Global, and the zone warns about that.
     await api.put("/meshes/default/dataplanes/web", dataplane("web") | {"labels": {"kuma.io/origin": "zone"}})
@@ -208,7 +217,7 @@ async def test_unchanged_default_policies_give_way_to_those_of_global(
     async def is_warned() -> bool:
         return "apply that default policy on Global" in (await cli("doctor", "--quiet", api=api)).out
 
-    await eventually(is_warned)
+    await eventually(is_warned, within_s=REACTION_S)
 
 
 async def test_a_removed_zone_loses_its_tokens_but_not_its_trust_domain(
@@ -216,14 +225,14 @@ async def test_a_removed_zone_loses_its_tokens_but_not_its_trust_domain(
 ) -> None:
     live = api.worker.live
     assert (await cli("mesh", "init", api=api)).status == 0
-    await eventually(lambda: live.view.list("MeshTrust"))
+    await eventually(lambda: live.view.list("MeshTrust"), within_s=REACTION_S)
     (own_trust,) = live.view.list("MeshTrust")
     used = await invite(cli, on_global)
     await join(cli, api, used)
     zone_token = link_target(api.worker.config, live.view).token
     await leave(api, on_global)
     assert (await cli("zone", "remove", "east", api=on_global)).status == 0
-    await eventually(lambda: not ZONE_REMOVAL.stored(on_global.worker.live.view, "east"))
+    await eventually(lambda: not ZONE_REMOVAL.stored(on_global.worker.live.view, "east"), within_s=REACTION_S)
 
     link = {"addresses": [kds_url(on_global)], "skipVerify": True, "token": zone_token}
     assert "revoked" in (await api.put("/global-link", link)).text
@@ -241,13 +250,13 @@ async def test_an_instance_that_was_revoked_before_the_join_can_be_readmitted(
     east = await make_api(KUMA_MULTIZONE_ZONE_NAME="east")
     await east.put("/meshes/default", mesh(mtls=BUILTIN))
     await east.put("/meshes/default/dataplanes/web", dataplane("web"))
-    await eventually(lambda: len(east.worker.live.view.list("Secret")) >= 2)
+    await eventually(lambda: len(east.worker.live.view.list("Secret")) >= 2, within_s=REACTION_S)
     assert (await cli("revoke", "dataplane", "web", api=east)).status == 0
     printed = await join(cli, east, await invite(cli, on_global))
     assert revoked_instances(east.worker.live.view, "default")
     readmitted = await cli("readmit", "dataplane", "web", api=east)
     assert readmitted.status == 0, readmitted.err
-    await eventually(lambda: not revoked_instances(east.worker.live.view, "default"))
+    await eventually(lambda: not revoked_instances(east.worker.live.view, "default"), within_s=REACTION_S)
     assert "raftmesh revoke dataplane web --mesh default --zone east" in printed
 
 
@@ -255,11 +264,14 @@ async def test_a_mesh_gets_mtls_after_the_join(api: Api, on_global: Api, cli: Cl
     assert (await cli("mesh", "init", "--mesh", "shop", api=on_global)).status == 0
     await join(cli, api, await invite(cli, on_global))
     live = api.worker.live
-    await eventually(lambda: len(live.view.list("Mesh")) == 2 and live.view.list("MeshIdentity", "shop"))
+    await eventually(
+        lambda: len(live.view.list("Mesh")) == 2 and live.view.list("MeshIdentity", "shop"),
+        within_s=REACTION_S,
+    )
     for name in ("default", "shop"):
         ran = await cli("mesh", "init", "--mesh", name, "--allow-all", api=api)
         assert ran.status == 0, ran.err
         permission = await api.get(f"/meshes/{name}/meshtrafficpermissions/allow-all")
         assert f"spiffe://{name}.east.mesh.local/" in permission.text
-    await eventually(lambda: on_global.worker.live.view.list("MeshIdentity", "default"))
+    await eventually(lambda: on_global.worker.live.view.list("MeshIdentity", "default"), within_s=REACTION_S)
     assert "in each zone that has none" in (await cli("mesh", "init", api=on_global)).err

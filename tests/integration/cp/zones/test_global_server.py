@@ -11,6 +11,7 @@ import grpc.aio
 import pytest
 
 from chaos.stored_resources import transaction_of
+from chaos.waiting import REACTION_S, eventually
 from cp.auth.tokens import ZONE, issue, key_document, new_key, zone_claims
 from cp.write.provisioning import Need
 from cp.zones import admission, claims, global_side, supervision
@@ -25,7 +26,6 @@ from raftstore.types import Delete, Key, Txn
 from tests.support.cp.confirmations import confirm
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import DATAPLANE, Zone, allow, connected
-from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ async def test_a_zone_needs_its_token(
             assert named in str(ended.value)
             assert api.worker.live.view.get("Zone", "", "east") is None
         else:
-            await eventually(lambda: api.worker.live.view.get("Zone", "", "east"))
+            await eventually(lambda: api.worker.live.view.get("Zone", "", "east"), within_s=REACTION_S)
 
 
 async def test_global_shows_why_it_refuses_a_zone(
@@ -89,7 +89,9 @@ async def test_global_shows_why_it_refuses_a_zone(
     assert api.worker.live.view.get("Zone", "", "east") is None
     await api.put("/zones/east", {"type": "Zone", "name": "east", "enabled": True})
     await refuse()
-    await eventually(lambda: api.worker.live.view.get("Config", "", "zone-link-status.east"))
+    await eventually(
+        lambda: api.worker.live.view.get("Config", "", "zone-link-status.east"), within_s=REACTION_S
+    )
     link = (await api.get("/zone-links/east")).json
     assert (link["connected"], "invalid zone token" in link["lastError"]) == (False, True)
 
@@ -98,7 +100,7 @@ async def test_a_zone_that_may_not_connect_any_more_is_disconnected(make_api: Ap
     api = await make_api(RAFTMESH_MODE="global")
     await allow(api, "east")
     async with connected(Zone(api, "east")) as connection:
-        await eventually(lambda: api.worker.live.view.get("Zone", "", "east"))
+        await eventually(lambda: api.worker.live.view.get("Zone", "", "east"), within_s=REACTION_S)
         await asyncio.sleep(0.3)
         assert not connection.done()
         await api.put("/zone-links/east/permissions", {"withoutToken": False})
@@ -128,7 +130,7 @@ async def test_a_replica_without_its_cluster_sends_zones_away(
     await allow(api, "east")
     zone = Zone(api, "east")
     async with connected(zone) as connection:
-        await eventually(lambda: api.worker.live.view.get("Zone", "", "east"))
+        await eventually(lambda: api.worker.live.view.get("Zone", "", "east"), within_s=REACTION_S)
         api.store.refuse = Unavailable("no quorum")
         with pytest.raises(CallEnded) as ended:
             await connection
@@ -144,9 +146,9 @@ async def test_resources_travel_both_ways_and_the_link_is_recorded(api: Api) -> 
     zone = Zone(api, "east")
     view = lambda: api.worker.live.view  # noqa: E731
     async with connected(zone):
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         await zone.put(DATAPLANE)
-        await eventually(lambda: view().list("Dataplane"))
+        await eventually(lambda: view().list("Dataplane"), within_s=REACTION_S)
         assert view().list("Dataplane")[0].zone == "east"
         status = (await api.get("/zone-links/east")).json
         assert (status["connected"], status["peerVersion"]) == (True, "2.14.3")
@@ -154,9 +156,10 @@ async def test_resources_travel_both_ways_and_the_link_is_recorded(api: Api) -> 
         (subscription,) = overview["zoneInsight"]["subscriptions"]
         assert subscription["zoneInstanceId"] == "zone-cp-1"
         assert "disconnectTime" not in subscription
-    await eventually(lambda: not view().get("ZoneInsight", "", "east").spec.is_online)
+    await eventually(lambda: not view().get("ZoneInsight", "", "east").spec.is_online, within_s=REACTION_S)
     await eventually(
-        lambda: '"connected":false' in view().get("Config", "", "zone-link-status.east").spec.config
+        lambda: '"connected":false' in view().get("Config", "", "zone-link-status.east").spec.config,
+        within_s=REACTION_S,
     )
     assert view().list("Dataplane"), "an offline zone keeps its resources"
 
@@ -165,18 +168,18 @@ async def test_a_proxy_is_reached_through_its_zone(api: Api) -> None:
     await allow(api, "east")
     zone = Zone(api, "east")
     async with connected(zone):
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         await zone.put(DATAPLANE)
-        await eventually(lambda: api.worker.live.view.list("Dataplane"))
+        await eventually(lambda: api.worker.live.view.list("Dataplane"), within_s=REACTION_S)
         name = api.worker.live.view.list("Dataplane")[0].name
         insight = lambda: api.worker.live.view.get("ZoneInsight", "", "east").spec  # noqa: E731
-        await eventually(lambda: insight().kds_streams and insight().kds_streams.stats)
+        await eventually(lambda: insight().kds_streams and insight().kds_streams.stats, within_s=REACTION_S)
         answer = await api.get(f"/meshes/default/dataplanes/{name}/stats?format=json")
         assert (answer.status, answer.text) == (200, "stats of dp-1")
         assert zone.asked == [
             (ResourceKey("Dataplane", "default", "dp-1"), "stats", {"format": "json", "usedonly": "true"})
         ]
-    await eventually(lambda: not insight().is_online)
+    await eventually(lambda: not insight().is_online, within_s=REACTION_S)
     answer = await api.get(f"/meshes/default/dataplanes/{name}/stats")
     assert answer.status == 502
     assert "offline" in answer.text
@@ -201,7 +204,7 @@ async def test_no_zone_is_served_before_the_first_resources_exist(
         assert not connection.done()
         assert not zone.live.view.list("Mesh")
         missing.clear()
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
 
 
 async def test_a_zone_of_raftmesh_gets_events_on_the_same_port(api: Api, make_api: ApiFactory) -> None:
@@ -211,17 +214,17 @@ async def test_a_zone_of_raftmesh_gets_events_on_the_same_port(api: Api, make_ap
         RAFTMESH_MULTIZONE_ZONE_NAME="east",
         RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS=f"grpc://127.0.0.1:{port}",
     )
-    await eventually(lambda: zone.worker.live.view.get("Mesh", "", "default"))
+    await eventually(lambda: zone.worker.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
     answer = await zone.put("/meshes/default/dataplanes/dp-1", DATAPLANE)
     assert answer.status == 201, answer.text
-    await eventually(lambda: api.worker.live.view.list("Dataplane"))
+    await eventually(lambda: api.worker.live.view.list("Dataplane"), within_s=REACTION_S)
     recorded = lambda: LINK_STATUS.get(api.worker.live.view, "east")  # noqa: E731
-    await eventually(lambda: (link := recorded()) and link.sent and link.received)
+    await eventually(lambda: (link := recorded()) and link.sent and link.received, within_s=REACTION_S)
     link = (await api.get("/zone-links/east")).json
     assert (link["connected"], link["protocol"], link["peerVersion"]) == (True, "events", version())
     assert min(link["sentPosition"], link["acknowledgedPosition"], link["receivedPosition"]) > 0
     insight = lambda: api.worker.live.view.get("ZoneInsight", "", "east").spec  # noqa: E731
-    await eventually(lambda: insight().kds_streams and insight().kds_streams.clusters)
+    await eventually(lambda: insight().kds_streams and insight().kds_streams.clusters, within_s=REACTION_S)
     name = api.worker.live.view.list("Dataplane")[0].name
     answer = await api.get(f"/meshes/default/dataplanes/{name}/clusters")
     assert answer.status == 502
@@ -236,9 +239,9 @@ async def test_a_second_zone_of_the_same_name_is_refused(api: Api, monkeypatch: 
     await allow(api, "east")
     first, second = Zone(api, "east"), Zone(api, "east", instance="another-cp")
     async with connected(first) as connection:
-        await eventually(lambda: first.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: first.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         await first.put(DATAPLANE)
-        await eventually(lambda: api.worker.live.view.list("Dataplane"))
+        await eventually(lambda: api.worker.live.view.list("Dataplane"), within_s=REACTION_S)
         with pytest.raises(CallEnded) as ended:
             await second.run()
         assert ended.value.code == "ALREADY_EXISTS"
@@ -246,7 +249,8 @@ async def test_a_second_zone_of_the_same_name_is_refused(api: Api, monkeypatch: 
         assert not connection.done()
         assert api.worker.live.view.list("Dataplane")
         await eventually(
-            lambda: "refused" in api.worker.live.view.get("Config", "", "zone-link-status.east").spec.config
+            lambda: "refused" in api.worker.live.view.get("Config", "", "zone-link-status.east").spec.config,
+            within_s=REACTION_S,
         )
 
 
@@ -254,13 +258,13 @@ async def test_a_new_leader_of_a_zone_gets_the_name_when_the_old_one_has_gone(ap
     await allow(api, "east")
     old, new = Zone(api, "east"), Zone(api, "east", instance="zone-cp-2")
     async with connected(old):
-        await eventually(lambda: old.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: old.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         task = asyncio.ensure_future(new.run())
         await asyncio.sleep(0.5)
         assert new.live.view.get("Mesh", "", "default") is None, (
             "nothing is exchanged while another one is connected"
         )
-    await eventually(lambda: new.live.view.get("Mesh", "", "default"))
+    await eventually(lambda: new.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
     task.cancel()
     with suppress(asyncio.CancelledError, CallEnded):
         await task
@@ -274,7 +278,7 @@ async def test_the_calls_of_a_zone_may_reach_different_replicas(
     await allow(api, "east", separateCalls=True)
     zone = Zone(api, "east")
     async with connected(zone):
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         await zone.put(DATAPLANE)
         monkeypatch.setattr(global_side, "ALONE_S", 0.2)
         port = other.worker.ports["multizone.global.kds.grpcPort"]
@@ -292,32 +296,33 @@ async def test_a_deleted_zone_leaves_nothing_and_may_return(api: Api) -> None:
     zone = Zone(api, "east")
     view = lambda: api.worker.live.view  # noqa: E731
     async with connected(zone):
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         await zone.put(DATAPLANE)
-        await eventually(lambda: view().list("Dataplane"))
+        await eventually(lambda: view().list("Dataplane"), within_s=REACTION_S)
         answer = await api.delete("/zones/east")
         assert answer.status == 400
         assert "still connected" in answer.text
-    await eventually(lambda: not view().get("ZoneInsight", "", "east").spec.is_online)
+    await eventually(lambda: not view().get("ZoneInsight", "", "east").spec.is_online, within_s=REACTION_S)
     assert (await api.delete("/zones/east")).status == 200
     await eventually(
-        lambda: not view().list("Dataplane") and not view().get("Config", "", "zone-removal.east")
+        lambda: not view().list("Dataplane") and not view().get("Config", "", "zone-removal.east"),
+        within_s=REACTION_S,
     )
     assert view().get("ZoneInsight", "", "east") is None
     with pytest.raises(CallEnded):
         await zone.run()
     await allow(api, "east")
     async with connected(zone):
-        await eventually(lambda: view().list("Dataplane"))
+        await eventually(lambda: view().list("Dataplane"), within_s=REACTION_S)
 
 
 async def test_a_zone_that_is_merely_absent_deletes_nothing(api: Api) -> None:
     await allow(api, "east")
     zone = Zone(api, "east")
     async with connected(zone):
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         await zone.put(DATAPLANE)
-        await eventually(lambda: api.worker.live.view.list("Dataplane"))
+        await eventually(lambda: api.worker.live.view.list("Dataplane"), within_s=REACTION_S)
     await api.store.submit(Txn((Delete(Key("Zone", "", "east")),)))
     await asyncio.sleep(0.5)
     assert api.worker.live.view.list("Dataplane")
@@ -327,13 +332,15 @@ async def test_the_consent_to_deletions_is_used_once(api: Api) -> None:
     await allow(api, "east")
     view = lambda: api.worker.live.view  # noqa: E731
     async with connected(zone := Zone(api, "east")):
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         await zone.put(*(DATAPLANE | {"name": f"dp-{number}"} for number in range(3)))
-        await eventually(lambda: len(view().list("Dataplane")) == 3)
+        await eventually(lambda: len(view().list("Dataplane")) == 3, within_s=REACTION_S)
     async with connected(zone := Zone(api, "east")):  # it has lost its store
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         await zone.put(DATAPLANE | {"name": "new"})
-        await eventually(lambda: (link := LINK_STATUS.get(view(), "east")) is not None and link.held)
+        await eventually(
+            lambda: (link := LINK_STATUS.get(view(), "east")) is not None and link.held, within_s=REACTION_S
+        )
         await confirm(api, "zone/east")
-        await eventually(lambda: len(view().list("Dataplane")) == 1)
-        await eventually(lambda: not allowed_deletions(view(), "east"))
+        await eventually(lambda: len(view().list("Dataplane")) == 1, within_s=REACTION_S)
+        await eventually(lambda: not allowed_deletions(view(), "east"), within_s=REACTION_S)

@@ -15,6 +15,7 @@ import msgspec
 import pytest
 
 from chaos.builders import dataplane
+from chaos.waiting import REACTION_S, eventually
 from cp.observability.traffic.edges import INBOUND, TAGGED, Query, Reporting, Source, Target, Values
 from cp.observability.traffic.failures import DESTINATION, Failure, Reason
 from cp.observability.traffic.summary import Summary
@@ -24,7 +25,6 @@ from cp.zones.queries.traffic_reports import encode_report
 from mesh.resource import ResourceKey
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import Zone, allow, connected
-from tests.support.waiting import eventually
 
 Json = dict[str, Any]
 Respond = Callable[[], Awaitable[bytes]]
@@ -64,7 +64,7 @@ async def joined(api: Api, *zones: Zone) -> AsyncIterator[None]:
                 each in reasons for each in ("offline", "not opened")
             )
 
-        await eventually(all_are_asked)
+        await eventually(all_are_asked, within_s=REACTION_S)
         yield
 
 
@@ -113,7 +113,7 @@ async def test_zones_without_a_response_are_unknown(api: Api, monkeypatch: pytes
     async def all_are_offline() -> bool:
         return set((await unknown(api)).values()) == {sending.OFFLINE}
 
-    await eventually(all_are_offline)
+    await eventually(all_are_offline, within_s=REACTION_S)
 
 
 async def test_a_zone_speaks_only_for_itself(api: Api) -> None:

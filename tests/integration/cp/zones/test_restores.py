@@ -8,6 +8,7 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of
+from chaos.waiting import REACTION_S, eventually
 from cp.auth.tokens import ZONE
 from cp.zones import claims, zone_side
 from cp.zones.claims import is_connected, waiting_rival
@@ -25,7 +26,6 @@ from tests.support.cp.zones.credentials import ISSUERS, zone_token
 from tests.support.cp.zones.kuma_client import DATAPLANE, Zone, connected
 from tests.support.cp.zones.zone_side import names, permission
 from tests.support.policies.binding import UNENFORCED
-from tests.support.waiting import eventually
 
 PERMISSIONS = "MeshTrafficPermission"
 
@@ -93,7 +93,9 @@ async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_conf
     east, kuma = await clusters.zone("east"), Zone(top, "kuma")
     await top.put("/zone-links/kuma/takeover", {})
     async with connected(kuma):
-        await eventually(lambda: names(east, PERMISSIONS) and kuma.live.view.list(PERMISSIONS))
+        await eventually(
+            lambda: names(east, PERMISSIONS) and kuma.live.view.list(PERMISSIONS), within_s=REACTION_S
+        )
         backup = top.store.state
         await top.delete("/meshes/default/meshtrafficpermissions/wide")
         await allow(top, "deny", "Deny")
@@ -102,7 +104,8 @@ async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_conf
                 names(east, PERMISSIONS)
                 == {"deny"}
                 == {each.display_name for each in kuma.live.view.list(PERMISSIONS)}
-            )
+            ),
+            within_s=REACTION_S,
         )
     await stopped(top)
 
@@ -111,8 +114,13 @@ async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_conf
     new = await clusters.zone("new")
     await kuma.put(DATAPLANE)
     async with connected(kuma):
-        await eventually(lambda: view(top).list("Dataplane") and "is new" in why_refused(view(top), "new"))
-        await eventually(lambda: (link := LINK_STATUS.get(view(top), "east")) and link.held_by_peer)
+        await eventually(
+            lambda: view(top).list("Dataplane") and "is new" in why_refused(view(top), "new"),
+            within_s=REACTION_S,
+        )
+        await eventually(
+            lambda: (link := LINK_STATUS.get(view(top), "east")) and link.held_by_peer, within_s=REACTION_S
+        )
         assert names(east, PERMISSIONS) == {"deny", "anew"} and not view(new).list("Mesh")
         assert [each.display_name for each in kuma.live.view.list(PERMISSIONS)] == ["deny"]
         checks = (await top.get("/cluster/checks")).json["checks"]
@@ -128,8 +136,11 @@ async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_conf
             and "nothing was written" in plan.out
         )
         assert (await cli("confirm", "zone", "--yes", api=top)).status == 0
-        await eventually(lambda: names(east, PERMISSIONS) == names(new, PERMISSIONS) == {"wide", "anew"})
-        await eventually(lambda: len(kuma.live.view.list(PERMISSIONS)) == 2)
+        await eventually(
+            lambda: names(east, PERMISSIONS) == names(new, PERMISSIONS) == {"wide", "anew"},
+            within_s=REACTION_S,
+        )
+        await eventually(lambda: len(kuma.live.view.list(PERMISSIONS)) == 2, within_s=REACTION_S)
 
 
 async def test_a_zone_waits_if_a_restored_global_has_lost_a_change_of_its_permissions(
@@ -140,18 +151,24 @@ async def test_a_zone_waits_if_a_restored_global_has_lost_a_change_of_its_permis
     await top.mesh()
     east, west = await clusters.zone("east"), await clusters.zone("west")
     await top.put("/zone-links/west/permissions", {"producerPolicies": True})
-    await eventually(lambda: view(east).list("Mesh") and position.read(view(west), "west")[0].permitted)
+    await eventually(
+        lambda: view(east).list("Mesh") and position.read(view(west), "west")[0].permitted,
+        within_s=REACTION_S,
+    )
     backup = top.store.state
     await top.put("/zone-links/east/permissions", {"from": ["127.0.0.1"]})
-    await eventually(lambda: position.read(view(east), "east")[0].permitted)
+    await eventually(lambda: position.read(view(east), "east")[0].permitted, within_s=REACTION_S)
     await stopped(top)
 
     top = await clusters.global_(restored(backup))
     await allow(top, "anew")
-    await eventually(lambda: names(west, PERMISSIONS) and "permissions" in why_refused(view(top), "east"))
+    await eventually(
+        lambda: names(west, PERMISSIONS) and "permissions" in why_refused(view(top), "east"),
+        within_s=REACTION_S,
+    )
     assert not names(east, PERMISSIONS)
     assert "from any address" in (await cli("confirm", "zone/east", "--yes", api=top)).out
-    await eventually(lambda: names(east, PERMISSIONS))
+    await eventually(lambda: names(east, PERMISSIONS), within_s=REACTION_S)
 
 
 @pytest.mark.slow
@@ -161,24 +178,25 @@ async def test_a_restored_global_refuses_a_token_that_its_zones_know_to_be_revok
 ) -> None:
     top = await clusters.global_(needs_tokens=True)
     await top.mesh()
-    await eventually(lambda: ZONE.exist(view(top)))
+    await eventually(lambda: ZONE.exist(view(top)), within_s=REACTION_S)
     east, west = [await clusters.zone(name, token=zone_token(top, name)) for name in ("east", "west")]
-    await eventually(lambda: view(east).list("Mesh") and view(west).list("Mesh"))
+    await eventually(lambda: view(east).list("Mesh") and view(west).list("Mesh"), within_s=REACTION_S)
     backup = top.store.state
     assert (await cli("revoke", "zone-token", "--name", "east", api=top)).status == 0
-    await eventually(lambda: view(west).get("GlobalSecret", "", ZONE_REVOCATIONS))
+    await eventually(lambda: view(west).get("GlobalSecret", "", ZONE_REVOCATIONS), within_s=REACTION_S)
     await stopped(top)
 
     top = await clusters.global_(restored(backup), needs_tokens=True)
     await eventually(
-        lambda: (link := LINK_STATUS.get(view(top), "east")) and "was revoked after" in link.last_error
+        lambda: (link := LINK_STATUS.get(view(top), "east")) and "was revoked after" in link.last_error,
+        within_s=REACTION_S,
     )
     await allow(top, "anew")
-    await eventually(lambda: names(west, PERMISSIONS))
+    await eventually(lambda: names(west, PERMISSIONS), within_s=REACTION_S)
     assert not names(east, PERMISSIONS)
     assert "would be valid again" in (await cli("confirm", "zone", api=top)).out
     assert (await cli("confirm", "zone/east/takeover", "--yes", api=top)).status == 0  # west may lie
-    await eventually(lambda: names(east, PERMISSIONS))
+    await eventually(lambda: names(east, PERMISSIONS), within_s=REACTION_S)
 
 
 def ingress(*services: str) -> Any:
@@ -202,33 +220,42 @@ async def test_a_name_stays_with_its_cluster_until_the_operator_gives_it_to_anot
     await top.mesh()
     real = await clusters.zone("east")
     await real.store.submit(ingress("old"))
-    await eventually(lambda: offered(top) and view(real).list("Mesh"))
+    await eventually(lambda: offered(top) and view(real).list("Mesh"), within_s=REACTION_S)
     backup = real.store.state
     await real.store.submit(ingress("old", "late"))
-    await eventually(lambda: "late" in offered(top))
+    await eventually(lambda: "late" in offered(top), within_s=REACTION_S)
 
     await stopped(real)
     copy = await clusters.zone("east")
-    await eventually(lambda: "is a different cluster" in waiting_rival(view(top), "east"))
+    await eventually(
+        lambda: "is a different cluster" in waiting_rival(view(top), "east"), within_s=REACTION_S
+    )
     await stopped(copy)
     successor = await clusters.zone("east", restored(backup))
     await allow(top, "for-guests")
-    await eventually(lambda: names(successor, PERMISSIONS) and "restored" in waiting_rival(view(top), "east"))
+    await eventually(
+        lambda: names(successor, PERMISSIONS) and "restored" in waiting_rival(view(top), "east"),
+        within_s=REACTION_S,
+    )
     assert not view(copy).list("Mesh")
 
     real = await clusters.zone("east", MemoryStore(state=real.store.state))
-    await eventually(lambda: is_connected(view(top), "east") and names(real, PERMISSIONS))
+    await eventually(
+        lambda: is_connected(view(top), "east") and names(real, PERMISSIONS), within_s=REACTION_S
+    )
     assert "run this command again" in (await cli("confirm", "zone/east", "--yes", api=top)).out
     await stopped(real)
-    await eventually(lambda: waiting_rival(view(top), "east"))
+    await eventually(lambda: waiting_rival(view(top), "east"), within_s=REACTION_S)
     assert "nothing to confirm" in (await cli("confirm", "zone", "--yes", api=top)).out  # only by name
     assert (await cli("confirm", "zone/east", "--yes", api=top)).status == 0
 
     # The restored zone knows fewer services. Global keeps them until its proxies are back.
-    await eventually(lambda: (link := LINK_STATUS.get(view(top), "east")) and link.held)
+    await eventually(lambda: (link := LINK_STATUS.get(view(top), "east")) and link.held, within_s=REACTION_S)
     await successor.store.submit(ingress("new"))
-    await eventually(lambda: offered(top) == {"old", "late", "new"})
+    await eventually(lambda: offered(top) == {"old", "late", "new"}, within_s=REACTION_S)
     await successor.store.submit(ingress("old", "late", "new"))
-    await eventually(lambda: (link := LINK_STATUS.get(view(top), "east")) and not link.held)
+    await eventually(
+        lambda: (link := LINK_STATUS.get(view(top), "east")) and not link.held, within_s=REACTION_S
+    )
     await successor.store.submit(ingress("new"))
-    await eventually(lambda: offered(top) == {"new"})
+    await eventually(lambda: offered(top) == {"new"}, within_s=REACTION_S)

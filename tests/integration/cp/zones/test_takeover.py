@@ -9,6 +9,7 @@ import grpc.aio
 import pytest
 
 from chaos.stored_resources import transaction_of
+from chaos.waiting import REACTION_S, eventually
 from kds import takeover
 from kds.kuma import messages
 from kds.kuma.kinds import FROM_ZONES
@@ -17,7 +18,6 @@ from kds.kuma.zone.client import CallEnded
 from tests.support.cli.running import Cli, cli  # noqa: F401
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import DATAPLANE, Zone, connected
-from tests.support.waiting import eventually
 
 MESH = {"type": "Mesh", "name": "default", "networking": {"outbound": {"passthrough": False}}}
 POLICY = {
@@ -56,9 +56,10 @@ async def test_a_new_zone_needs_no_operator(api: Api) -> None:
     zone = Zone(api, "east")
     await zone.put(GENERATOR)
     async with connected(zone):
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         await eventually(
-            lambda: [each for each in api.worker.live.view.list("HostnameGenerator") if each.zone]
+            lambda: [each for each in api.worker.live.view.list("HostnameGenerator") if each.zone],
+            within_s=REACTION_S,
         )
 
 
@@ -88,7 +89,9 @@ async def test_a_zone_with_meshes_gets_nothing_until_the_operator_confirms(
 
     assert (await cli("confirm", "zone/east/takeover", "--yes", api=api)).status == 0
     async with connected(zone):
-        await eventually(lambda: not zone.live.view.get("Mesh", "", "default").spec.networking)
+        await eventually(
+            lambda: not zone.live.view.get("Mesh", "", "default").spec.networking, within_s=REACTION_S
+        )
 
 
 async def test_the_last_list_decides_although_the_zone_has_asked_long_before(api: Api) -> None:
@@ -117,7 +120,7 @@ async def test_a_zone_that_lists_nothing_is_not_taken_for_a_new_one(
         assert "has not listed" in await refused(api, zone)
     await zone.put(GENERATOR)
     async with connected(zone):
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
 
 
 async def test_a_zone_that_an_earlier_release_served_needs_no_operator(api: Api) -> None:
@@ -125,7 +128,7 @@ async def test_a_zone_that_an_earlier_release_served_needs_no_operator(api: Api)
     zone = Zone(api, "east")
     await zone.put(MESH, DATAPLANE)
     async with connected(zone):
-        await eventually(lambda: api.worker.live.view.list("Dataplane"))
+        await eventually(lambda: api.worker.live.view.list("Dataplane"), within_s=REACTION_S)
 
 
 async def test_a_zone_of_raftmesh_that_ran_alone_keeps_its_mesh(api: Api, make_api: ApiFactory) -> None:
@@ -136,7 +139,9 @@ async def test_a_zone_of_raftmesh_that_ran_alone_keeps_its_mesh(api: Api, make_a
         RAFTMESH_MULTIZONE_ZONE_NAME="east",
         RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS=f"grpc://{address(api)}",
     )
-    await eventually(lambda: takeover.why_refused(api.worker.live.view, "east"))
+    await eventually(lambda: takeover.why_refused(api.worker.live.view, "east"), within_s=REACTION_S)
     assert zone.worker.live.view.get("Mesh", "", "default").spec.networking
     await api.put("/zone-links/east/takeover", {})
-    await eventually(lambda: not zone.worker.live.view.get("Mesh", "", "default").spec.networking)
+    await eventually(
+        lambda: not zone.worker.live.view.get("Mesh", "", "default").spec.networking, within_s=REACTION_S
+    )

@@ -9,6 +9,7 @@ from typing import Any
 import grpc.aio
 import pytest
 
+from chaos.waiting import REACTION_S, eventually
 from cp.net import listener, unauthenticated
 from cp.zones import claims, global_side
 from cp.zones.connection import EVENTS, STREAM_FIELDS
@@ -17,7 +18,6 @@ from kds.kuma import messages
 from kds.kuma.zone.client import CallEnded
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import Zone, allow, connected
-from tests.support.waiting import eventually
 
 METHODS = (messages.HEALTH_CHECK, RENEW, *STREAM_FIELDS)
 EAST = (("client-id", "east"),)
@@ -75,7 +75,7 @@ async def test_idle_strangers_are_closed_and_lock_no_zone_out(
 
     idle = [await stranger() for _ in range(2)]
     async with connected(zone := Zone(api, "east")) as connection:
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         idle += [await stranger() for _ in range(3)]
         for reader, _ in idle[:-2]:
             with contextlib.suppress(ConnectionResetError):
@@ -124,7 +124,7 @@ async def test_a_second_connection_neither_displaces_a_zone_nor_acts_as_it(
 ) -> None:
     await allow(api, "east")
     async with connected(zone := Zone(api, "east")) as connection:
-        await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
+        await eventually(lambda: zone.live.view.get("Mesh", "", "default"), within_s=REACTION_S)
         # Only now, or a slow start would end the first connection.
         monkeypatch.setattr(claims, "HELD_S_MAX", 0.3)
         with pytest.raises(CallEnded, match="belongs to another"):

@@ -12,20 +12,19 @@ import pytest
 
 from chaos import builders
 from chaos.memory.store import MemoryStore
+from chaos.waiting import REACTION_S, eventually
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.joining import LEAVING
 from kds.takeover import CONFIRMED
 from mesh.records import CLUSTER_ID, GLOBAL_LINK, LINK_STATUS, ZONE_TAKEOVER
 from mesh.records.links import LinkStatus
-from raftmesh.demo.scenario import until
 from raftstore.types import Outcome, Txn
 from tests.support.cp.confirmations import confirm
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.local_global import ENVIRON as OF_GLOBAL
 from tests.support.cp.zones.local_global import LocalGlobal, local_global
 from tests.support.cp.zones.zone_side import names, permission
-from tests.support.waiting import eventually
 
 ZONE = "east"
 ENVIRON = {"KUMA_MULTIZONE_ZONE_NAME": ZONE}
@@ -72,7 +71,7 @@ async def has(side: Api | LocalGlobal, *wanted: str, kind: str = "MeshTimeout") 
     async def there() -> bool:
         return names(side, kind) == set(wanted)
 
-    await until(f"{kind} {wanted}", there, 15.0)
+    await eventually(there, f"{kind} {wanted}", 15.0)
 
 
 async def link(zone: Api, **wanted: Any) -> LinkStatus:
@@ -84,7 +83,7 @@ async def link(zone: Api, **wanted: Any) -> LinkStatus:
         found = LINK_STATUS.get(zone.worker.live.view, ZONE) or found
         return all(getattr(found, name) == value for name, value in wanted.items())
 
-    await until(f"link {wanted}", there, 30.0)
+    await eventually(there, f"link {wanted}", 30.0)
     return found
 
 
@@ -93,7 +92,7 @@ async def holds(zone: Api, *kinds: str) -> None:
         found = LINK_STATUS.get(zone.worker.live.view, ZONE)
         return found is not None and tuple(each.kind for each in found.held) == kinds
 
-    await until(f"the zone holds {kinds}", held, 15.0)
+    await eventually(held, f"the zone holds {kinds}", 15.0)
 
 
 async def test_a_zone_has_the_resources_of_global_and_global_those_of_the_zone(make_api: ApiFactory) -> None:
@@ -137,7 +136,11 @@ async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) 
         await has(zone, "a")
         # Each kind arrives by itself.
         await has(zone, KEY, kind="Secret")
-        await eventually(lambda: CLUSTER_ID.get(zone.worker.live.view) == "before", "Global's ID arrives")
+        await eventually(
+            lambda: CLUSTER_ID.get(zone.worker.live.view) == "before",
+            "Global's ID arrives",
+            within_s=REACTION_S,
+        )
         await link(zone, connected=True, held=())
     async with local_global("after", central.port) as central:
         await central.put(MESH, secret("AQ=="), timeout("new"))
@@ -197,7 +200,7 @@ async def test_a_running_zone_joins(make_api: ApiFactory) -> None:
     async def is_independent() -> bool:
         return not any(each.origin == "global" for each in zone.worker.live.view)
 
-    await until("everything is the zone's own, also for the next Global", is_independent, 15.0)
+    await eventually(is_independent, "everything is the zone's own, also for the next Global", 15.0)
     assert (await zone.put("/meshes/default", MESH)).status == 200
     copy = next(
         each for each in zone.worker.live.view.list("MeshTimeout") if each.display_name == "of-global"
@@ -273,7 +276,8 @@ async def test_secrets_that_both_sides_have(make_api: ApiFactory, protocol: str)
         assert (await zone.delete("/meshes/default/secrets/pw")).status == 200
         await resources.write([put(revoked, b"a,b,c")], Origin("test"))
         await eventually(
-            lambda: (stored("pw"), stored(revoked)) == (("global", b"new"), ("global", b"a,b,c"))
+            lambda: (stored("pw"), stored(revoked)) == (("global", b"new"), ("global", b"a,b,c")),
+            within_s=REACTION_S,
         )
         await link(zone, connected=True, refused=0)
 

@@ -6,10 +6,10 @@ import asyncio
 import subprocess
 from pathlib import Path
 
+from chaos.waiting import eventually
 from dp.envoy.admin import Admin
 from dp.http.client import Address
 from dp.logs.files import appended_files, bound
-from tests.support.waiting import eventually
 
 
 async def test_a_large_file_is_moved_and_reopened(tmp_path: Path) -> None:

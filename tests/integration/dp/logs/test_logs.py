@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from dp.logs.collectors import Collectors
 from dp.logs.pipe import Entry, read_entries
-from tests.support.waiting import eventually
 
 
 class Collector:

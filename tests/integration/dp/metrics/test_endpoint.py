@@ -17,6 +17,7 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
+from chaos.waiting import eventually
 from dp.envoy.admin import Admin
 from dp.envoy.process import Envoy, bundled_envoy
 from dp.http.client import Address
@@ -26,7 +27,6 @@ from dp.metrics.applications import BODY_BYTES_MAX, LINES_MAX, Application
 from dp.metrics.endpoint import Endpoint, Published
 from dp.metrics.families import parse
 from dp.ports import free_port
-from raftmesh.demo.scenario import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 
@@ -129,7 +129,7 @@ async def rig(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Rig]:
     try:
         for host in (HOST, ELSEWHERE):
             await web.TCPSite(runner, host, applications.port).start()
-        await until("Envoy is live", Admin(address).is_live)
+        await eventually(Admin(address).is_live, "Envoy is live")
         yield Rig(address, applications)
     finally:
         await envoy.stop()
@@ -241,7 +241,7 @@ async def test_prometheus_with_native_histograms_stores_each_series(rig: Rig, tm
     try:
         with serve_http(listening, rig.endpoint(*TEXTS).respond):
             async with aiohttp.ClientSession() as client:
-                await until("Prometheus has all series", has_all)
+                await eventually(has_all, "Prometheus has all series")
     finally:
         prometheus.kill()
         await prometheus.wait()

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.state.membership_record import Refused
 from tests.support.raftstore.replicas import DEADLINE_S, Replicas, put, read
-from tests.support.waiting import eventually
 
 
 @pytest.fixture

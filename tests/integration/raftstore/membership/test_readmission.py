@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from raftstore.log.data_directory import read_meta
 from raftstore.replica.asyncio_replica import Replica
 from tests.support.raftstore.replicas import Replicas, put, read
-from tests.support.waiting import eventually
 
 
 @pytest.fixture

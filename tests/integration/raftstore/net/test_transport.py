@@ -15,13 +15,13 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from raftstore import limits
 from raftstore.net.certificates import create_ca, issue
 from raftstore.net.duplicates import DuplicateReplica
 from raftstore.net.frames import FrameError, Value, encode
 from raftstore.net.tls import load_tls
 from raftstore.net.transport import AddressInUse, Transport
-from tests.support.waiting import eventually
 
 DEADLINE_S = 30.0
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from raftstore import limits
 from raftstore.errors import Overloaded, TooLarge, Unavailable, UnknownOutcome
 from raftstore.replica.asyncio_replica import Replica
@@ -17,7 +18,6 @@ from raftstore.replica.core import STALL_S
 from raftstore.settings import StoreConfig
 from raftstore.types import Exists, Key, Put, Txn
 from tests.support.raftstore.replicas import DEADLINE_S, Replicas, put, read
-from tests.support.waiting import eventually
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from raftstore import build
 from raftstore.codec import check_txn
 from raftstore.log.data_directory import read_meta
@@ -17,7 +18,6 @@ from raftstore.state.cluster_version import put_version
 from raftstore.types import Txn
 from tests.support.next_version import CURRENT, NEXT, support_next_version
 from tests.support.raftstore.replicas import Replicas, put
-from tests.support.waiting import eventually
 
 
 @pytest.fixture

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from chaos.waiting import eventually
 from raftstore.errors import Compacted, Overloaded, TooLarge, Unavailable, UnknownOutcome
 from raftstore.limits import VALUE_BYTES_MAX
 from raftstore.net.frames import encode
@@ -33,7 +34,6 @@ from raftstore.types import (
     SnapshotStart,
 )
 from tests.support.raftstore.replicas import DEADLINE_S, put, read
-from tests.support.waiting import eventually
 
 
 class Served:

@@ -12,7 +12,7 @@ import pytest
 
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
-from tests.support.waiting import eventually
+from chaos.waiting import eventually
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints, listener
 from tests.support.xds.server.ads_server import TokenAdmission, complete, has, mesh, serving
 from xds.config_source import NodeInfo

@@ -11,8 +11,8 @@ from typing import Any
 
 import aiohttp
 
+from chaos.waiting import eventually
 from raftmesh.api.transport.responses import EventReader
-from raftmesh.demo.scenario import until
 
 Json = dict[str, Any]
 DEADLINE_S = 60.0
@@ -37,7 +37,7 @@ class Tap:
             return bool(found())
 
         try:
-            await until(f"the tap shows {fields}", is_shown, DEADLINE_S)
+            await eventually(is_shown, f"the tap shows {fields}", DEADLINE_S)
         except Exception as error:
             error.add_note(f"{self.status} {self.requests[-4:]} {self.end}")
             raise

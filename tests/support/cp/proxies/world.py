@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
+from chaos.waiting import eventually
 from cp.auth import tokens
 from cp.proxies.lifecycle import removal
 from cp.proxies.lifecycle.connections import Connections
@@ -40,7 +41,6 @@ from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.port import Member, Status
 from raftstore.types import Event, FeedItem, Op, Outcome, Txn
 from tests.support.cp.runtime.controllers import run_controller
-from tests.support.waiting import eventually
 from tests.support.xds.streams import open_stream
 from xds.config_source import NodeInfo, OnChange, ProxyHandle
 from xds.proto import msg

@@ -12,6 +12,7 @@ import grpc.aio
 import pytest
 
 from chaos.stored_resources import resource
+from chaos.waiting import REACTION_S, eventually
 from cp.runtime.view.history import History
 from kds.events import client, server
 from kds.events.link import EventLink
@@ -21,7 +22,6 @@ from mesh.records import CLUSTER_ID, CONFIRMATION, LINK_POSITION, ZONE_PERMISSIO
 from mesh.records.links import Allowed
 from mesh.records.permissions import Permissions
 from tests.support.kds.events.clusters import MESH, TestCluster, cluster, dataplane, difference, timeout
-from tests.support.waiting import eventually
 
 
 @asynccontextmanager
@@ -49,10 +49,10 @@ async def test_events_travel_in_both_directions() -> None:
         await one.write(MESH, timeout("t1"))
         link = zone.link("east", is_global=False)
         running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
-        await eventually(lambda: not difference(one, zone, "east"))
+        await eventually(lambda: not difference(one, zone, "east"), within_s=REACTION_S)
         await zone.write(dataplane("web-1"))
         await one.write(timeout("t2"), delete=[timeout("t1")])
-        await eventually(lambda: not difference(one, zone, "east"))
+        await eventually(lambda: not difference(one, zone, "east"), within_s=REACTION_S)
         assert [each.display_name for each in zone.live.view.list("MeshTimeout")] == ["t2"]
         assert [each.zone for each in one.live.view.list("Dataplane")] == ["east"]
         assert link.status().problems == ()
@@ -79,7 +79,9 @@ async def test_a_global_without_this_service_runs_kuma() -> None:
                 await client.run(channel, link)
             # From now on, copies are written without a position.
             await link.forget_position()
-            await eventually(lambda: zone.live.view.get(*LINK_POSITION.key("east")) is None)
+            await eventually(
+                lambda: zone.live.view.get(*LINK_POSITION.key("east")) is None, within_s=REACTION_S
+            )
         await made.stop(None)
 
 
@@ -90,8 +92,10 @@ async def test_a_comparison_waits_for_no_timer() -> None:
         index = await one.write(MESH, *(timeout(f"t{number}") for number in range(100)))
         for link in (zone.link("east", is_global=False) for _ in range(2)):
             running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
-            await eventually(lambda link=link: link.status().received_position >= index)
-            await eventually(lambda: not difference(one, zone, "east"))  # the view follows the store
+            await eventually(lambda link=link: link.status().received_position >= index, within_s=REACTION_S)
+            await eventually(
+                lambda: not difference(one, zone, "east"), within_s=REACTION_S
+            )  # the view follows the store
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)
             zone.cluster = replace(zone.cluster, release="2")
@@ -105,8 +109,8 @@ async def test_a_global_that_lost_its_log_deletes_nothing() -> None:
                 await one.write(MESH, *map(timeout, names))
                 link = zone.link("east", is_global=False)
                 running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
-                await eventually(lambda link=link: link.status().received_position)
-                await eventually(lambda names=names: set(names) <= shown(zone))
+                await eventually(lambda link=link: link.status().received_position, within_s=REACTION_S)
+                await eventually(lambda names=names: set(names) <= shown(zone), within_s=REACTION_S)
                 running.cancel()
                 await asyncio.gather(running, return_exceptions=True)
         assert shown(zone) == {"t1", "t2", "t3"}
@@ -129,16 +133,16 @@ async def test_a_global_that_lost_its_log_changes_no_mesh_until_it_is_accepted()
                 await one.write(id, mesh, timeout(f"t{number}"))
                 link = zone.link("east", is_global=False)
                 running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
-                await eventually(lambda number=number: f"t{number}" in shown(zone))
+                await eventually(lambda number=number: f"t{number}" in shown(zone), within_s=REACTION_S)
                 assert encrypts()
                 assert ("Config" in {each.kind for each in link.status().held}) is (number > 0)
                 if number == 2:
-                    await eventually(lambda link=link: link.session.receiver.is_settled)
+                    await eventually(lambda link=link: link.session.receiver.is_settled, within_s=REACTION_S)
                     await zone.write(
                         resource(CONFIRMATION.document(Allowed().with_all(link.status().held), "east"))
                     )
-                    await eventually(lambda: not encrypts())
-                    await eventually(lambda link=link: not link.status().held)
+                    await eventually(lambda: not encrypts(), within_s=REACTION_S)
+                    await eventually(lambda link=link: not link.status().held, within_s=REACTION_S)
                 running.cancel()
                 await asyncio.gather(running, return_exceptions=True)
 
@@ -155,8 +159,10 @@ async def test_a_mesh_that_was_created_again_gets_what_the_zone_has_in_it() -> N
         for _ in range(2):
             link = zone.link("east", is_global=False)
             running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
-            await eventually(lambda: one.live.view.list("Dataplane") and zone.live.view.list("Mesh"))
-            await eventually(lambda link=link: link.status().received_position)
+            await eventually(
+                lambda: one.live.view.list("Dataplane") and zone.live.view.list("Mesh"), within_s=REACTION_S
+            )
+            await eventually(lambda link=link: link.status().received_position, within_s=REACTION_S)
             assert not difference(one, zone, "east")
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)
@@ -174,9 +180,11 @@ async def test_what_exceeded_the_budget_arrives_when_it_is_raised() -> None:
             link = zone.link("east", is_global=False)
             running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
             if limit == 1:
-                await eventually(lambda: read(one.live.view, "east")[0].cluster)
+                await eventually(lambda: read(one.live.view, "east")[0].cluster, within_s=REACTION_S)
                 await zone.write(dataplane("a"), dataplane("b"))
-                await eventually(lambda: read(one.live.view, "east")[0].has_deferred)
-            await eventually(lambda limit=limit: one.live.view.count("Dataplane") == limit)
+                await eventually(lambda: read(one.live.view, "east")[0].has_deferred, within_s=REACTION_S)
+            await eventually(
+                lambda limit=limit: one.live.view.count("Dataplane") == limit, within_s=REACTION_S
+            )
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)

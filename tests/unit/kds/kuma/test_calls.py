@@ -11,6 +11,7 @@ import pytest
 from chaos import builders
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
+from chaos.waiting import REACTION_S, eventually
 from cp.runtime.view.live import LiveView
 from kds.apply.writer import CopyWriter, Destination
 from kds.kuma.encoding import Encoder
@@ -26,7 +27,6 @@ from mesh.records import CONFIRMATION
 from mesh.records.links import Allowed
 from mesh.resource import ResourceKey
 from raftstore.types import Delete, Key, Txn
-from tests.support.waiting import eventually
 
 MESH = {"type": "Mesh", "name": "default"}
 
@@ -125,11 +125,11 @@ async def test_a_zone_that_lost_its_store_deletes_only_what_the_operator_allows(
         async with connected(zone, central) as copies:
             await zone.put(timeout("new"))
             await central.names(*names, "new")
-            await eventually(lambda: "MeshTimeout" in copies.held)
+            await eventually(lambda: "MeshTimeout" in copies.held, within_s=REACTION_S)
             assert copies.held["MeshTimeout"].deleted == 19
             await central.put(CONFIRMATION.document(Allowed({"MeshTimeout": 19}), "east"))
             await central.names("t0", "new")
-            await eventually(lambda: not copies.held)
+            await eventually(lambda: not copies.held, within_s=REACTION_S)
 
 
 @pytest.mark.slow
@@ -138,10 +138,10 @@ async def test_a_copy_whose_mesh_comes_later_is_stored_then() -> None:
         await zone.put({"type": "Mesh", "name": "late"}, timeout("a"), timeout("b") | {"mesh": "late"})
         async with connected(zone, central) as copies:
             await central.names("a")
-            await eventually(lambda: {key.mesh for key in copies.refused} == {"late"})
+            await eventually(lambda: {key.mesh for key in copies.refused} == {"late"}, within_s=REACTION_S)
             await central.put({"type": "Mesh", "name": "late"})
             await central.names("a", "b")
-            await eventually(lambda: not copies.refused)
+            await eventually(lambda: not copies.refused, within_s=REACTION_S)
 
 
 @pytest.mark.slow
@@ -149,7 +149,9 @@ async def test_a_copy_that_cannot_be_decoded_is_reported_until_it_is_corrected()
     async with sides() as (zone, central):
         await zone.put({"type": "Mesh", "name": "late"}, timeout("a", 41), timeout("b") | {"mesh": "late"})
         async with connected(zone, central, lambda data: data.replace(b'"41s"', b"[[[[[")) as copies:
-            await eventually(lambda: {key.mesh for key in copies.refused} == {"default", "late"})
+            await eventually(
+                lambda: {key.mesh for key in copies.refused} == {"default", "late"}, within_s=REACTION_S
+            )
             await central.put({"type": "Mesh", "name": "late"})  # what waited of this kind is judged again
             await central.names("b")
             assert {key.mesh for key in copies.refused} == {"default"}
@@ -167,7 +169,7 @@ async def test_a_resource_of_global_is_not_overwritten() -> None:
         await central.put(timeout(copy.name, seconds=77))  # written on Global: it has no zone
         await zone.put(timeout("a", seconds=9))
         async with connected(zone, central) as copies:
-            await eventually(lambda: copies.refused)
+            await eventually(lambda: copies.refused, within_s=REACTION_S)
         assert ResourceKey("MeshTimeout", "default", copy.name) in copies.refused
 
 

@@ -9,11 +9,11 @@ import threading
 import pytest
 
 from chaos.memory.disk import MemoryDisk
+from chaos.waiting import REACTION_S, eventually
 from raftstore.driver.asyncio_driver import AsyncioDriver
 from raftstore.driver.interface import Lane
 from raftstore.errors import DiskFailed
 from raftstore.log.group_commit import GroupCommit, ReplicaWal
-from tests.support.waiting import eventually
 
 
 class GatedDisk(MemoryDisk):
@@ -66,7 +66,7 @@ async def test_what_gathers_during_a_sync_shares_the_next() -> None:
         written.commit.schedule()
     assert written.wal.durable_index == 0, "nothing is durable before its sync"
     written.disk.gate.set()
-    await eventually(lambda: written.wal.durable_index == 51)
+    await eventually(lambda: written.wal.durable_index == 51, within_s=REACTION_S)
     assert written.durable == [1, 51] and written.commit.syncs == 2
     await written.close()
 
@@ -76,17 +76,17 @@ async def test_a_full_disk_is_waited_for_and_nothing_is_lost() -> None:
     written = Written(GatedDisk())
     written.add()
     written.commit.schedule()
-    await eventually(lambda: written.wal.durable_index == 1)
+    await eventually(lambda: written.wal.durable_index == 1, within_s=REACTION_S)
     written.disk.capacity = written.disk.used() + 10
     written.add()
     written.commit.schedule()
-    await eventually(lambda: written.commit.full)
+    await eventually(lambda: written.commit.full, within_s=REACTION_S)
     assert "No space left" in written.commit.full
     written.add()
     written.commit.schedule()
     assert written.wal.durable_index == 1
     written.disk.capacity = None
-    await eventually(lambda: written.wal.durable_index == 3)
+    await eventually(lambda: written.wal.durable_index == 3, within_s=REACTION_S)
     assert written.commit.full == "" and written.failures == []
     await written.close()
     assert ReplicaWal.open(written.disk, cluster_id="c", node_id="n1").last_index == 3
@@ -99,10 +99,10 @@ async def test_a_write_that_does_not_return_is_trouble_until_it_does() -> None:
     written.add()
     written.commit.schedule()
     assert written.commit.problem == "", "every write takes its time"
-    await eventually(lambda: written.commit.problem)
+    await eventually(lambda: written.commit.problem, within_s=REACTION_S)
     assert "stalled" in written.commit.problem
     written.disk.gate.set()
-    await eventually(lambda: written.wal.durable_index == 1)
+    await eventually(lambda: written.wal.durable_index == 1, within_s=REACTION_S)
     assert written.commit.problem == ""
     await written.close()
 
@@ -114,7 +114,7 @@ async def test_a_vote_does_not_hold_up_the_loop_and_is_withheld_until_it_is_dura
     written.commit.schedule()
     assert not written.wal.hard_state_durable and written.wal.getVotedForNodeId() == "n1"
     written.disk.gate.set()
-    await eventually(lambda: written.wal.hard_state_durable)
+    await eventually(lambda: written.wal.hard_state_durable, within_s=REACTION_S)
     await written.close()
 
 
@@ -126,10 +126,10 @@ async def test_a_vote_that_finds_the_disk_full_is_withheld() -> None:
     written.disk.capacity = written.disk.used()
     written.wal.setCurrentTerm(2, "n2")
     written.commit.schedule()
-    await eventually(lambda: written.commit.full)
+    await eventually(lambda: written.commit.full, within_s=REACTION_S)
     assert not written.wal.hard_state_durable
     written.disk.capacity = None
-    await eventually(lambda: written.wal.hard_state_durable)
+    await eventually(lambda: written.wal.hard_state_durable, within_s=REACTION_S)
     assert written.wal.getVotedForNodeId() == "n2"
     await written.close()
 
@@ -139,7 +139,7 @@ async def test_a_disk_that_fails_is_reported_once_and_acknowledges_nothing() -> 
     written.disk.broken = True
     written.add()
     written.commit.schedule()
-    await eventually(lambda: written.failures)
+    await eventually(lambda: written.failures, within_s=REACTION_S)
     assert isinstance(written.failures[0], DiskFailed) and written.durable == []
 
 

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import REACTION_S, eventually
 from raftstore.build import RELEASE, VERSION
 from raftstore.errors import Unavailable
 from raftstore.port import Member
 from raftstore.service.embedded import EmbeddedStore
 from raftstore.settings import StoreConfig
 from tests.support.raftstore.replicas import Replicas, put
-from tests.support.waiting import eventually
 
 
 async def test_one_alone_leads_and_has_its_quorum(tmp_path: Path) -> None:
@@ -37,7 +37,9 @@ async def test_a_leader_that_nobody_answers_says_so(tmp_path: Path) -> None:
         leader, followers = await three.leader(), await three.followers()
         late = f"the leader {leader.id} did not respond in time"
         await eventually(
-            lambda: followers[0].core.status_reporter.why_no_leader() == late, "what a follower would say"
+            lambda: followers[0].core.status_reporter.why_no_leader() == late,
+            "what a follower would say",
+            within_s=REACTION_S,
         )
         for follower in followers:
             follower.core.rejoin.silent = True
@@ -61,11 +63,15 @@ async def test_who_is_removed_learns_it_and_says_so(tmp_path: Path) -> None:
         assert await other.admin.remove(removed.id) == ""
         left = [member.id for member in (await leader.status()).members]
         assert left == sorted([leader.id, other.id]), "gone at once, though still told of it"
-        await eventually(lambda: removed.core.membership.excluded, "it knows")
+        await eventually(lambda: removed.core.membership.excluded, "it knows", within_s=REACTION_S)
         status = await removed.status()
         assert status.read_only_reason.startswith(f"{removed.id} was removed from the cluster")
         assert [m.role for m in status.members if m.id == removed.id] == ["removed"]
-        await eventually(lambda: not leader.core.links.connected(removed.id), "nobody talks to it any more")
+        await eventually(
+            lambda: not leader.core.links.connected(removed.id),
+            "nobody talks to it any more",
+            within_s=REACTION_S,
+        )
         with pytest.raises(Unavailable, match="was removed from the cluster"):
             await removed.read_index(timeout_s=3.0)
         with pytest.raises(Unavailable, match="was removed from the cluster"):

@@ -9,11 +9,10 @@ from typing import Any
 import pytest
 
 from chaos.memory.store import MemoryStore
+from chaos.waiting import eventually
 from mesh.records import LINK_STATUS
-from raftmesh.demo.scenario import until
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.waiting import eventually
 
 KEYS = {
     "RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true",
@@ -99,12 +98,12 @@ async def test_a_zone_joins_with_its_keys(make_api: ApiFactory, on_global: Api, 
     async def is_removed() -> bool:
         return (await cli("zone", "remove", "east", api=on_global)).status == 0
 
-    await until("Global forgets the zone that has left", is_removed)
+    await eventually(is_removed, "Global forgets the zone that has left")
 
     async def is_forgotten() -> bool:
         return (await on_global.get("/zone-links")).json["items"] == []
 
-    await until("what the zone has left is removed", is_forgotten)
+    await eventually(is_forgotten, "what the zone has left is removed")
     assert (await on_global.get("/meshes/shop")).status == 200
 
 

@@ -8,8 +8,8 @@ import pytest
 
 from chaos.builders import mesh_timeout, policy
 from chaos.stored_resources import resource, transaction_of
+from chaos.waiting import eventually
 from cp.runtime.settings.ports import Unusable
-from raftmesh.demo.scenario import until
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
 
@@ -52,7 +52,7 @@ async def test_the_write_of_a_lagging_replica_is_relabelled(api: Api) -> None:
     async def is_relabelled() -> bool:
         return bool((await api.get(TIMEOUT)).json.get("labels", {}).get("kuma.io/zone") == "east")
 
-    await until("the policy belongs to the named zone", is_relabelled)
+    await eventually(is_relabelled, "the policy belongs to the named zone")
 
 
 @pytest.mark.slow
@@ -71,7 +71,7 @@ async def test_the_trust_domain_of_all_unnamed_clusters_is_replaced(api: Api, cl
     async def is_ready() -> bool:
         return await domains() == ["default.default.mesh.local"]
 
-    await until("the identity is ready", is_ready)
+    await eventually(is_ready, "the identity is ready")
     ran = await cli("zone", "name", "east", "--yes", api=api)
     assert ran.status == 0, ran.err
     assert await domains() == ["default.east.mesh.local"]

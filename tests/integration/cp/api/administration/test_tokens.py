@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
+from chaos.waiting import REACTION_S, eventually
 from cp.auth.tokens import (
     ZONE,
     of_dataplanes,
     verify,
 )
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.waiting import eventually
 
 ISSUER = {
     "RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true",
@@ -48,7 +48,9 @@ async def test_issued_over_http(make_api: ApiFactory) -> None:
     assert who.json == {"name": "jane", "groups": ["ops", "mesh-system:authenticated"]}
     missing = await api.call("POST", "/tokens/dataplane", {"mesh": "other"})
     assert (missing.status, missing.json["title"]) == (404, "Signing Key not found")
-    admin = await eventually(lambda: api.worker.live.view.get("GlobalSecret", "", "admin-user-token"))
+    admin = await eventually(
+        lambda: api.worker.live.view.get("GlobalSecret", "", "admin-user-token"), within_s=REACTION_S
+    )
     bearer = {"Authorization": f"Bearer {admin.spec.value().decode()}"}
     assert (await api.get("/global-secrets", headers=REMOTE | bearer)).status == 200
 

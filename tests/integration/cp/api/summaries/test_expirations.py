@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from chaos import builders
+from chaos.waiting import eventually
 from cp.auth.tokens import sign
 from cp.pki.certificates.x509 import new_ca
-from raftmesh.demo.scenario import until
 from tests.generated_outages.certificates import Authority
 from tests.support.cli.running import Cli, cli
 from tests.support.cp.auth.endpoints import CLIENTS, DELTA, PEMS, grpc_call, started
@@ -41,7 +41,7 @@ async def test_a_token_that_nobody_renews(
         return bool((await api.get("/expirations?type=Dataplane")).json["items"])
 
     async with grpc_call(api.worker.ports["dpServer.port"], ports.certificate, "sidecar", DELTA, token):
-        await until("the token is listed", is_listed)
+        await eventually(is_listed, "the token is listed")
         assert re.search(
             f"^{status} .* token.* expires in {days} days",
             (await cli("doctor", "dataplane", "web", api=api)).out,
@@ -69,7 +69,7 @@ async def test_a_ca_in_a_file_that_no_proxy_uses(make_api: ApiFactory, tmp_path:
     async def is_announced() -> bool:
         return "authority-expiring" in (await api.get("/problems")).text
 
-    await until("the CA is announced", is_announced)
+    await eventually(is_announced, "the CA is announced")
     name = 'certificate_authority_expiration_timestamp_seconds{backend="own",mesh="m"}'
     assert metric((await api.get("/metrics")).text, name) < time.time() + 21 * DAY_S
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.stored_resources import transaction_of
-from raftmesh.demo.scenario import until
+from chaos.waiting import eventually
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.mesh.analysis.documents import MESH, insight, proxy
 
@@ -42,6 +42,6 @@ async def test_an_authority_that_ends_within_a_month_is_a_trouble(api: Api) -> N
     async def created() -> bool:
         return (await api.get("/secrets?name=ca-builtin")).json["total"] == 4
 
-    await until("both authorities exist", created)
+    await eventually(created, "both authorities exist")
     troubles = (await api.get("/problems")).json["items"]
     assert [each["name"] for each in troubles if each["code"] == "authority-expiring"] == ["short"]

@@ -12,6 +12,7 @@ import grpc
 import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
+from chaos.waiting import REACTION_S, eventually
 from cp.auth.builtin_roles import PREFIX
 from cp.observability.tap.messages import Poll
 from cp.observability.tap.streams import LOGS_METHOD, RUNTIME_METHOD
@@ -20,7 +21,6 @@ from tests.support.cp.auth.rights_of_streams import DATAPLANE, token
 from tests.support.cp.auth.rights_of_streams import api as api
 from tests.support.cp.observability.taps import tapping
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.waiting import eventually
 from xds import proto
 from xds.envoy.messages.tap import FIELDS
 from xds.server.stat_reports import NODE_HEADER
@@ -66,9 +66,11 @@ async def test_a_tap_ends_with_its_role(make_api: ApiFactory) -> None:
     await apply(api, role("r", {"access": ["TAP"], "names": ["web"]}), binding("b", "ann", "r"))
     bearer = (await user(api, "ann"))["Authorization"].removeprefix("Bearer ")
     async with tapping(api.base, bearer, service="web") as tap:
-        await eventually(lambda: "no proxy of the service is connected" in str(tap.status))
+        await eventually(
+            lambda: "no proxy of the service is connected" in str(tap.status), within_s=REACTION_S
+        )
         await api.delete("/access-role-bindings/b")
-        assert 'cannot tap the service "web"' in await eventually(lambda: tap.end)
+        assert 'cannot tap the service "web"' in await eventually(lambda: tap.end, within_s=REACTION_S)
 
 
 async def test_parameters_and_readers_are_limited(api: Api) -> None:

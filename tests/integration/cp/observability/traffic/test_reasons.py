@@ -18,6 +18,7 @@ from aiohttp import web
 
 from chaos import traffic_reports
 from chaos.builders import MTLS, secret
+from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.api.traffic import Traffic
 from raftmesh.cli.doctor.proxies import of_proxy
@@ -27,7 +28,7 @@ from raftmesh.client.contexts import ControlPlane
 from tests.generated_outages.certificates import Authority
 from tests.support.identity.harness import apply
 from tests.support.mesh.gateways import mesh_gateway
-from tests.support.policies.harness import DEADLINE_S, HOST, Seen, World, until
+from tests.support.policies.harness import DEADLINE_S, HOST, Seen, World
 
 pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 
@@ -322,7 +323,7 @@ async def idle_shop(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[S
     try:
         await world.start({"mtls": MTLS})
         # The shortest duration of a guard depends on the interval of their reports.
-        await until("both sidecars report", both_report)
+        await eventually(both_report, "both sidecars report")
         yield world
     finally:
         await world.close()
@@ -358,7 +359,7 @@ async def test_a_guard_counts_drained_connections_and_does_not_undo_the_change(
                 guard.update(await idle_shop.call("GET", f"/guards/{guard['id']}"))
                 return bool(guard["state"] != "watching")
 
-            await until("the guard has ended", has_ended)
+            await eventually(has_ended, "the guard has ended")
     assert [drain["reason"] for drain in written["drains"]] == [reason]
     assert (guard["state"], guard["drained"]) == ("inconclusive", 6), guard
     assert guard["message"].startswith("a drain closed 6 open connections or streams; ")
@@ -434,4 +435,4 @@ async def test_the_clients_of_a_gateway(shop: Shop) -> None:
         return "certificate-expired" in await doctor()
 
     await apply(shop, secret("shop", authority.issue(intermediate_s=-60)))
-    await until("doctor reports the expired chain", is_expired, DEADLINE_S)
+    await eventually(is_expired, "doctor reports the expired chain", DEADLINE_S)

@@ -13,6 +13,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from chaos.traffic_reports import DENIED, received, sent
+from chaos.waiting import REACTION_S, eventually
 from cp.observability.traffic import limits
 from cp.observability.traffic.edges import Query
 from cp.observability.traffic.service import WORKER_TRAFFIC, Traffic
@@ -24,7 +25,6 @@ from raftstore.service.client import SocketStore
 from raftstore.service.server import Service
 from tests.support.cp.observability.traffic.zone import API, START, Zone, load
 from tests.support.raftstore.replicas import Replicas, put
-from tests.support.waiting import eventually
 from xds.config_source import NodeInfo
 from xds.server.stat_reports import Report
 
@@ -73,7 +73,9 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
         stack.push_async_callback(tasks.stop)
         await replicas.leader()
         await eventually(
-            lambda: all(len(r.queries.workers) == 2 for r in replicas.running.values()), "workers answer"
+            lambda: all(len(r.queries.workers) == 2 for r in replicas.running.values()),
+            "workers answer",
+            within_s=REACTION_S,
         )
         yield replicas, workers
 
@@ -117,7 +119,9 @@ async def test_a_large_worker_is_waited_for_and_responds_with_the_moment_of_the_
         report(each)
     with busy(workers[3]):
         asking = asyncio.ensure_future(workers[0].summary(NOW))
-        await eventually(lambda: all(each._responses for each in workers[1:]), "all workers are asked")
+        await eventually(
+            lambda: all(each._responses for each in workers[1:]), "all workers are asked", within_s=REACTION_S
+        )
         workers[3].collector.connect("default.job").report(30, iter([load(API, 30)]))
         assert not asking.done()
     found = await asking

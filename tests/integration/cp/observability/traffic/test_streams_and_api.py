@@ -12,6 +12,7 @@ import pytest
 
 from chaos.builders import dataplane
 from chaos.traffic_reports import encode_report, sent
+from chaos.waiting import REACTION_S, eventually
 from cp.auth import tokens
 from raftmesh.api.traffic import Traffic
 from tests.support.cli.running import Cli
@@ -20,7 +21,6 @@ from tests.support.cp.api.contract import undeclared_members
 from tests.support.cp.auth.rights_of_streams import PEM, token
 from tests.support.cp.auth.rights_of_streams import api as api
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.waiting import eventually
 from xds import proto
 from xds.server.ads_server import LOAD_METHOD, LOAD_SERVICE
 from xds.server.load_reports import REQUEST, RESPONSE
@@ -63,7 +63,7 @@ async def test_reports_count_for_the_proxy_of_the_token(
     call = await stream(token("web"))
     assert proto.parse(proto.msg(RESPONSE), await call.read()).send_all_clusters
     await call.write(report("another", 50))
-    await eventually(lambda: api.worker.traffic.collector.reports, "the report arrives")
+    await eventually(lambda: api.worker.traffic.collector.reports, "the report arrives", within_s=REACTION_S)
     shown = (await cli("top", "web", api=api)).out.splitlines()
     assert ["web", "web", "5.0", "conn/s", "0.0%"] in [line.split()[:5] for line in shown]
     assert not undeclared_members((await api.get("/traffic?series=true")).json, Traffic)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from cryptography import x509
 
 from chaos.builders import MTLS
+from chaos.waiting import eventually
 from cp.pki.certificates.ca_backends import backend_of
 from cp.pki.certificates.x509 import Ca, InvalidCa
 from mesh.resource import ResourceKey
-from raftmesh.demo.scenario import until
 from tests.support.cp.worker import Api
 from xds.engine import Engine
 from xds.model.identity.admin_tls import ADMIN_CA, admin_tls
@@ -21,7 +21,7 @@ async def both_secrets(api: Api) -> None:
     async def there() -> bool:
         return all(api.worker.live.view.get("Secret", "default", name) is not None for name in SECRETS)
 
-    await until("the authority of the mesh", there)
+    await eventually(there, "the authority of the mesh")
 
 
 async def test_mtls_brings_an_authority(api: Api) -> None:
@@ -63,7 +63,7 @@ async def test_half_an_authority_is_not_overwritten(api: Api) -> None:
         except InvalidCa:
             return False
 
-    await until("the authority of the other mesh", there)
+    await eventually(there, "the authority of the other mesh")
     view = api.worker.live.view
     kept = view.get("Secret", "default", SECRETS[0])
     assert kept is not None and kept.spec.data == "AAAA"
@@ -80,7 +80,7 @@ async def test_the_first_proxy_brings_the_admin_authority(api: Api) -> None:
     async def there() -> bool:
         return api.worker.live.view.get("GlobalSecret", "", ADMIN_CA) is not None
 
-    await until("the authority of admin interfaces", there)
+    await eventually(there, "the authority of admin interfaces")
     tls, again, other = (
         Engine(api.worker.live.view).get(admin_tls, ResourceKey("Dataplane", mesh, "a")) for mesh in "aab"
     )

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import REACTION_S, eventually
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.master_keys import master_keys
 from cp.process.locked import run_workers
@@ -17,7 +18,6 @@ from raftmesh.cli import main
 from tests.support.cp.pki.encryption.workers import DATA, OLD, has_plain_text, secret
 from tests.support.cp.pki.external.servers import needs_vault, real_vault
 from tests.support.cp.worker import ENVIRON, ApiFactory
-from tests.support.waiting import eventually
 
 
 async def test_a_new_key_is_the_preferred_one_and_the_others_stay(tmp_path: Path) -> None:
@@ -49,7 +49,11 @@ async def test_vault_is_only_needed_to_start_and_to_rotate(make_api: ApiFactory,
         }
         api = await make_api(**environ)
         await api.put("/globalsecrets/a", secret("a"))
-        await eventually(lambda: api.worker.store.inventory.keyring.settled, "the first keyring is complete")
+        await eventually(
+            lambda: api.worker.store.inventory.keyring.settled,
+            "the first keyring is complete",
+            within_s=REACTION_S,
+        )
         rotated = await api.call("POST", "/cluster/encryption/rotate", {})
         assert rotated.json["masterKey"] == "vault:transit/raftmesh"
         await vault.seal()
@@ -64,10 +68,12 @@ async def test_vault_is_only_needed_to_start_and_to_rotate(make_api: ApiFactory,
 
         running = asyncio.create_task(run_workers(stop, second))
         await eventually(
-            lambda: workers and "Vault is sealed" in workers[0].store.locked_reason, "it is locked"
+            lambda: workers and "Vault is sealed" in workers[0].store.locked_reason,
+            "it is locked",
+            within_s=REACTION_S,
         )
         await vault.unseal()
-        await eventually(lambda: "dpServer.port" in workers[-1].ports, "it serves")
+        await eventually(lambda: "dpServer.port" in workers[-1].ports, "it serves", within_s=REACTION_S)
         assert workers[-1].live.view.get("GlobalSecret", "", "b").spec.data == DATA
         stop.set()
         await running

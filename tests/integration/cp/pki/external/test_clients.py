@@ -10,12 +10,12 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from chaos.virtual_time import run
+from chaos.waiting import eventually
 from cp.pki.certificates.ca_backends import External
 from cp.pki.certificates.signing import NotSigned, Order, Remote
 from cp.pki.external.clients import ExternalCas
 from cp.runtime.settings.loader import load
 from mesh.formats.settings import SettingsError
-from raftmesh.demo.scenario import until
 from tests.support.cp.pki.external.servers import Script, environ_with, mesh_with
 from tests.support.cp.worker import Api, ApiFactory
 
@@ -28,7 +28,7 @@ async def doctor_says(api: Api, text: str) -> None:
     async def says() -> bool:
         return text in (await api.get("/cluster/checks")).text
 
-    await until(text, says)
+    await eventually(says, text)
 
 
 async def test_a_mesh_only_chooses_among_the_settings(make_api: ApiFactory) -> None:

@@ -14,6 +14,7 @@ import msgspec
 import pytest
 import yaml
 
+from chaos.waiting import eventually
 from cp.pki.certificates.x509 import KeyType, new_key
 from cp.pki.external.chains import roots_of, signing_request, verify_chain
 from cp.pki.external.clients import open_ca
@@ -21,7 +22,6 @@ from cp.pki.external.vault import VaultCa
 from cp.process.worker import Worker
 from cp.runtime.settings.schema import VaultPki
 from dp.ports import free_ports
-from raftmesh.demo.scenario import until
 from tests.support.cp.pki.certificates.linters import pkilint_findings, spiffe_id_of
 from tests.support.cp.pki.external.servers import (
     GUIDE,
@@ -52,13 +52,13 @@ class External(Migrating):
         async def are_new() -> bool:
             return not before & await self.serials()
 
-        await until("all proxies have new certificates", are_new, DEADLINE_S)
+        await eventually(are_new, "all proxies have new certificates", DEADLINE_S)
 
     async def fails(self, reason: str) -> None:
         async def is_shown() -> bool:
             return reason in str(await self.call("GET", "/cluster/checks"))
 
-        await until(reason, is_shown, DEADLINE_S)
+        await eventually(is_shown, reason, DEADLINE_S)
 
     async def rotation_to(self, kind: str, name: str) -> tuple[str, ...]:
         config = self.worker.config
@@ -125,7 +125,7 @@ async def test_a_command_and_aws(tmp_path: Path) -> None:
                 )
                 return '"37s"' in str(dump)
 
-            await until("a change is applied during the outage", is_applied, DEADLINE_S)
+            await eventually(is_applied, "a change is applied during the outage", DEADLINE_S)
             assert await mesh.serials() == before
 
             # Away from an authority that fails, and not to one.
@@ -190,9 +190,9 @@ async def test_an_intermediate_of_vault_is_announced_until_it_is_renewed(tmp_pat
         async with under_load(
             mesh_with("vault", dpCert={"rotation": {"expiration": "40s"}}), corp=authority
         ) as mesh:
-            await until("the intermediate is announced", is_announced, DEADLINE_S)
+            await eventually(is_announced, "the intermediate is announced", DEADLINE_S)
             await use_intermediate("8760h")
-            await until("the warning ends", has_ended, DEADLINE_S)
+            await eventually(has_ended, "the warning ends", DEADLINE_S)
 
 
 @needs_vault

@@ -16,12 +16,12 @@ from aiohttp import web
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
+from chaos.waiting import REACTION_S, eventually
 from cp.runtime.settings.ports import Unusable
 from dp.ports import free_ports
 from raftmesh.cli import main
 from raftmesh.demo.processes import Process
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.waiting import eventually
 
 TRACE, PARENT = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 SECRET = "c2VjcmV0LXZhbHVl"
@@ -85,7 +85,8 @@ async def assert_a_write_is_reported(api: Api, backend: Backend) -> None:
     document = {"type": "GlobalSecret", "name": "a", "data": SECRET}
     written = await api.put("/global-secrets/a", document, headers={"traceparent": f"00-{TRACE}-{PARENT}-01"})
     await eventually(
-        lambda: len(backend.spans) == 3 and "api_server_http_request_duration_seconds" in backend.metrics
+        lambda: len(backend.spans) == 3 and "api_server_http_request_duration_seconds" in backend.metrics,
+        within_s=REACTION_S,
     )
     request, commit, derive = (backend.spans[name] for name in ("PUT /{plural}/{name}", "commit", "derive"))
     assert [each.parent_span_id for each in (request, commit, derive)] == [
@@ -150,7 +151,7 @@ async def test_through_a_collector_with_the_installed_file(
     collector = Process("collector", command, tmp_path / "log")
     await collector.start()
     try:
-        await eventually(lambda: "Everything is ready" in collector.log_tail())
+        await eventually(lambda: "Everything is ready" in collector.log_tail(), within_s=REACTION_S)
         await assert_a_write_is_reported(await make_api(**exporting_to(address)), backend)
     finally:
         await collector.kill()
@@ -160,7 +161,7 @@ async def test_a_missing_collector_is_logged_and_stops_nothing(
     make_api: ApiFactory, caplog: pytest.LogCaptureFixture
 ) -> None:
     api = await make_api(**exporting_to("127.0.0.1:1"))
-    await eventually(lambda: "UNAVAILABLE" in caplog.text)
+    await eventually(lambda: "UNAVAILABLE" in caplog.text, within_s=REACTION_S)
     await api.mesh()
 
 

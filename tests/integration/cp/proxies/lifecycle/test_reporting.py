@@ -15,6 +15,7 @@ from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
+from chaos.waiting import eventually
 from cp.pki.certificates.issuer import Issued
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.node_identity import proxy_of
@@ -30,7 +31,6 @@ from cp.write.writer import Origin, ResourceWriter
 from mesh.documents.codec import to_document
 from raftstore.errors import Unavailable
 from tests.support.cp.proxies.world import node
-from tests.support.waiting import eventually
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints
 from xds.server.ads_server import AdsServer
 from xds.server.stream import Observer

@@ -24,12 +24,12 @@ from aiohttp import web
 
 from chaos.fake_envoy import Connection, FakeEnvoy
 from chaos.memory.admission import AdmitAll, admit_all
+from chaos.waiting import REACTION_S, eventually
 from cp.net.listener import PREFACE, DpServer, ProtocolDetector
 from cp.proxies.server.bootstrap import Bootstrap, Settings
 from dp.ports import free_port
 from tests.support.certificates import Certificate, make_certificate
 from tests.support.virtualtime import MEETINGS, run
-from tests.support.waiting import eventually
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints, listener, route
 from tests.support.xds.real_envoy import running, upstream
 from xds.protocol.effects import Send
@@ -353,7 +353,7 @@ async def test_envoy_fails_over_to_another_control_plane_and_is_sent_nothing_aga
             async def check() -> bool:
                 return (await envoy.get(port))[1] == text
 
-            await eventually(check, f"the listener answers {text}")
+            await eventually(check, f"the listener answers {text}", within_s=REACTION_S)
 
         await answers("A")
         first = 0 if journals[0].opened else 1
@@ -362,7 +362,7 @@ async def test_envoy_fails_over_to_another_control_plane_and_is_sent_nothing_aga
         async def moved() -> bool:
             return journals[1 - first].opened > 0
 
-        await eventually(moved, "Envoy turns to the other control plane")
+        await eventually(moved, "Envoy turns to the other control plane", within_s=REACTION_S)
         source.put(endpoints("b", other))
         await answers("B")
         assert [sent.names for sent in journals[1 - first].sent] == [("b",)]

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import REACTION_S, eventually
 from cp.auth.tokens import dataplane_claims, issue
 from dp.envoy.admin import Admin
 from dp.http.client import Address
@@ -19,7 +20,6 @@ from mesh.proxies.serving import has_deregistered
 from raftstore.errors import Unavailable
 from tests.support.cp.auth.endpoints import CLIENTS, MESH, started, store
 from tests.support.cp.worker import Api, ApiFactory
-from tests.support.waiting import eventually
 
 INSIGHTS = {
     "sidecar": ("DataplaneInsight", "default", "web"),
@@ -88,9 +88,9 @@ async def test_an_omitted_server_name_is_a_problem_only_for_other_zones(
         return tuple(item["message"] for item in items if item["code"] == "proxyless-no-sni") == expected
 
     try:
-        await eventually(lambda: has_problems("cannot reach a destination in zone east"))
+        await eventually(lambda: has_problems("cannot reach a destination in zone east"), within_s=REACTION_S)
         del omitted["east"]
-        await eventually(has_problems)
+        await eventually(has_problems, within_s=REACTION_S)
     finally:
         watching.cancel()
 

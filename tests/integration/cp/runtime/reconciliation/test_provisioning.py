@@ -12,6 +12,7 @@ from chaos.builders import MTLS
 from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
 from chaos.stored_resources import transaction_of
+from chaos.waiting import eventually
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.metrics import Metrics
 from cp.runtime.reconciliation.work_queue import RETRY_S_MIN
@@ -21,7 +22,6 @@ from cp.write.provisioning import CONTROLLER, RESYNC_S, Need, Provisions
 from cp.write.writer import ResourceWriter
 from mesh.reader import Reader
 from mesh.resource import Resource
-from raftmesh.demo.scenario import until
 from raftstore.errors import Unavailable
 from raftstore.types import Delete, DeleteScope, Key, Scope, Txn
 from tests.support.cp.runtime.controllers import run_controller
@@ -166,7 +166,7 @@ async def has_secrets(api: Api, name: str, count: int) -> None:
     async def there() -> bool:
         return api.worker.live.view.count("Secret", name) == count
 
-    await until(f"{count} secrets of {name}", there)
+    await eventually(there, f"{count} secrets of {name}")
 
 
 async def test_meshes_get_keys_and_authorities_after_a_snapshot_came_from_the_leader(api: Api) -> None:
@@ -187,7 +187,7 @@ async def test_what_no_leader_took_is_written_when_there_is_one(api: Api) -> Non
     async def refused() -> bool:
         return refusal.__traceback__ is not None
 
-    await until("an attempt that is refused", refused)
+    await eventually(refused, "an attempt that is refused")
     assert api.worker.live.view.count("Secret", "m") == 0
     api.store.refuse = None
     await has_secrets(api, "m", 2)

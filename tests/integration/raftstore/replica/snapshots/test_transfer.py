@@ -11,6 +11,7 @@ from pathlib import Path
 import google_crc32c
 import pytest
 
+from chaos.waiting import eventually
 from raftstore import limits
 from raftstore.errors import StoreError
 from raftstore.replica.asyncio_replica import Replica
@@ -18,7 +19,6 @@ from raftstore.replica.snapshots.receiving import Offer
 from raftstore.service.embedded import EmbeddedStore
 from raftstore.settings import StoreConfig
 from tests.support.raftstore.replicas import Replicas, put, read
-from tests.support.waiting import eventually
 
 
 @pytest.fixture

@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 
+from chaos.waiting import eventually
 from cp.net.api_client import ApiClient
 from cp.pki.certificates.x509 import new_ca
 from dp.ports import free_ports
 from raftmesh.demo.processes import Process
-from raftmesh.demo.scenario import until
 from tests.support.howto.pages import steps
 from tests.support.paths import ROOT
 
@@ -81,7 +81,7 @@ class RealVault:
         async def has_started() -> bool:
             return "Root Token" in self.process.log_path.read_text()
 
-        await until("Vault runs", has_started, 120)
+        await eventually(has_started, "Vault runs", 120)
         await asyncio.to_thread(self._follow_guide)
         write = self.write
         await write("sys/mounts/transit", type="transit")

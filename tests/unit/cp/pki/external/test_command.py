@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import uvloop
 
+from chaos.waiting import REACTION_S, eventually
 from cp.pki.external.command import CommandCa
 from cp.pki.external.interface import ExternalError
-from tests.support.waiting import eventually
 
 
 def shell(script: str) -> CommandCa:
@@ -48,10 +48,10 @@ def test_one_that_hangs_is_ended_with_its_children(tmp_path: Path) -> None:
 
     async def scenario() -> None:
         call = asyncio.create_task(shell(f"cat; sleep 100 & echo $! > {file}; wait").chain("default"))
-        await eventually(lambda: file.exists() and file.read_text(), "it has started")
+        await eventually(lambda: file.exists() and file.read_text(), "it has started", within_s=REACTION_S)
         assert not has_ended()
         call.cancel()
         await asyncio.wait([call])
-        await eventually(has_ended, "its child has ended")
+        await eventually(has_ended, "its child has ended", within_s=REACTION_S)
 
     uvloop.run(scenario())

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from chaos.memory.disk import MemoryDisk
+from chaos.waiting import REACTION_S, eventually
 from raftstore import limits
 from raftstore.errors import DiskFull
 from raftstore.log import RealDisk
@@ -19,7 +20,6 @@ from raftstore.settings import StoreConfig
 from raftstore.state.snapshot import snapshot_names
 from tests.support.raftstore.replicas import put, read
 from tests.support.raftstore.virtual_replica import Clock
-from tests.support.waiting import eventually
 
 
 def config(root: Path) -> StoreConfig:
@@ -32,7 +32,9 @@ async def test_a_snapshot_is_made_when_due_and_the_log_is_cut(tmp_path: Path) ->
     replica = store.replica
     for number in range(120):
         outcome = await store.submit(put(f"w{number}"))
-    await eventually(lambda: replica.core.compactor.index >= 50, "a snapshot is made by itself")
+    await eventually(
+        lambda: replica.core.compactor.index >= 50, "a snapshot is made by itself", within_s=REACTION_S
+    )
     assert replica.core.wal.first_index >= replica.core.compactor.index - 10
     assert await replica.admin.snapshot() == outcome.index
     assert len(snapshot_names(replica.core.storage.snapshots)) == 1, "older ones are removed"

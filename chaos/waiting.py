@@ -5,17 +5,35 @@ from __future__ import annotations
 import asyncio
 import inspect
 import time
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar, overload
 
-DEADLINE_S = 30.0
-POLL_S = 0.01
+from chaos.trials import RigFailed
+
+T = TypeVar("T")
+# Enough for several replicas to start at once on a busy machine.
+DEADLINE_S = 120.0
+# For a reaction to a change. A controller's periodic resync must not make up for one that it has missed.
+REACTION_S = 30.0
+POLL_S = 0.02
 
 
-class Timeout(AssertionError):
+class Timeout(RigFailed, AssertionError):
     """A condition was not met before its deadline."""
 
 
+@overload
+async def eventually(
+    condition: Callable[[], Awaitable[T | None]],
+    what: str = ...,
+    within_s: float = ...,
+    *,
+    poll_s: float = ...,
+) -> T: ...
+@overload
+async def eventually(
+    condition: Callable[[], T | None], what: str = ..., within_s: float = ..., *, poll_s: float = ...
+) -> T: ...
 async def eventually(
     condition: Callable[[], Any], what: str = "", within_s: float = DEADLINE_S, *, poll_s: float = POLL_S
 ) -> Any:
