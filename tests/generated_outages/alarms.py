@@ -63,11 +63,11 @@ class Prometheus:
         ]
 
     async def problems(self) -> set[tuple[str, str]]:
-        """Return the code and the service of each problem for which an alert fires."""
+        """Return the code and the subject's name of each problem for which an alert fires."""
         firing = [
             alert["labels"] for alert in (await self._get("alerts"))["alerts"] if alert["state"] == "firing"
         ]
-        return {(labels["code"], labels.get("service", "")) for labels in firing if "code" in labels}
+        return {(labels["code"], labels.get("name", "")) for labels in firing if "code" in labels}
 
     async def _get(self, path: str) -> Any:
         response = await self._site.home.client.ask("GET", f"http://{self._address}/api/v1/{path}")

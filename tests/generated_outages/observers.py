@@ -5,14 +5,13 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from urllib.parse import urlencode
 
 from playwright.async_api import expect
 
 from chaos.fault_proxy import FaultProxy
 from chaos.harness.clusters import API_PORT, START_S, Cluster
-from chaos.trials import RigFailed
 from chaos.waiting import eventually
 from raftmesh.api.problems import Diagnostic
 from tests.generated_outages.alarms import Prometheus
@@ -36,28 +35,25 @@ class Observers:
         self._cases = cases
         self._prometheus = prometheus
 
-    async def during_outage(self, scene: Scene) -> None:
+    @contextlib.asynccontextmanager
+    async def around_repair(self, scene: Scene) -> AsyncIterator[None]:
+        """Check that all observers show the problem before the block, and that its alert ends afterwards."""
         problem = _the_problem(self._cases[scene.name], await scene.problems())
         if scene.observer is not scene.site.home:
+            # Prometheus only scrapes the shared zone.
+            yield
             return
         if problem.service:
             await _check_selections(scene, problem)
         if problem.code == _CODE_FOR_PAGE:
             await _check_page(scene.observer, problem)
 
-        async def fires() -> bool:
-            return (problem.code, problem.service) in await self._prometheus.problems()
+        async def alert_is(*, firing: bool) -> bool:
+            return ((problem.code, problem.name) in await self._prometheus.problems()) is firing
 
-        await eventually(fires, f"an alert fires for {problem.code}", START_S, poll_s=POLL_S)
-
-    async def after_repairs(self) -> None:
-        async def is_silent() -> bool:
-            return not await self._prometheus.problems()
-
-        with contextlib.suppress(RigFailed):
-            await eventually(is_silent, "all alerts have ended", START_S, poll_s=POLL_S)
-        firing = await self._prometheus.problems()
-        assert not firing, f"alerts outlast the repairs: {firing}"
+        await eventually(lambda: alert_is(firing=True), "an alert fires", poll_s=POLL_S)
+        yield
+        await eventually(lambda: alert_is(firing=False), "the alert ends", poll_s=POLL_S)
 
 
 def _the_problem(case: Case, problems: Sequence[Diagnostic]) -> Diagnostic:

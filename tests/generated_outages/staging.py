@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
 from raftmesh.demo.launcher import THIS_BUILD
@@ -35,9 +36,9 @@ def records_directory() -> Path:
 
 
 async def stage(
-    shop: site.Site, outages: Mapping[str, Outage], records: Path, check: Check | None = None
+    shop: site.Site, outages: Mapping[str, Outage], records: Path, check: Check = nullcontext
 ) -> list[Result]:
-    """Stage and grade outages side by side. `check` runs during each of them, after its verdict."""
+    """Stage and grade outages side by side. `check` surrounds the repair of each."""
     jobs = asyncio.Semaphore(OUTAGES_AT_ONCE)
 
     async def run(name: str) -> Result:

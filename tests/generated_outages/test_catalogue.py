@@ -36,9 +36,7 @@ async def stage_cases(directory: Path, cases: Mapping[str, Case], build: Sequenc
         await prometheus.start()
         observers = Observers(cases, prometheus)
         outages = {name: case.outage for name, case in cases.items()}
-        results = await stage(shop, outages, records_directory(), observers.during_outage)
-        await observers.after_repairs()
-        return results
+        return await stage(shop, outages, records_directory(), observers.around_repair)
 
 
 @pytest.fixture(scope="module")

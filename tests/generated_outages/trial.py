@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
@@ -32,7 +33,7 @@ RECOVERY_S = 120.0
 _RECOVERY_RATE_MIN = 1.0
 _RECENT_S = 30.0
 
-Check = Callable[[Scene], Awaitable[None]]
+Check = Callable[[Scene], AbstractAsyncContextManager[object]]
 
 
 class Trial:
@@ -45,7 +46,7 @@ class Trial:
         self._timeline: list[tuple[int, list[str]]] = []
         self._record: dict[str, Any] = {"outage": str(outage), "timeline": self._timeline}
 
-    async def run(self, output: Path, check: Check | None = None) -> Result:
+    async def run(self, output: Path, check: Check) -> Result:
         """Return the result. Unless it is flawless, save the problems and the traffic in the directory `output`."""
         scene = self._scene
         result = self._result
@@ -60,9 +61,8 @@ class Trial:
                 await asyncio.sleep(5)
                 await scene.write_decoy()
             await self._judge(faults)
-            if check is not None:
-                await check(scene)
-            await self._repair()
+            async with check(scene):
+                await self._repair()
         except (AssertionError, RigFailed, CommandFailed, OSError) as error:
             result.error = f"{type(error).__name__}: {error}"
         if not result.is_flawless:
