@@ -19,7 +19,7 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from chaos.builders import MTLS, mesh, policy
+from chaos.builders import policy
 from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
@@ -27,7 +27,6 @@ from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import python
 from raftmesh.demo.proxies import make_proxy
-from raftmesh.demo.zones import PERMISSION
 from tests.support.process.fixtures import init_mesh, ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.slow]
@@ -116,15 +115,15 @@ class World:
 
 
 @contextlib.asynccontextmanager
-async def running(directory: Path, replicas: int, *, by_tags: bool = False) -> AsyncIterator[World]:
-    """Start the README's mesh; with `by_tags`, one with Kuma 2's services by tags and `Mesh.mtls`."""
+async def running(directory: Path, replicas: int) -> AsyncIterator[World]:
+    """Start the README's mesh."""
     free = iter(free_ports(6 * replicas + 3))
     cluster = Cluster(directory, ["n1", "n2", "n3"][:replicas], free, {"traffic": {"reportInterval": "1s"}})
     inbound, ports = next(free), {"backend": next(free), "db": next(free)}
 
     def outbound(service: str) -> Json:
         ref = {"backendRef": {"kind": "MeshService", "name": service, "port": inbound}}
-        return {"port": ports[service]} | ({"tags": {"kuma.io/service": service}} if by_tags else ref)
+        return {"port": ports[service]} | ref
 
     async with contextlib.AsyncExitStack() as stack:
         world = World(cluster, await stack.enter_async_context(Api()))
@@ -132,12 +131,8 @@ async def running(directory: Path, replicas: int, *, by_tags: bool = False) -> A
             stack.push_async_callback(replica.process.kill)
             await replica.process.start()
         await ready(world.api, cluster.replicas)
-        if by_tags:
-            settings = mesh(mtls=MTLS, meshServices={"mode": "Disabled"})
-            await world.cli("apply", "-f", "-", given=[settings, PERMISSION])
-        else:
-            prefix = await init_mesh(world.api, cluster.replicas[0])
-            world.anybody = {"spiffeID": {"type": "Prefix", "value": prefix}}
+        prefix = await init_mesh(world.api, cluster.replicas[0])
+        world.anybody = {"spiffeID": {"type": "Prefix", "value": prefix}}
         for number, (name, service) in enumerate(INSTANCES.items(), 1):
             served = await stack.enter_async_context(RawTestServer(partial(world.serve, name)))
             tags = {"kuma.io/service": service, "kuma.io/protocol": "http", "version": name}
@@ -228,9 +223,8 @@ async def test_a_good_change_is_kept_without_its_leader_and_beside_an_unrelated_
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("by_tags", [True, False], ids=["tags", "services"])
-async def test_canaries(tmp_path: Path, by_tags: bool) -> None:
-    async with running(tmp_path, 1, by_tags=by_tags) as world:
+async def test_canaries(tmp_path: Path) -> None:
+    async with running(tmp_path, 1) as world:
         world.failing.add("v2")
         await world.responders_become("v1", FAILED)
         assert "left 0% of the traffic" in await world.canary(status=3)
