@@ -24,7 +24,7 @@ from tests.support.policies.opa import OPA
 
 SCENARIO_S = 600.0
 PATHS_AT_ONCE = 2
-PATHS_IN_CI = (Path.DIRECT, Path.TRANSPARENT, Path.GATEWAY)
+PATHS_IN_CI = (Path.DIRECT, Path.TRANSPARENT)
 CASES = [
     pytest.param(
         path, scenario, id=f"{path}-{scenario.name}", marks=() if path in PATHS_IN_CI else pytest.mark.long
