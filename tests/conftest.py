@@ -1,7 +1,7 @@
 """What all tests share.
 
 Properties are checked on the same examples in every run, so that a test that passed does
-not fail for somebody else's change. `RAFTMESH_EXPLORE=1 make test-all` looks for new ones;
+not fail for somebody else's change. `pytest --hypothesis-profile explore` looks for new ones;
 what it finds becomes an `@example`.
 """
 
@@ -34,7 +34,7 @@ gc.set_threshold(20_000)  # by default, it collects after each 700 new objects
 _UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("same", _UNTIMED, derandomize=True)
 settings.register_profile("explore", _UNTIMED, print_blob=True)
-settings.load_profile("explore" if os.environ.get("RAFTMESH_EXPLORE") else "same")
+settings.load_profile("same")
 if "MUTANT_UNDER_TEST" in os.environ:
     # Mutation testing repeats each test hundreds of times, and needs no minimal example of a failure.
     settings.register_profile(

@@ -8,7 +8,6 @@ iteration after it. At random: many proxies, replicas and people at once, with w
 from __future__ import annotations
 
 import asyncio
-import os
 import random
 from collections.abc import Awaitable, Callable
 
@@ -25,10 +24,9 @@ LIFE_S = 5.0
 REMOVED_S = LIFE_S + DELAY_S
 SETTLED_S = 150.0  # an outage of all is forgiven after a minute, and then comes the delay
 
-# RAFTMESH_EXPLORE tries everything, which takes an hour.
-EXPLORES = bool(os.environ.get("RAFTMESH_EXPLORE"))
-MEETINGS_EACH = 10**9 if EXPLORES else 12
-SEEDS = range(1000 if EXPLORES else 6)
+# `--effort` multiplies both.
+MEETINGS_EACH = 12
+SEEDS = 6
 
 Event = Callable[[World], Awaitable[object]]
 
@@ -171,8 +169,9 @@ def times() -> list[float]:
 
 
 @pytest.mark.parametrize("event", EVENTS, ids=lambda event: event.__name__)
-def test_an_event_may_meet_any_timer(event: Event, times: list[float]) -> None:
-    for at in random.Random(event.__name__).sample(times, min(len(times), MEETINGS_EACH)):
+def test_an_event_may_meet_any_timer(event: Event, times: list[float], pytestconfig: pytest.Config) -> None:
+    meetings = MEETINGS_EACH * pytestconfig.option.effort
+    for at in random.Random(event.__name__).sample(times, min(len(times), meetings)):
         run(story(event, at))
 
 
@@ -196,7 +195,11 @@ def test_what_an_operator_writes_while_the_proxy_is_removed_stays(event: Event, 
             run(story(event, at))
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if metafunc.function is test_anything_may_happen:
+        metafunc.parametrize("seed", range(SEEDS * metafunc.config.option.effort))
+
+
 def test_anything_may_happen(seed: int) -> None:
     run(anything(seed))
 
