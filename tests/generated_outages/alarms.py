@@ -12,7 +12,8 @@ import msgspec
 
 from chaos.harness.clusters import DIAGNOSTICS_PORT, START_S
 from chaos.harness.machines import Machine
-from chaos.trials import RigFailed, until
+from chaos.trials import RigFailed
+from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
 from raftmesh.api.problems import Diagnostic
 from tests.generated_outages.grading import describe
@@ -50,7 +51,7 @@ class Prometheus:
             except (RigFailed, *FAILURES):
                 return False
 
-        await until("Prometheus has scraped the problems", has_scraped, START_S, 1)
+        await eventually(has_scraped, "Prometheus has scraped the problems", START_S, poll_s=1)
         if not (await self._get("rules"))["groups"]:
             raise RigFailed("Prometheus has no rules")
 
@@ -62,11 +63,11 @@ class Prometheus:
         ]
 
     async def problems(self) -> set[tuple[str, str]]:
-        """Return the code and the service of each problem for which an alert fires."""
+        """Return the code and the subject's name of each problem for which an alert fires."""
         firing = [
             alert["labels"] for alert in (await self._get("alerts"))["alerts"] if alert["state"] == "firing"
         ]
-        return {(labels["code"], labels.get("service", "")) for labels in firing if "code" in labels}
+        return {(labels["code"], labels.get("name", "")) for labels in firing if "code" in labels}
 
     async def _get(self, path: str) -> Any:
         response = await self._site.home.client.ask("GET", f"http://{self._address}/api/v1/{path}")
