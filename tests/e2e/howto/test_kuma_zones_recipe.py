@@ -89,6 +89,14 @@ def until(what: str, condition: Callable[[], Any]) -> None:
     eventually_blocking(condition, what, STEP_S, poll_s=0.2)
 
 
+def without_health(document: dict[str, Any]) -> dict[str, Any]:
+    """Remove the health of a Dataplane's inbounds, which Kuma resets whenever the proxy reconnects."""
+    for inbound in document.get("networking", {}).get("inbound", ()):
+        inbound.pop("health", None)
+        inbound.pop("state", None)
+    return document
+
+
 class Machine:
     """A host with a working directory and an environment, on which shell commands run."""
 
@@ -160,7 +168,8 @@ class Machine:
         paths += [f"/{kind}" for kind in KINDS if kind != "secrets"]
         return {
             (each["type"], each.get("mesh", ""), each["name"]): [
-                each.get(field) for field in ("creationTime", "mtls", "data", "spec", "networking")
+                without_health(each).get(field)
+                for field in ("creationTime", "mtls", "data", "spec", "networking")
             ]
             for path in paths
             for each in (self.call(path) or {}).get("items", ())
