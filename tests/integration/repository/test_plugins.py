@@ -93,10 +93,8 @@ def test_a_test_that_has_failed_is_flaky_until_the_cause_is_named(tmp_path: Path
 
 def test_only_a_run_of_the_whole_suite_forgets_deleted_tests(tmp_path: Path) -> None:
     repository(tmp_path, test_a=LONG)
-    (tmp_path / ledger.LEDGER).write_text(
-        '{"test": "tests/test_gone.py::test", "result": "failed", "commit": "0"}'
-    )
-    run(tmp_path, "-m", "long", "--ledger", "tests/test_a.py")
+    (tmp_path / ledger.LEDGER).write_text('{"test": "test_gone", "result": "failed", "commit": "0"}')
+    run(tmp_path, "-m", "long", "--ledger", "tests")
     assert results(tmp_path) == ["passed", "failed"]
     run(tmp_path, "-m", "long", "--ledger")
     assert results(tmp_path) == ["passed"]

@@ -9,13 +9,13 @@ import pytest
 
 from chaos.builders import MTLS, dataplane, mesh, mesh_service, mesh_trust, policy
 from chaos.fake_envoy import FakeEnvoy
+from cp.pki.certificates.x509 import new_ca
 from cp.proxies.lifecycle.applied_steps import is_past
 from cp.restore.epoch import epoch_of, new_epoch
 from cp.restore.hold import TRUST_DELAY_S, NewProxy, Phase, RestoreState, RunningProxy, trusts_lost_ca
 from cp.restore.reconnections import ReconnectionTracker
 from dp.proxyless.cache import Cache, Client
 from dp.proxyless.messages import DeltaResponse, Request
-from mesh.documents.codec import decode
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.naming import TRUST_BUNDLE_SECRET
 from mesh.proxies.mtls_rollout import OFF, PERMISSIVE, STRICT
@@ -409,6 +409,7 @@ def test_a_confirmed_proxy_trusts_a_new_ca_before_it_gets_a_certificate_from_it(
 def test_a_ca_is_lost_if_only_global_has_it_for_the_zones_domain(
     domain: str, pem: str, is_lost: bool
 ) -> None:
-    own = mesh_trust("main", "west", "own") | {"labels": {"kuma.io/origin": "zone"}}
-    shared = mesh_trust("shared", domain, pem) | {"labels": {"kuma.io/origin": "global"}}
-    assert trusts_lost_ca(View.of([decode(own), decode(shared)]), "default") is is_lost
+    pems = {name: new_ca(name, 0, 60, uri=f"spiffe://{name}").certificate.decode() for name in {"own", pem}}
+    own = mesh_trust("main", "west", pems["own"]) | {"labels": {"kuma.io/origin": "zone"}}
+    shared = mesh_trust("shared", domain, pems[pem]) | {"labels": {"kuma.io/origin": "global"}}
+    assert trusts_lost_ca(view_of([mesh(), own, shared]), "default") is is_lost
