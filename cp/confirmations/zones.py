@@ -169,8 +169,14 @@ def _difference(link: LinkStatus, id_suffix: str, sides: dict[str, Held], digest
         message += "; confirm them there"
     if any("-token-revocations" in line for line in diff):
         message += "; tokens that were revoked would be valid again, so revoke them again first"
+    withdraws_ca = id_suffix == "MeshTrust" and list(sides) == ["on Global"]
+    if withdraws_ca:
+        message += (
+            "; the zone's proxies may still use these CAs, so run `raftmesh confirm proxies` there first"
+        )
     return HeldChange(
         id=f"zone/{link.zone}/{id_suffix}",
+        requires_id=withdraws_ca,
         reason="zone-differs",
         message=message,
         diff=tuple(diff),

@@ -2,7 +2,8 @@
 
 An affected proxy is authenticated and registered like any other, so that it appears among its callers' endpoints. Each
 decision depends only on the proxy's resource versions and on the Raft log. It therefore survives a reconnect, and the
-restart of any replica.
+restart of any replica. Only a proxy that reconnects between a new trust bundle and its release may need another
+confirmation.
 """
 
 from __future__ import annotations

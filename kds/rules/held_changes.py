@@ -152,7 +152,8 @@ class LinkHold:
         if stored is not None and is_revocation_list(new):
             return with_revocations(new, stored)
         if stored is not None and MESH_TRUST.owns(new) and not self._from_global:
-            return _with_former_cas(new, stored)
+            # A CA from the backup may have been retired since.
+            return _with_former_cas(new, stored) if age.is_new else None
         if not age.is_new or self._builds_on_loss(new, stored, reader):
             return None
         if self.is_other and stored is not None and not zone_of(new):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -13,13 +14,14 @@ from raftmesh.api.zones import LIST_ZONE_LINKS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.identity.lost_rotations import LostRotation, lost_rotations
+from raftmesh.cli.identity.lost_rotations import LostRotation, lost_rotations, would_create
 from raftmesh.cli.identity.returning import Return, returns_of
 from raftmesh.cli.operations.multizone import zone_permissions
 from raftmesh.cli.output import confirm_write, narration, show
 from raftmesh.cli.parameters import DURATION, flag, output_option, pass_flags
 from raftmesh.client.client import Client
 
+_POLL_S = 0.5
 _CA_KINDS = {"Mesh", "Secret"}
 _NOT_YET_REPLACEABLE = (
     "a restored zone can be confirmed once it has connected and Global has lost its former cluster, which takes up to "
@@ -96,10 +98,12 @@ def _confirm(
             f"mesh {rotation.mesh!r}: the zones keep their CAs; Global first replaces its MeshIdentity "
             f"{rotation.retired!r} with {rotation.current!r}"
         )
+        if rotation.untrusted:
+            print(f"  {some_of(rotation.untrusted)}: not trusted until you run `raftmesh mesh trust-zones`")
     if not confirm_write(flags.yes):
         return None
-    for rotation in rotations:
-        client.transact(rotation.operations, reason="repeats a rotation that the backup lacks")
+    if rotations:
+        chosen = _catch_up(client, rotations, chosen, flags.wait_s)
     # All proxies trust both CAs before a zone gets Global's, so that no connection between zones fails.
     for ca_change in ca_changes:
         ca_change.trust(flags.wait_s, force=flags.force)
@@ -116,6 +120,9 @@ def _confirm(
 
 def _is_named(change: HeldChange, selectors: Sequence[str]) -> bool:
     """Return whether a selector names the change's zone or mesh, not merely its source."""
+    if change.kind == "MeshTrust":
+        # Repeating the confirmation of a restored zone must not withdraw the CA that its proxies use.
+        return change.id in selectors
     return any("/" in selector and f"{change.id}/".startswith(f"{selector}/") for selector in selectors)
 
 
@@ -149,14 +156,35 @@ def _consequences(
 
 def _lost_rotations(client: Client, chosen: Sequence[HeldChange]) -> Iterator[LostRotation]:
     """On Global, yield the rotations that this confirmation would undo in zones. Raises CommandError."""
-    if not any(change.kind in ("MeshIdentity", "MeshTrust") for change in chosen):
+    if not any(change.kind == "MeshIdentity" for change in chosen):
         return
     if client.call("GET", "/config").body.get("mode") != "global":
         return
-    held = client.held_changes("zone")
+    zones = {change.zone for change in chosen}
+    held = [change for change in client.held_changes("zone") if change.zone in zones]
     for mesh in client.list("Mesh"):
         identities = client.list("MeshIdentity", mesh=mesh["name"])
         yield from lost_rotations(identities, client.list("MeshTrust", mesh=mesh["name"]), held)
+
+
+def _catch_up(
+    client: Client, rotations: Sequence[LostRotation], shown: Sequence[HeldChange], wait_s: float
+) -> list[HeldChange]:
+    """Repeat lost rotations, and return those of the shown changes that are still held. Raises CommandError."""
+    for rotation in rotations:
+        client.transact(rotation.operations, reason="repeats a rotation that the backup lacks")
+    diffs = {change.id: set(change.diff) for change in shown if change.reason == "zone-differs"}
+    deadline = time.monotonic() + wait_s
+    # The writes release some changes, and so alter the digest of all others.
+    while time.monotonic() < deadline:
+        held = [change for change in client.held_changes("zone") if change.id in diffs]
+        if not any(would_create(held, rotation.mesh, rotation.retired) for rotation in rotations):
+            reviewed = [change for change in held if diffs[change.id].issuperset(change.diff)]
+            return [change for change in shown if change.id not in diffs] + reviewed
+        time.sleep(_POLL_S)
+    raise CommandError(
+        "Global has repeated the rotation, but not all zones have noticed yet; run the command again"
+    )
 
 
 def _ca_changes(

@@ -5,6 +5,9 @@ from __future__ import annotations
 import pytest
 
 from chaos.builders import Json, mesh_trust, policy
+from mesh.documents.ownership import SOURCE_KIND
+from mesh.kinds.security.meshidentity import MANAGER
+from mesh.resource import DISPLAY_NAME, MANAGED_BY
 from raftmesh.api.confirmations import HeldChange
 from raftmesh.api.transactions import Delete
 from raftmesh.cli.errors import CommandError
@@ -13,7 +16,18 @@ from raftmesh.cli.identity.lost_rotations import lost_rotations
 MAIN = policy(
     "MeshIdentity", "main", provider={"type": "Bundled", "bundled": {"autogenerate": {"enabled": True}}}
 )
-SHARED = [mesh_trust(f"main-of-{zone}", zone, "retired") for zone in ("east", "west")]
+SHARED = [
+    mesh_trust(f"main-of-{zone}", zone, "retired") | {"labels": {MANAGED_BY: MANAGER}}
+    for zone in ("east", "west")
+]
+
+
+def held(line: str) -> HeldChange:
+    kind = line.split()[1]
+    return HeldChange(f"zone/east/{kind}", "zone-differs", "", (line,), kind=kind)
+
+
+RETURN = held("+ MeshIdentity default/main-7vf55vb7z45d2f48")
 
 
 def published(zone: str, identity: str, domain: str = "") -> Json:
@@ -23,35 +37,51 @@ def published(zone: str, identity: str, domain: str = "") -> Json:
     }
 
 
-def test_a_current_backup_has_lost_no_rotation() -> None:
-    assert not list(
-        lost_rotations([MAIN], [*SHARED, published("east", "main"), published("east", "other")], [])
-    )
+def test_only_a_return_to_a_predecessor_is_a_lost_rotation() -> None:
+    assert not list(lost_rotations([MAIN], [published("east", "main"), published("east", "other")], [RETURN]))
+    assert not list(lost_rotations([MAIN], [published("east", "main-9")], []))
+    creation = held("+ MeshIdentity default/main-2-7vf55vb7z45d2f48")
+    assert not list(lost_rotations([MAIN | {"name": "main-2"}], [published("east", "main")], [creation]))
 
 
-def test_a_ca_is_only_shared_in_place_of_its_predecessor() -> None:
+def test_all_retired_cas_go_and_a_new_one_is_only_shared_in_place_of_its_predecessor() -> None:
     of_zones = [
         published("east", "main-3"),
         published("west", "main-3", domain="east"),
         published("north", "main-3"),
     ]
-    (rotation,) = lost_rotations([MAIN], SHARED + of_zones, [])
-    writes = [
-        f"-{write.name}" if isinstance(write, Delete) else write.resource["name"]
-        for write in rotation.operations
-    ]
-    assert writes == ["main-3", "-main", "main-3-of-east", "-main-of-east"]
+    (rotation,) = lost_rotations([MAIN | {"labels": {"team": "a"}}], SHARED + of_zones, [RETURN])
+    deleted = [write.name for write in rotation.operations if isinstance(write, Delete)]
+    identity, trust = (write.resource for write in rotation.operations if not isinstance(write, Delete))
+    assert deleted == ["main", "main-of-east", "main-of-west"]
+    assert (identity["name"], identity["labels"], trust["name"]) == (
+        "main-3",
+        {"team": "a"},
+        "main-3-of-east",
+    )
+    assert rotation.untrusted == ["west", "north"]
 
 
 @pytest.mark.parametrize("in_west", ["main", "main-3"])
 def test_one_zone_cannot_choose_the_successor(in_west: str) -> None:
-    with pytest.raises(CommandError, match="not all zones"):
-        list(lost_rotations([MAIN], [published("east", "main-2"), published("west", in_west)], []))
+    with pytest.raises(CommandError, match=f"west has {in_west}"):
+        list(lost_rotations([MAIN], [published("east", "main-2"), published("west", in_west)], [RETURN]))
 
 
-def test_a_provided_ca_is_not_replaced_by_a_generated_one() -> None:
-    held = HeldChange(
-        "zone/east/Secret", "zone-differs", "", ("- Secret default/main-2-root-ca",), kind="Secret"
-    )
-    with pytest.raises(CommandError, match="provided CA"):
-        list(lost_rotations([MAIN], [published("east", "main-2")], [held]))
+@pytest.mark.parametrize(
+    ("identities", "changes", "reason"),
+    [
+        ([MAIN], [held("- Secret default/main-2-root-ca")], "provided CA"),
+        ([MAIN, MAIN | {"name": "main-2"}], [], "several identities"),
+        (
+            [MAIN | {"name": "main.system", "labels": {DISPLAY_NAME: "main", SOURCE_KIND: "MeshIdentity"}}],
+            [],
+            "Kubernetes",
+        ),
+    ],
+)
+def test_a_rotation_that_cannot_be_repeated_is_not_undone(
+    identities: list[Json], changes: list[HeldChange], reason: str
+) -> None:
+    with pytest.raises(CommandError, match=reason):
+        list(lost_rotations(identities, [published("east", "main-2")], [RETURN, *changes]))

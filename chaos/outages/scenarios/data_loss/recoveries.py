@@ -33,7 +33,7 @@ async def _replace_lost_ca(rig: Rig, global_: Cluster, zone: Cluster) -> None:
     await rig.watch(RECONNECT_S)
     await zone.raftmesh("confirm", "proxies", "--yes")
     await watch_until(rig, "no proxy is held", lambda: is_released(zone))
-    await global_.raftmesh("confirm", f"zone/{zone.name}", "--yes")
+    await global_.raftmesh("confirm", f"zone/{zone.name}", f"zone/{zone.name}/MeshTrust", "--yes")
     await watch_until(rig, "Global has only the new CA", lambda: global_has(1))
     await global_.raftmesh("mesh", "trust-zones", "--yes")
 

@@ -403,6 +403,7 @@ def test_a_confirmed_proxy_trusts_a_new_ca_before_it_gets_a_certificate_from_it(
     assert hold.evaluate(snapshot, ["own"], confirmed._replace(now=TRUST_DELAY_S)) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("domain", "pem", "is_lost"), [("west", "own", False), ("east", "other", False), ("west", "other", True)]
 )

@@ -73,6 +73,7 @@ def test_global_keeps_the_lost_ca_of_a_zone_until_its_removal_is_confirmed() -> 
     hold = LinkHold(from_global=False)
     hold.begin(is_behind=True)
     assert hold.admit(zone_trust("east", "new"), stored, VIEW, Age()) is None
+    assert hold.admit(sent, stored, VIEW, Age(is_new=False)) is None
     kept = hold.admit(sent, stored, VIEW, Age())
     assert kept == zone_trust("west", "lost", "new")
     assert [held.kind for held in hold.summary()] == ["MeshTrust"]

@@ -43,6 +43,7 @@ UNGUARDED_MODULES = {
     TWO_CLUSTERS: "migration/.*|operations/multizone/zone(_join)?.py",
     NO_CALLS: "identity/(init|commands).py",
     "without --guard, one deletion is the same request as kumactl's": "resources/delete.py",
+    "it writes the identity that the zones already use, as a part of the plan that it shows": "operations/confirm.py",
     A_GUARD: "resources/writing/safeguards.py",
 }
 UNGUARDED_ROUTES = {
