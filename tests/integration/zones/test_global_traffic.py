@@ -77,8 +77,12 @@ def ends(found: Json) -> list[tuple[str, str, str, str]]:
 
 
 async def test_global_shows_a_call_once_and_its_destination_shows_it_too(zones: TwoZones) -> None:
-    found = await traffic(zones, zones.top, lambda each: each["edges"] and each["inbounds"], "&series=true")
-    assert ends(found) == [("web", "west", "backend", "east")] and found["edges"][0]["rate"] > 0
+    def both_ends_count(found: Json) -> bool:
+        # An edge can be listed before its first call is counted.
+        return bool(found["inbounds"]) and any(edge["rate"] for edge in found["edges"])
+
+    found = await traffic(zones, zones.top, both_ends_count, "&series=true")
+    assert ends(found) == [("web", "west", "backend", "east")]
     assert "series" in found["edges"][0] and found["unknownZones"] == []
     assert [(each["service"], each["zone"]) for each in found["inbounds"]] == [("backend", "east")]
     await traffic(zones, zones.top, lambda each: each["proxies"] == 3 and not each["silent"])
