@@ -95,6 +95,6 @@ def test_only_a_run_of_the_whole_suite_forgets_deleted_tests(tmp_path: Path) -> 
     repository(tmp_path, test_a=LONG)
     (tmp_path / ledger.LEDGER).write_text('{"test": "test_gone", "result": "failed", "commit": "0"}')
     run(tmp_path, "-m", "long", "--ledger", "tests")
-    assert results(tmp_path) == ["passed", "failed"]
+    assert results(tmp_path) == ["failed", "passed"]
     run(tmp_path, "-m", "long", "--ledger")
     assert results(tmp_path) == ["passed"]
