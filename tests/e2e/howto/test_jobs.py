@@ -79,6 +79,7 @@ def test_a_page_works_as_it_is_written(reader: Reader, page: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.envoy
+@pytest.mark.long
 def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
     with terminal(tmp_path) as made:
         for page in ("README.md", "enroll.md", "any-replica.md", "share-a-cluster.md"):

@@ -381,6 +381,7 @@ async def test_a_corrupt_replica_says_so_and_is_rebuilt_by_a_flag(
     assert await api.put(broken.api, path("after"), timeout_policy("after"))
 
 
+@pytest.mark.long
 async def test_a_backup_becomes_a_new_cluster(cluster: LocalMesh, api: Api, machines: Machines) -> None:
     await default_mesh(api, cluster)
     index = await api.put(cluster.replicas[0].api, path("kept"), timeout_policy("kept"))
