@@ -6,7 +6,9 @@ that complete YAML from it) need all of it in one place.
 
 from __future__ import annotations
 
+import inspect
 import re
+import textwrap
 from functools import lru_cache
 from typing import Any
 
@@ -24,6 +26,8 @@ _GO_DURATION = "go-duration"
 _BOUNDS = (("ge", "minimum"), ("le", "maximum"), ("gt", "exclusiveMinimum"), ("lt", "exclusiveMaximum"))
 _TEXT_BOUNDS = (("min_length", "minLength"), ("max_length", "maxLength"), ("pattern", "pattern"))
 _ITEM_BOUNDS = (("min_length", "minItems"), ("max_length", "maxItems"))
+# The section ends at the first line that is not indented.
+_ATTRIBUTES = re.compile(r"^Attributes:\n(?P<entries>(?:(?: .*)?(?:\n|\Z))*)", re.MULTILINE)
 
 
 def components() -> dict[str, Schema]:
@@ -126,28 +130,61 @@ def schema_default(field: mi.Field) -> Any:
     return None
 
 
-def description_of(declared: type) -> str:
-    """Return the docstring of a struct as one line of prose."""
-    return " ".join((declared.__dict__.get("__doc__") or "").split())
-
-
 def meanings(struct: mi.StructType) -> dict[str, str]:
-    """Return what the docstrings of a struct and its bases say as `name: meaning.`, by the names that users write.
+    """Return the descriptions of a struct's fields, by the names that users write in documents.
 
-    The key "" has what its own docstring says before that.
+    They come from the `Attributes:` sections in the docstrings of the struct and its bases. The key "" has the rest of
+    the struct's own docstring. Each text is one line, in which the Python names of fields are replaced as well.
+
+    Raises:
+        ValueError: An `Attributes:` section is malformed, or names something that is not a field.
     """
     names = {field.name: field.encode_name for field in struct.fields}
-    by_field = {}
-    for declared in reversed([each for each in struct.cls.__mro__ if each not in Struct.__mro__]):
-        text, *parts = re.split(r"(?:^|(?<=\.) )(`?[a-z]\w*`?(?:, \w+)*): ", description_of(declared))
-        by_field[""], current = text, [""]
-        for head, meaning in zip(parts[::2], parts[1::2], strict=True):
-            written = (names.get(each, each) for each in re.findall(r"\w+", head))
-            if fields := [each for each in written if each in names.values()]:
-                by_field |= dict.fromkeys(current := fields, meaning)
-            elif declared is struct.cls:  # it names a value, not a field
-                by_field |= {each: f"{by_field[each]} {head}: {meaning}" for each in current}
+    by_field: dict[str, str] = {}
+    for declared in reversed([base for base in struct.cls.__mro__ if base not in Struct.__mro__]):
+        docstring = inspect.cleandoc(declared.__dict__.get("__doc__") or "")
+        if section := _ATTRIBUTES.search(docstring):
+            by_field[""] = _one_line(docstring[: section.start()] + docstring[section.end() :])
+            by_field |= _attributes(declared, section["entries"], names)
+        else:
+            by_field |= _fields_in_running_text(docstring, names, is_base=declared is not struct.cls)
     return {
         name: re.sub(r"\w+", lambda word: names.get(word[0], word[0]), text)
         for name, text in by_field.items()
     }
+
+
+def _attributes(declared: type, entries: str, names: dict[str, str]) -> dict[str, str]:
+    """Parse the entries of an `Attributes:` section. Lines that are indented further continue an entry."""
+    by_field = {}
+    for entry in re.split(r"\n(?=\S)", textwrap.dedent(entries).strip()):
+        name, _, meaning = _one_line(entry).partition(": ")
+        if name not in names or not meaning:
+            raise ValueError(
+                f"{declared.__name__}: {name!r} under `Attributes:` must be `field: Description.`, "
+                f"with one of the fields {', '.join(names)}"
+            )
+        by_field[names[name]] = meaning
+    return by_field
+
+
+def _fields_in_running_text(docstring: str, names: dict[str, str], *, is_base: bool) -> dict[str, str]:
+    """Parse a docstring that describes fields as `name: meaning.` after its summary, which gets the key "".
+
+    Only the settings (cp/runtime/settings) and the chart's values (raftmesh/cli/chart/values.py) have this form.
+    """
+    summary, *parts = re.split(r"(?:^|(?<=\.) )(`?[a-z]\w*`?(?:, \w+)*): ", _one_line(docstring))
+    by_field = {"": summary}
+    current = [""]
+    for head, meaning in zip(parts[::2], parts[1::2], strict=True):
+        written = (names.get(word, word) for word in re.findall(r"\w+", head))
+        if fields := [name for name in written if name in names.values()]:
+            current = fields
+            by_field |= dict.fromkeys(fields, meaning)
+        elif not is_base:  # it names a value, not a field
+            by_field |= {name: f"{by_field[name]} {head}: {meaning}" for name in current}
+    return by_field
+
+
+def _one_line(text: str) -> str:
+    return " ".join(text.split())
