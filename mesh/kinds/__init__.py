@@ -1,1 +1,1 @@
-"""The kinds of resources: base.py says how to declare one, and mesh/registry.py finds them all."""
+"""The resource kinds. base.py explains how to declare one, and mesh/registry.py discovers them."""

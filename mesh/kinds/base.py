@@ -1,31 +1,34 @@
-"""How a kind is declared: once, as typed structs, from which everything else is derived.
+"""The building blocks for declaring a resource kind as typed structs, from which everything else is derived.
 
 Declaring a kind
 ----------------
 1. Write its spec as `Model` structs.  Python names are snake_case, documents are camelCase (a field
-   whose document name is no plain camel case uses `msgspec.field(name="spiffeID")`).
+   whose document name is not plain camelCase uses `msgspec.field(name="spiffeID")`).
 
    * an optional field is `X | None = None`: absent stays absent when written back;
    * a required field has no default, and stands before those that have one; its absence is
      reported as "in body is required";
    * a field with a *schema default* is `x: T = default("tcp")`: the value is filled in when the
      object around it is there, and is always written back, as Kuma does;
-   * in the old flat kinds the zero value of a type is "absent", and never written: `port: UInt32 = 0`,
-     `state: Literal["Ready", "NotReady"] = "Ready"`;
+   * in kinds without a `spec` wrapper, the zero value of a type means "absent", and is never written:
+     `port: UInt32 = 0`, `state: Literal["Ready", "NotReady"] = "Ready"`;
    * a list is `tuple[X, ...]`: `= ()` if an empty list means the same as none, else `| None = None`;
    * bounds go into the type: `Annotated[int, Meta(ge=1, le=65535)]`, enumerations are `Literal[...]`;
    * free-form JSON is `Any`; `Duration`, `Port`, `IntOrString` are below;
-   * what is or may hold a key is `KeyMaterial`, `FreeText` or `FreeForm`, the name of a Secret is
-     `SecretName`: by these declarations keys are hidden, and references to them are checked.
+   * a field that may hold a key is `KeyMaterial`, `FreeText` or `FreeForm`, and the name of a Secret is
+     `SecretName`: these types make the API redact keys, and check references to Secrets.
 
    Structs decode in a few microseconds; only when that fails `mesh.formats.structural` walks the document
-   again and reports every error in Kuma's words.  A docstring on a struct becomes its description
-   in the generated schema and reference (`make reference`), and each `name: meaning.` in it that of a field.
+   again and reports every error in Kuma's words.
 
-2. Write what types cannot say as a generator `validate(resource, reader)` that yields `FieldError`s
+   Users read the docstring of a struct in the reference, OpenAPI and the CRDs (`make reference`). Describe its
+   fields under `Attributes:`, by their Python names, with units and with the defaults that the schema does not show.
+   A field that holds a struct needs no entry if the first sentence of that struct's docstring describes it.
+
+2. Write the checks that types cannot express as a generator `validate(resource, reader)` that yields `FieldError`s
    with full paths (`spec.to[0]...`), and deprecations as `warn(resource)` that yields sentences.
 
-3. Declare `KIND = PolicyKind(name="MeshTimeout", ...)`, or `Kind(...)` for what is not a policy.  `mesh.registry` finds
+3. Declare `KIND = PolicyKind(name="MeshTimeout", ...)`, or `Kind(...)` for any other kind.  `mesh.registry` finds
    it in any module of this package, and every list of kinds is derived from these declarations (ADR 88).
 
 4. Declare the effects of the kind and of its fields in `mesh/confinement`. Until then, only administrators write it.
@@ -53,15 +56,17 @@ from mesh.resource import ConfigT, Resource, SpecT, StatusT
 
 
 def default(value: Any) -> Any:
-    """Return a schema default: filled in when absent, and always written back.
+    """Declare a field with a schema default, which is filled in when the field is absent and is always serialized.
 
-    (msgspec omits a field that equals its plain default; one made by a factory it keeps.)
+    It uses a default factory, because msgspec omits a field that equals a plain default.
     """
     return msgspec.field(default_factory=_Constant(value))
 
 
 @dataclass(frozen=True, slots=True)
 class _Constant:
+    """A default factory whose value the schema generator can read."""
+
     value: Any
 
     def __call__(self) -> Any:
@@ -70,7 +75,7 @@ class _Constant:
 
 @dataclass_transform(frozen_default=True, field_specifiers=(msgspec.field, default))
 class _ModelMeta(msgspec.StructMeta):
-    """Tells type checkers that what inherits from Model is frozen too."""
+    """A metaclass that tells type checkers that subclasses of Model are frozen too."""
 
 
 class Model(
@@ -81,9 +86,10 @@ class Model(
     rename="camel",
     gc=False,
 ):
-    """Base of every declared struct.  Values are trees, so the garbage collector need not see them.
+    """The base class of all structs in a spec or status.
 
-    Unknown fields are ignored, as Kuma ignores them; `mesh.documents.codec.unknown_fields` names them.
+    Values are trees without cycles, so the garbage collector does not track them. Unknown fields are ignored, as in
+    Kuma; `mesh.documents.codec.unknown_fields` lists them.
     """
 
 
@@ -101,18 +107,18 @@ Port = Annotated[int, Meta(ge=1, le=65535)]
 UInt32 = Annotated[int, Meta(ge=0, le=2**32 - 1)]
 Int32 = Annotated[int, Meta(ge=-(2**31), le=2**31 - 1)]
 Count = Annotated[int, Meta(ge=0, le=2**31 - 1)]
-"""A number that policies declare as unsigned, and limit to 31 bits all the same, as Kuma does."""
+"""A non-negative integer. Policies declare it as unsigned, but limit it to 31 bits, as Kuma does."""
 IntOrString = Int32 | str
 StringInt = Annotated[str, Meta(pattern=r"^[0-9]*$")]
-"""A 64-bit counter, which JSON carries as a string lest readers round it; "" is 0."""
+"""A 64-bit counter, encoded as a JSON string so that clients do not round it. "" means 0."""
 KeyMaterial = Annotated[str, Meta(extra={"redact": "all"})]
 """A key, or text that may contain one: visible only to users who may read the mesh's Secrets (mesh/redaction.py)."""
 KeyBytes = Annotated[str, Meta(extra={"redact": "all", "format": "byte"})]
-"""The same for bytes, which JSON carries in base64."""
+"""Key material that is binary, and so is base64-encoded in JSON."""
 FreeText = Annotated[str, Meta(extra={"redact": "keys"})]
-"""Text in another format, such as Envoy's configuration: private keys in it are key material."""
+"""Text in another format, such as Envoy configuration. Private keys in it are redacted like KeyMaterial."""
 FreeForm = Annotated[Any, Meta(extra={"redact": "keys"})]
-"""The same for free-form JSON."""
+"""Free-form JSON. Private keys in it are redacted like KeyMaterial."""
 SecretName = Annotated[str, Meta(extra={"refers": "Secret"})]
 """A reference to a Secret of the same mesh. Its author must be allowed to read that Secret."""
 Labels = dict[str, str]
@@ -120,13 +126,22 @@ Tags = dict[str, str]
 
 
 class Kds(Flag):
-    """Where a kind is written, and to which clusters it is copied."""
+    """Flags for the control planes on which a kind is writable, and the directions in which KDS syncs it.
+
+    Attributes:
+        NONE: The kind is not synced.
+        GLOBAL_TO_ZONES: It is written on Global and copied to all zones.
+        ZONE_TO_GLOBAL: It is written in a zone and copied to Global.
+        TO_OTHER_ZONES: Global forwards a zone's resources to the other zones; for policies, only producer policies.
+        WRITABLE_ON_GLOBAL: It can be written on Global, without being copied from there.
+        WRITABLE_ON_ZONE: It can be written in a zone, without being copied from there.
+    """
 
     NONE = 0
     GLOBAL_TO_ZONES = auto()
     ZONE_TO_GLOBAL = auto()
-    TO_OTHER_ZONES = auto()  # Global distributes what a zone sent (of policies, only the producer's)
-    WRITABLE_ON_GLOBAL = auto()  # not copied, but written there
+    TO_OTHER_ZONES = auto()
+    WRITABLE_ON_GLOBAL = auto()
     WRITABLE_ON_ZONE = auto()
 
 
@@ -137,28 +152,47 @@ Warner = Callable[[Resource[SpecT]], Iterable[str]]
 
 
 def no_errors(resource: Resource, reader: Reader) -> Iterable[FieldError]:
+    """Accept every resource. This is the default of `Kind.validate`."""
     return ()
 
 
 def no_warnings(resource: Resource) -> Iterable[str]:
+    """Return no warnings. This is the default of `Kind.warn` and `Kind.pattern_warnings`."""
     return ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Kind(Generic[SpecT, StatusT]):
-    """The declaration of a kind.
+    """The declaration of a resource kind, from which its API routes, schema, CLI names and KDS sync are derived.
 
-    path: the URL segment ("meshtimeouts"), "" if the kind has no HTTP path.
-    singular, plural: display names; arg: its name in `get <arg>`, "" if there is none.
-    short: used in KRIs ("mt"), "" if the kind has none.
-    wrapped: the spec is under `spec:` (and the status under `status:`), else at the top level.
-    in_kumactl: Kuma knows the kind. Others are not exchanged with its control planes, and `/_resources` lists them
-        apart, because kumactl exports nothing if it finds an unknown kind.
-    holds_credentials: it declares no keys, but has headers, payloads or URLs in which users put credentials, so it is
-        encrypted at rest.
-    pattern_warnings: reports the regular expressions and rewrites that are stored, but unusable (ADR 78).
-    example: a YAML document without `type` and `mesh` for the reference page, which a test applies. Its first line is
-        a comment that says what it does. Every kind that users can write needs one.
+    Attributes:
+        name: The value of `type` in documents, such as "MeshTimeout".
+        scope: Whether resources belong to a mesh, or are global.
+        path: The URL segment, such as "meshtimeouts"; "" if the HTTP API does not serve the kind.
+        path_aliases: Other URL segments that the API accepts.
+        arg: The name in `raftmesh get <arg>`; "" if there is none.
+        arg_aliases: Other names that the command line accepts.
+        singular: The display name of one resource.
+        plural: The display name of several resources.
+        short: The abbreviation in KRIs (Kuma resource identifiers), such as "mt"; "" if the kind has none.
+        wrapped: Whether documents have the spec under `spec` and the status under `status`. Otherwise the spec's fields
+            are at the top level.
+        read_only: Whether only the control plane writes the kind.
+        admin_only: Whether only administrators may read and write the kind.
+        in_kumactl: Whether Kuma has the kind too. Other kinds are not exchanged with Kuma control planes, and
+            `/_resources` lists them separately, because kumactl exports nothing if it finds an unknown kind.
+        kds: Where the kind is writable, and in which directions it is synced.
+        hashed_name: Whether the copies that Global sends to zones get a hash suffix in their names.
+        holds_credentials: Whether users may put credentials into its headers, payloads or URLs. It is then encrypted at
+            rest, although it declares no key material.
+        is_destination: Whether it is a service that outbounds and routes can refer to.
+        has_insight: The name of the kind that holds its insights; "" if there is none.
+        validate: Yields the errors that the types cannot express. A resource with errors is refused.
+        warn: Yields the warnings for an accepted resource, such as deprecations.
+        pattern_warnings: Yields a warning for each regular expression or rewrite that is stored but unusable (ADR 78).
+        description: The summary in the reference and the schema. By default, the docstring of `spec_type`.
+        example: A YAML document without `type` and `mesh` for the reference page, which a test applies. Its first line
+            is a comment that says what it does. Every kind that users can write needs one.
     """
 
     name: str
@@ -190,7 +224,11 @@ class Kind(Generic[SpecT, StatusT]):
     is_policy: ClassVar[bool] = False
 
     def get(self, reader: Reader, mesh: str, name: str) -> Resource[SpecT, StatusT] | None:
-        """Return the resource of this kind with a name, or None. mesh: "" for kinds of global scope."""
+        """Return the resource of this kind with the given name, or None.
+
+        Args:
+            mesh: The mesh's name; "" for a kind of global scope.
+        """
         return reader.get(self.name, mesh, name)
 
     def list(self, reader: Reader, mesh: str | None = None) -> Sequence[Resource[SpecT, StatusT]]:
@@ -208,17 +246,17 @@ class Kind(Generic[SpecT, StatusT]):
 
     @property
     def has_to(self) -> bool:
-        """Whether it is a policy with the list `to`, for outbound traffic."""
+        """Whether the kind is a policy with a `to` list, which configures outbound traffic."""
         return self._has_list("to")
 
     @property
     def has_from(self) -> bool:
-        """Whether it is a policy with the list `from`, the older form for inbound traffic."""
+        """Whether the kind is a policy with a `from` list, the deprecated form for inbound traffic."""
         return self._has_list("from_")
 
     @property
     def has_rules(self) -> bool:
-        """Whether it is a policy with the list `rules`, for inbound traffic."""
+        """Whether the kind is a policy with a `rules` list, which configures inbound traffic."""
         return self._has_list("rules")
 
     def _has_list(self, name: str) -> bool:
@@ -230,12 +268,12 @@ class Kind(Generic[SpecT, StatusT]):
 
     @property
     def in_federation(self) -> bool:
-        """Whether a zone that joins a Global exports it there."""
+        """Whether a standalone zone exports its resources of this kind to the Global that it joins."""
         return bool(self.kds & Kds.GLOBAL_TO_ZONES) and not self.read_only
 
     @property
     def writable_on_zone(self) -> bool:
-        """Whether a *federated* zone may write it; a zone without a Global writes everything."""
+        """Whether a federated zone may write the kind. A zone without a Global is not restricted by this."""
         return bool(self.kds & (Kds.ZONE_TO_GLOBAL | Kds.WRITABLE_ON_ZONE))
 
 
@@ -244,23 +282,29 @@ POLICY_KDS = Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL | Kds.TO_OTHER_ZONES
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
-    """The declaration of a policy, which selects proxies by `targetRef`. The defaults are the restrictive choices.
+    """The declaration of a policy: a kind that configures the proxies that its `targetRef` selects.
 
-    config_type: the type of a merged config, usually that of `default`.
-    order: its position when configuration is built, and in listings of policies; lower ones come first.
-    from_is_rules: `from` is equivalent to `rules`: its targetRef can only be the whole mesh.
-    to_of_gateways: only builtin gateways apply its `to`.
-    by_caller: its `rules` have `matches`, which select clients.
-    is_route: it routes traffic, and other policies may refer to it.
-    decides_paths: like a route, it decides whether calls arrive, so writes of it are checked against calls (ADR 98).
-    configures_clusters: its `to` applies to the cluster of a destination, so not to calls that a route sends elsewhere.
-    routes_inherit: its config for a route inherits unset fields from the config for the destination.
-    has_otel_backends: its `backends` may refer to a MeshOpenTelemetryBackend.
-    protocols: for each setting of an entry that depends on the protocol, the protocols to which it applies.
-    needs_http: it closes the selected ports that have another protocol.
-    log_files: returns the paths of the files that a config makes proxies write (ADR 61).
-    grpc_settings: the settings that proxyless gRPC follows, or that do not concern it (mesh/policy/proxyless.py).
-    protects: it is a security policy, so a proxyless workload that cannot follow it refuses calls (ADR 133).
+    The defaults of the attributes are the restrictive choices.
+
+    Attributes:
+        config_type: The type of the config that results from merging policies, usually the type of `default`.
+        order: The kind's position when proxy configuration is built, and in policy listings. Lower numbers come first.
+        from_is_rules: Whether `from` is equivalent to `rules`, because its targetRef can only be the whole mesh.
+        to_of_gateways: Whether only builtin gateways apply its `to` entries.
+        by_caller: Whether its `rules` have `matches`, which select clients.
+        is_route: Whether it routes traffic, so that other policies may refer to it.
+        decides_paths: Whether it decides, like a route, if calls arrive. Writes of such a kind are checked for their
+            effect on calls (ADR 98).
+        configures_clusters: Whether its `to` entries configure a destination's Envoy cluster. They then do not apply to
+            calls that a route sends elsewhere.
+        routes_inherit: Whether a route's config inherits its unset fields from the destination's config.
+        has_otel_backends: Whether its `backends` may refer to a MeshOpenTelemetryBackend.
+        protocols: The protocols to which each protocol-dependent setting applies, by the setting's path in an entry.
+        needs_http: Whether selected ports that do not speak HTTP refuse all connections.
+        log_files: Returns the paths of the files that a config makes proxies write (ADR 61).
+        grpc_settings: The paths of the settings that proxyless gRPC either supports or is not affected by
+            (mesh/policy/proxyless.py).
+        protects: Whether it is a security policy. A proxyless workload that cannot enforce one refuses calls (ADR 133).
     """
 
     config_type: type[ConfigT]
@@ -285,20 +329,24 @@ class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
     is_policy: ClassVar[bool] = True
 
     def has_to_for(self, gateway: str) -> bool:
-        """Return whether `to` applies to a proxy. gateway: its type, "" for a sidecar."""
+        """Return whether a proxy applies the `to` entries of this kind.
+
+        Args:
+            gateway: The proxy's gateway type, "BUILTIN" or "DELEGATED"; "" for a sidecar.
+        """
         return self.has_to and (gateway == "BUILTIN" or not self.to_of_gateways)
 
     @property
     def single(self) -> bool:
-        """Whether it has one `default`, which configures the proxy as a whole."""
+        """Whether the policy has a single `default` for the whole proxy, instead of `to`, `from` or `rules`."""
         return not (self.has_to or self.has_from or self.has_rules)
 
 
 def required(value: _T | None) -> _T:
-    """Return an optional field that validation requires in this case, such as `zipkin` of the type Zipkin.
+    """Return the value of an optional field that validation guarantees here, such as `zipkin` in a Zipkin backend.
 
     Raises:
-        ValueError: It is absent.
+        ValueError: The value is None.
     """
     if value is None:
         raise ValueError("a required field is absent")

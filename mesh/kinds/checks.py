@@ -1,4 +1,4 @@
-"""Checks that several kinds share, with the messages that users know."""
+"""Validation checks that several kinds share. Most yield a FieldError for each fault of the field at `path`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Errors = Iterator[FieldError]
 
 PORT_RANGE = "port must be in the range [1, 65535]"
 PROTOCOLS = ("grpc", "http", "http2", "kafka", "tcp")
-# Proxied like tcp.
+# These are accepted too, and proxied like tcp.
 _OTHER_PROTOCOLS = ("tls", "mysql")
 TAG_NAME = "tag name must consist of alphanumeric characters, dots, dashes, slashes and underscores"
 TAG_VALUE = "tag value must consist of alphanumeric characters, dots, dashes and underscores"
@@ -34,11 +34,12 @@ _DNS_NAME = re.compile(r"([a-zA-Z0-9_][a-zA-Z0-9_-]{0,62})(\.[a-zA-Z0-9_][a-zA-Z
 
 
 def key(path: str, name: str) -> str:
-    """Return the path of an entry of a map."""
+    """Return the field path of a map entry, such as `tags["version"]`."""
     return f'{path}["{name}"]'
 
 
 def is_ip(text: str) -> bool:
+    """Return whether the text is an IPv4 or IPv6 address without a zone suffix such as `%eth0`."""
     try:
         ipaddress.ip_address(text)
     except ValueError:
@@ -47,7 +48,7 @@ def is_ip(text: str) -> bool:
 
 
 def is_dns_name(text: str) -> bool:
-    """Return whether it may be a domain name, and is not a malformed IPv4 address."""
+    """Return whether the text has the syntax of a DNS name. Underscores and a trailing dot are allowed."""
     return len(text) <= NAME_CHARS_MAX and _DNS_NAME.fullmatch(text) is not None
 
 
@@ -56,12 +57,13 @@ def is_port(number: int) -> bool:
 
 
 def port(path: str, number: int) -> Errors:
+    """Check that a port number is between 1 and 65535."""
     if not is_port(number):
         yield FieldError(path, PORT_RANGE)
 
 
 def address(path: str, text: str) -> Errors:
-    """Check an address at which other proxies reach this one."""
+    """Check that a proxy's address is an IP address or DNS name, and not the wildcard `0.0.0.0` or `::`."""
     if not text:
         yield FieldError(path, "address can't be empty")
     elif text in ("0.0.0.0", "::"):
@@ -71,19 +73,19 @@ def address(path: str, text: str) -> Errors:
 
 
 def protocol_error(text: str) -> str:
-    """Return why the application of an inbound cannot speak this protocol; "" if it can. Case does not matter."""
+    """Return the error message for an unsupported inbound protocol, or "" for a supported one. Case is ignored."""
     if text.lower() in (*PROTOCOLS, *_OTHER_PROTOCOLS):
         return ""
     return f'has an invalid value "{text}". Allowed values: {", ".join(PROTOCOLS)}'
 
 
 def tag_set(path: str, tags: Mapping[str, str]) -> Errors:
-    """Check tags of a proxy: no wildcards."""
+    """Check the syntax of a proxy's tags, whose values cannot be wildcards."""
     return _tags(path, tags, _TAG_VALUE, TAG_VALUE)
 
 
 def selector(path: str, tags: Mapping[str, str]) -> Errors:
-    """Check tags that select proxies or listeners: values may have slashes, or be "*"."""
+    """Check the syntax of tags that select proxies or listeners. Their values may contain slashes, or be `*`."""
     return _tags(path, tags, _SELECTOR_VALUE, SELECTOR_VALUE)
 
 
@@ -101,7 +103,7 @@ def _tags(path: str, tags: Mapping[str, str], allowed: re.Pattern[str], reason: 
 
 
 def tag_rule(path: str, tags: Mapping[str, str] | None) -> Errors:
-    """Check tags that select proxies, of which there must be one."""
+    """Check a tag selector that must contain at least one tag."""
     if tags:
         yield from selector(path, tags)
     else:
@@ -109,12 +111,13 @@ def tag_rule(path: str, tags: Mapping[str, str] | None) -> Errors:
 
 
 def service_tag(path: str, tags: Mapping[str, str] | None) -> Errors:
+    """Check that the tags include `kuma.io/service`."""
     if SERVICE_TAG not in (tags or {}):
         yield FieldError(path, f'mandatory tag "{SERVICE_TAG}" is missing')
 
 
 def is_base64(text: str) -> bool:
-    """Return whether it is bytes in base64; line breaks are allowed."""
+    """Return whether the text is valid base64. Line breaks are allowed."""
     try:
         base64.b64decode(text.replace("\r", "").replace("\n", ""), validate=True)
     except (binascii.Error, ValueError):
@@ -123,11 +126,15 @@ def is_base64(text: str) -> bool:
 
 
 def quote(names: Iterable[str]) -> str:
+    """Return the names in double quotes, separated by commas, for an error message."""
     return ", ".join(f'"{name}"' for name in names)
 
 
 def warn_of_server_names(resource: Resource) -> Iterable[str]:
-    """Warn of names that do not fit into a server name, which traffic across zones requires."""
+    """Yield a warning for each port of a service whose name has dots or is too long for a DNS label.
+
+    The name becomes part of the TLS server name (SNI), which cross-zone traffic requires.
+    """
     spec = resource.spec
     match = getattr(spec, "match", None)
     ports = (match,) if match is not None else spec.ports

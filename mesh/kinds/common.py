@@ -10,9 +10,13 @@ Loading = Literal["All", "OnDemand"]
 
 
 class DataSource(Model):
-    """The source of data: a Secret of the mesh, a file of the control plane, or the document itself.
+    """A source of data, such as a certificate or a key. Set one of the fields.
 
-    secret: its name. file: its path. inline: the data in base64. inlineString: the data as text.
+    Attributes:
+        secret: The name of a Secret in the same mesh.
+        file: The path of a file on the control plane's machines.
+        inline: The data itself, base64-encoded.
+        inline_string: The data itself, as plain text.
     """
 
     secret: SecretName | None = None
@@ -22,28 +26,47 @@ class DataSource(Model):
 
 
 class EnvoyAdmin(Model):
-    """Envoy's admin API. port: where it listens."""
+    """Envoy's admin interface.
+
+    Attributes:
+        port: The port on which the admin interface listens.
+    """
 
     port: UInt32 | None = None
 
 
 class LabelSelector(Model):
-    """Selects resources that have all of the labels; an empty mapping selects everything.
+    """A selector of resources by their labels.
 
-    matchLabels: their names and values.
+    Attributes:
+        match_labels: The labels that a resource must all have, with these values.
     """
 
     match_labels: Labels | None = None
 
 
 class Extension(Model):
-    """type: the name of the extension. config: its settings."""
+    """A reference to an extension of the control plane.
+
+    Attributes:
+        type: The name of the extension.
+        config: The extension's settings, in any form.
+    """
 
     type: str
     config: FreeForm = None
 
 
 class Condition(Model):
+    """An observation about the resource, in the form of a Kubernetes condition.
+
+    Attributes:
+        type: The aspect that the condition reports on.
+        status: Whether the condition holds.
+        reason: A machine-readable word that explains the status.
+        message: A human-readable explanation of the status.
+    """
+
     type: str
     status: Literal["True", "False", "Unknown"]
     reason: str
@@ -51,23 +74,49 @@ class Condition(Model):
 
 
 class HostnameGeneratorRef(Model):
+    """A reference to a HostnameGenerator.
+
+    Attributes:
+        core_name: The name of the HostnameGenerator.
+    """
+
     core_name: str
 
 
 class Address(Model):
+    """A hostname under which applications can call the service.
+
+    Attributes:
+        hostname: The DNS name.
+        origin: The source of the name, such as `HostnameGenerator`.
+        hostname_generator_ref: The HostnameGenerator that produced the name.
+    """
+
     hostname: str | None = None
     origin: str | None = None
     hostname_generator_ref: HostnameGeneratorRef | None = None
 
 
 class HostnameGeneratorStatus(Model):
+    """The outcome of a HostnameGenerator that selects the service.
+
+    Attributes:
+        conditions: The condition `Generated`, which is false if the template fails or another service has the hostname.
+    """
+
     hostname_generator_ref: HostnameGeneratorRef
     conditions: tuple[Condition, ...] = ()
 
 
 class Vip(Model):
+    """A virtual IP address of the service, which applications call through transparent proxying.
+
+    Attributes:
+        ip: The IP address.
+    """
+
     ip: str | None = None
 
 
 class EmptySpec(Model):
-    """The spec of a kind that only has a status."""
+    """A workload: the Dataplanes that share a `kuma.io/workload` label. Its spec is empty; it only has a status."""

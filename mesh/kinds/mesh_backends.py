@@ -14,7 +14,7 @@ from mesh.kinds.base import Model, Tags, UInt32
 from mesh.kinds.checks import Errors
 
 Conf = dict[str, Any]
-"""The settings of a backend, which depend on its type; below they are declared for each type."""
+"""A backend's untyped settings. The structs below declare them for each backend type."""
 _EMPTY = "cannot be empty"
 _API_VERSIONS = ("httpJsonV1", "httpJson", "httpProto")
 _SAMPLING_MAX = 100.0
@@ -22,14 +22,24 @@ _Settings = TypeVar("_Settings", bound=Model)
 
 
 class TcpLogging(Model):
+    """The `conf` of a `tcp` logging backend.
+
+    Attributes:
+        address: The log collector's address, as `host:port`.
+    """
+
     address: str = ""
 
 
 class FileLogging(Model):
+    """The `conf` of a `file` logging backend."""
+
     path: str = ""
 
 
 class Zipkin(Model):
+    """The `conf` of a `zipkin` tracing backend."""
+
     url: str = ""
     trace_id128bit: bool = field(default=False, name="traceId128bit")
     api_version: str = ""
@@ -37,13 +47,15 @@ class Zipkin(Model):
 
 
 class Datadog(Model):
+    """The `conf` of a `datadog` tracing backend."""
+
     address: str = ""
     port: UInt32 = 0
     split_service: bool = False
 
 
 class Aggregate(Model):
-    """An application whose metrics the proxy adds to its own."""
+    """An application endpoint whose metrics the proxy scrapes and publishes with its own."""
 
     name: str = ""
     port: UInt32 = 0
@@ -53,15 +65,32 @@ class Aggregate(Model):
 
 
 class EnvoyFilter(Model):
+    """A filter for the Envoy metrics that a proxy publishes.
+
+    Attributes:
+        filter_regex: A regular expression that the names of the metrics must match.
+        used_only: Whether to omit the metrics that Envoy has never updated.
+    """
+
     filter_regex: str = ""
     used_only: bool | None = None
 
 
 class PrometheusTls(Model):
+    """The TLS mode of the metrics endpoint: the mesh's mTLS, a certificate of the proxy's runner, or none."""
+
     mode: Literal["activeMTLSBackend", "providedTLS", "disabled"] = "activeMTLSBackend"
 
 
 class Prometheus(Model):
+    """The `conf` of a `prometheus` metrics backend.
+
+    Attributes:
+        port: The port of the proxy's metrics endpoint; 0 means 5670.
+        path: The endpoint's HTTP path; "" means `/metrics`.
+        skip_mtls: Whether the endpoint is served without mTLS. It is only used if `tls` is absent.
+    """
+
     port: UInt32 = 0
     path: str = ""
     tags: Tags | None = None
@@ -72,7 +101,11 @@ class Prometheus(Model):
 
 
 def read_conf(declared: type[_Settings], conf: Conf | None) -> tuple[_Settings, str]:
-    """Return the typed settings of a backend, and why they cannot be read, or ""."""
+    """Decode a backend's `conf` as the declared struct.
+
+    Returns:
+        The settings and "", or default settings and an error message if `conf` is invalid.
+    """
     try:
         return protobuf_json.read(declared, conf or {}), ""
     except Invalid as invalid:
@@ -81,7 +114,14 @@ def read_conf(declared: type[_Settings], conf: Conf | None) -> tuple[_Settings, 
 
 
 class TracingBackend(Model):
-    """name, type: of the backend. sampling: percent of the requests. conf: its settings."""
+    """A trace collector.
+
+    Attributes:
+        name: The name by which `defaultBackend` refers to this backend.
+        sampling: The percentage of requests to trace, from 0 to 100.
+        type: The type of collector: `zipkin` or `datadog`.
+        conf: The settings for the type. `zipkin` requires `url`; `datadog` requires `address` and `port`.
+    """
 
     name: str = ""
     sampling: float | None = None
@@ -90,14 +130,25 @@ class TracingBackend(Model):
 
 
 class Tracing(Model):
-    """defaultBackend: the name of one of `backends`."""
+    """The trace collectors for Kuma's legacy policy TrafficTrace.
+
+    Attributes:
+        default_backend: The name of the default entry of `backends`.
+    """
 
     default_backend: str = ""
     backends: tuple[TracingBackend, ...] = ()
 
 
 class LoggingBackend(Model):
-    """name, type: of the backend. format: of a line. conf: its settings."""
+    """A destination for access logs.
+
+    Attributes:
+        name: The name by which `defaultBackend` refers to this backend.
+        format: The format string of a log line.
+        type: The type of destination: `file` or `tcp`.
+        conf: The settings for the type. `file` requires `path`; `tcp` requires `address`, as `host:port`.
+    """
 
     name: str = ""
     format: str = ""
@@ -106,14 +157,24 @@ class LoggingBackend(Model):
 
 
 class Logging(Model):
-    """defaultBackend: the name of one of `backends`."""
+    """The access log destinations for Kuma's legacy policy TrafficLog.
+
+    Attributes:
+        default_backend: The name of the default entry of `backends`.
+    """
 
     default_backend: str = ""
     backends: tuple[LoggingBackend, ...] = ()
 
 
 class MetricsBackend(Model):
-    """name, type: of the backend. conf: its settings."""
+    """A metrics endpoint that each proxy serves.
+
+    Attributes:
+        name: The name by which `enabledBackend` refers to this backend.
+        type: The type of backend, which must be `prometheus`.
+        conf: The endpoint's settings, such as `port` (by default 5670), `path` (by default `/metrics`) and `tls.mode`.
+    """
 
     name: str = ""
     type: str = ""
@@ -121,7 +182,11 @@ class MetricsBackend(Model):
 
 
 class Metrics(Model):
-    """The older form of a MeshMetric. enabledBackend: the name of one of `backends`."""
+    """Prometheus metrics for all proxies of the mesh. MeshMetric is the newer way to configure them.
+
+    Attributes:
+        enabled_backend: The name of the entry of `backends` to use. If it is empty, none is used.
+    """
 
     enabled_backend: str = ""
     backends: tuple[MetricsBackend, ...] = ()
@@ -135,7 +200,7 @@ class _Backend(Protocol):
 
 
 def names(path: str, backends: Sequence[_Backend], *, required: bool = True) -> Errors:
-    """Check that each backend has a unique name."""
+    """Check that the names of the backends are unique and, if `required` is true, not empty."""
     seen: set[str] = set()
     for position, backend in enumerate(backends):
         where = f"{path}[{position}].name"
@@ -147,7 +212,7 @@ def names(path: str, backends: Sequence[_Backend], *, required: bool = True) -> 
 
 
 def check_chosen(path: str, name: str, backends: Sequence[_Backend], message: str) -> Errors:
-    """Check that the backend that a mesh names is one of its backends."""
+    """Yield an error with the given message if a name is set, but no backend has it."""
     if name and name not in {backend.name for backend in backends}:
         yield FieldError(path, message)
 
@@ -159,6 +224,7 @@ def _types(path: str, backend: _Backend, known: Sequence[str]) -> Errors:
 
 
 def check_logging(conf: Logging) -> Errors:
+    """Check the `logging` section of a Mesh."""
     yield from names("logging.backends", conf.backends)
     for position, backend in enumerate(conf.backends):
         path = f"logging.backends[{position}]"
@@ -196,6 +262,7 @@ def _is_host_port(address: str) -> bool:
 
 
 def check_tracing(conf: Tracing) -> Errors:
+    """Check the `tracing` section of a Mesh."""
     yield from names("tracing.backends", conf.backends)
     for position, backend in enumerate(conf.backends):
         path = f"tracing.backends[{position}]"
@@ -244,6 +311,7 @@ def _datadog(path: str, conf: Conf | None) -> Errors:
 
 
 def metrics(conf: Metrics) -> Errors:
+    """Check the `metrics` section of a Mesh."""
     yield from names("metrics.backends", conf.backends, required=False)
     for position, backend in enumerate(conf.backends):
         path = f"metrics.backends[{position}]"
@@ -255,7 +323,7 @@ def metrics(conf: Metrics) -> Errors:
 
 
 def prometheus(path: str, conf: Conf | None) -> Errors:
-    """Check the settings of a Prometheus backend, of a Mesh or of one Dataplane."""
+    """Check the `conf` of a Prometheus backend in a Mesh or a Dataplane."""
     settings, unreadable = read_conf(Prometheus, conf)
     if unreadable:
         yield FieldError(path, unreadable)

@@ -1,6 +1,7 @@
-"""Semantic checks that policies share, in Kuma's wording.
+"""Validation checks that policies share, with the same messages as Kuma.
 
-Every check yields `FieldError`s with the full path of the field, and none stops at the first.
+Each check yields a FieldError, with the field's full path, for every fault that it finds. An optional value that is
+absent passes.
 """
 
 from __future__ import annotations
@@ -35,22 +36,26 @@ _NAME = re.compile(r"[a-z0-9.\-_]*")
 
 
 def is_system(resource: Resource) -> bool:
-    """Return whether a mesh operator wrote the policy (always, on Universal)."""
+    """Return whether the policy has the role `system`: a mesh operator wrote it. Outside Kubernetes, all do."""
     return resource.labels.get(POLICY_ROLE, "system") == "system"
 
 
 def top_kinds(resource: Resource, *extra: str) -> tuple[str, ...]:
-    """Kinds a top-level targetRef may have where only operators may select gateways (and `extra`)."""
+    """Return the kinds that the policy's top-level targetRef may have.
+
+    Args:
+        extra: Further kinds that, like MeshGateway, only system policies may select.
+    """
     return (*SYSTEM_TOP, *extra) if is_system(resource) else ROUTE_TOP
 
 
 def top_kind(ref: TargetRef | None) -> str:
-    """Kind of a top-level targetRef; the mesh if there is none."""
+    """Return the kind of a top-level targetRef; "Mesh" if it is absent."""
     return ref.kind if ref is not None else "Mesh"
 
 
 def includes_gateways(ref: TargetRef | None) -> bool:
-    """Return whether the selected proxies may be gateways."""
+    """Return whether a top-level targetRef can select builtin gateways."""
     if ref is None:
         return True
     if ref.kind in ("Mesh", "MeshSubset"):
@@ -59,7 +64,11 @@ def includes_gateways(ref: TargetRef | None) -> bool:
 
 
 def top_ref(spec: Any, supported: Collection[str], *, gateway_tags: bool = True) -> Errors:
-    """Check the top-level targetRef of a policy; one with inbound lists may select an inbound by `sectionName`."""
+    """Check a policy's top-level targetRef.
+
+    Only a policy with `from` or `rules` may select a Dataplane's inbound by `sectionName`. The arguments are those of
+    `target_ref`.
+    """
     inbound = bool(getattr(spec, "from_", ()) or getattr(spec, "rules", ()))
     yield from target_ref(
         spec.target_ref, "spec.targetRef", supported, inbound=inbound, gateway_tags=gateway_tags
@@ -74,7 +83,13 @@ def target_ref(
     inbound: bool = False,
     gateway_tags: bool = True,
 ) -> Errors:
-    """Check one targetRef.  inbound: `sectionName` of a Dataplane may select an inbound."""
+    """Check that a targetRef or backendRef has a supported kind, and only the fields that this kind allows.
+
+    Args:
+        supported: The kinds that are allowed at this path.
+        inbound: Whether the `sectionName` of a Dataplane may select an inbound.
+        gateway_tags: Whether the `tags` of a MeshGateway may select listeners.
+    """
     if ref is None:
         return
     for index, proxies in enumerate(ref.proxy_types or ()):
@@ -99,7 +114,7 @@ def target_ref(
         yield FieldError(f"{path}.sectionName", INBOUND_ONLY)
     yield from _names(ref, path)
     if ref.tags and "tags" not in forbidden:
-        # A subset of the mesh is selected by exact values, one of a service or gateway also by "*".
+        # MeshSubset needs exact tag values; MeshServiceSubset and MeshGateway also allow "*".
         check = checks.tag_set if ref.kind == "MeshSubset" else checks.tag_rule
         yield from check(f"{path}.tags", ref.tags)
 
@@ -119,9 +134,9 @@ _FORBIDDEN: dict[str, tuple[str, ...]] = {
     "Dataplane": ("tags", "mesh", "proxy_types"),
 }
 UNRESOLVED_BACKEND = "kuma.io/unresolved-backend"
-"""In routes that Kuma makes of the Gateway API, the name of a backend that does not exist."""
+"""The placeholder name of a missing backend in the routes that Kuma translates from the Gateway API."""
 FAILING_BACKEND: dict[str, Any] = {"kind": "MeshService", "name": UNRESOLVED_BACKEND, "port": 1}
-"""The same in routes that raftmesh makes, told apart by its port: its share of the requests gets the status 500."""
+"""raftmesh's placeholder for a missing backend, recognized by its port. Its share of the requests gets status 500."""
 _DOCUMENT_NAMES = {"section_name": "sectionName", "proxy_types": "proxyTypes"}
 
 
@@ -145,7 +160,12 @@ def _names(ref: TargetRef | BackendRef, path: str) -> Errors:
 
 
 def lists(spec: Any, *, required: bool = True, replaced: tuple[str, ...] = ("to", "from")) -> Errors:
-    """Check that a policy has one of its lists, if required, and that none of those that `rules` replaces is left."""
+    """Check the combination of a policy's `to`, `from` and `rules` lists.
+
+    Args:
+        required: Whether at least one list must have entries.
+        replaced: The lists that must be empty if there are `rules`. `from` must be, even if it is not named.
+    """
     to, from_, rules = getattr(spec, "to", None), spec.from_, spec.rules
     if required and not to and not from_ and not rules:
         names = "'from' or 'rules'" if to is None else "'from', 'to' or 'rules'"
@@ -157,8 +177,14 @@ def lists(spec: Any, *, required: bool = True, replaced: tuple[str, ...] = ("to"
 
 
 def sides(ref: TargetRef | None, **entries: Sequence[Any]) -> Errors:
-    """Check a policy whose `to` is for builtin gateways, and whose other lists are for inbounds. The elements of all
-    are for the whole mesh."""
+    """Check a policy whose `to` applies to builtin gateways, and whose other lists apply to inbounds.
+
+    The top-level targetRef must select proxies that use each list, and the entries may only target the whole mesh.
+
+    Args:
+        ref: The top-level targetRef.
+        entries: The policy's lists, by their attribute names: `to`, `from_` and `rules`.
+    """
     for field, elements in entries.items():
         path = f"spec.{field.rstrip('_')}"
         if elements and field == "to" and not includes_gateways(ref):
@@ -183,7 +209,7 @@ def matches(given: Sequence[Match] | None, path: str) -> Errors:
 
 
 def identity(spiffe: SpiffeIDMatch | None, sni: SNIMatch | None, path: str) -> Errors:
-    """Check a client identity and a server name."""
+    """Check the syntax of the SPIFFE ID and the server name in a client match."""
     if spiffe is not None and (error := _spiffe_error(spiffe.value, spiffe.type)):
         yield FieldError(f"{path}.spiffeID", f"must be a valid Spiffe ID: {error}")
     if sni is not None and not sni.value:
@@ -197,7 +223,7 @@ _SPIFFE_SEGMENT = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 def _spiffe_error(value: str, kind: str) -> str:
-    """The error of a SPIFFE ID, or of the prefix of one; empty if there is none."""
+    """Return the syntax error in a SPIFFE ID, or "". A match of the kind "Prefix" may end with a slash."""
     if not value:
         return "cannot be empty"
     if not value.startswith("spiffe://"):
@@ -222,7 +248,7 @@ def _spiffe_error(value: str, kind: str) -> str:
 
 
 def by_identity(given: Sequence[Match] | None) -> bool:
-    """Return whether any match refers to the client's identity."""
+    """Return whether any of the matches has a condition on the client's SPIFFE ID."""
     return any(match.spiffe_id is not None for match in given or ())
 
 
@@ -233,7 +259,7 @@ NOT_BY_IDENTITY = (
 
 
 def duration_ns(value: str | None) -> int | None:
-    """Nanoseconds of a declared duration, None when absent."""
+    """Return a duration field in nanoseconds; None if it is absent."""
     return None if value is None else parse_ns(value)
 
 
@@ -250,7 +276,7 @@ def non_negative_duration(value: str | None, path: str) -> Errors:
 
 
 def header_text(text: str | None, path: str) -> Errors:
-    """Refuse the characters for which Envoy rejects a route or cluster that has the text in an HTTP header."""
+    """Check that text for an HTTP header has no line break or NUL, for which Envoy rejects the route or cluster."""
     if text and any(character in text for character in "\0\r\n"):
         yield FieldError(path, "must not contain a line break or a null character")
 
@@ -261,6 +287,7 @@ def greater_than_zero(value: int | None, path: str) -> Errors:
 
 
 def in_range(value: int | None, path: str, low: int, high: int) -> Errors:
+    """Check that a number is between `low` and `high`, inclusive."""
     if value is not None and not low <= value <= high:
         yield FieldError(path, f"must be in inclusive range [{low}, {high}]")
 
@@ -269,14 +296,14 @@ _NUMBER = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
 
 
 def number_of(value: int | str) -> float | None:
-    """Return the number in an int-or-string; None if it is not a decimal number."""
+    """Return the value of an integer or a decimal string as a float; None if the string is not a number."""
     if isinstance(value, str) and not _NUMBER.fullmatch(value):
         return None
     return float(value)
 
 
 def percentage(value: int | str | None, path: str) -> Errors:
-    """Check a percentage, which may be a string to allow decimals."""
+    """Check that a percentage is between 0 and 100. It may be a string, which allows decimals."""
     if value is None:
         return
     number = number_of(value)
@@ -287,7 +314,7 @@ def percentage(value: int | str | None, path: str) -> Errors:
 
 
 def otel(backend: OpenTelemetry, path: str, *, port_required: bool = False) -> Errors:
-    """Check a telemetry backend: exactly one of an endpoint and a reference."""
+    """Check that an OpenTelemetry backend has either a valid `endpoint` or a `backendRef` with labels."""
     if not backend.endpoint and backend.backend_ref is None:
         yield FieldError(path, "openTelemetry must have exactly one defined: endpoint, backendRef")
     if backend.endpoint and backend.backend_ref is not None:
@@ -303,7 +330,7 @@ def otel(backend: OpenTelemetry, path: str, *, port_required: bool = False) -> E
 
 
 def is_host_port(address: str) -> bool:
-    """Return whether an address is `host:port`, an IPv6 address being in brackets."""
+    """Return whether an address has the form `host:port`. An IPv6 host must be in brackets."""
     host, _, port = address.rpartition(":")
     if ":" in host:
         host = host[1:-1] if host.startswith("[") and host.endswith("]") else ""
@@ -312,7 +339,7 @@ def is_host_port(address: str) -> bool:
 
 
 def hostname(value: str | None, path: str) -> Errors:
-    """Check a host name that replaces the one of requests."""
+    """Check that the hostname in a redirect or rewrite is a DNS name, and not an IP address."""
     if value is None:
         return
     if len(value) > HOSTNAME_CHARS_MAX:
@@ -335,7 +362,13 @@ def is_url(value: str) -> bool:
 
 
 def one_of(owner: str, path: str, present: Iterable[str], allowed: Sequence[str]) -> Errors:
-    """Check that exactly one of several alternatives is given."""
+    """Check that exactly one of several alternative fields is set.
+
+    Args:
+        owner: The name of the enclosing object, for the message.
+        present: The names of the alternatives that are set.
+        allowed: The names of all alternatives.
+    """
     given, names = list(present), ", ".join(allowed)
     if not given:
         yield FieldError(path, f"{owner} must have exactly one defined: {names}")
@@ -343,14 +376,18 @@ def one_of(owner: str, path: str, present: Iterable[str], allowed: Sequence[str]
         yield FieldError(path, f"{owner} must have only one type defined: {names}")
 
 
-# Patterns that Envoy cannot use (ADR 78). Kuma accepts them, so they are stored here as well, also as copies from other
-# clusters. The derivation of configuration replaces such a pattern by one that matches nothing.
+# Regular expressions that Envoy cannot use only cause warnings (ADR 78): Kuma accepts them, and they may arrive as
+# copies from other clusters. In Envoy's configuration, such a pattern is replaced by one that matches nothing.
 
 
 def unusable_pattern(
     path: str, pattern: str, consequence: str = "so this condition never matches"
 ) -> Iterator[str]:
-    """Yield a warning if Envoy cannot use a pattern."""
+    """Yield a warning if Envoy cannot use a regular expression.
+
+    Args:
+        consequence: The clause of the warning that describes the effect on traffic.
+    """
     if error := regexes.matcher_error(pattern):
         yield f"{path}: invalid regular expression ({error}), {consequence}; {regexes.REMEDY}"
 
@@ -362,7 +399,7 @@ def unusable_conditions(conditions: Iterable[Any] | None, path: str) -> Iterator
             yield from unusable_pattern(f"{path}[{index}].value", condition.value or "")
 
 
-# Deprecations, as returned in the response to a PUT.
+# Deprecation warnings, which the API returns in the response to a write.
 
 _BY_LABELS = "{} value for 'targetRef.kind' is deprecated, use Dataplane with labels instead"
 _OLD_KINDS = {
@@ -375,9 +412,11 @@ _OLD_FROM = "'from' field is deprecated, use 'rules' instead"
 
 
 def warnings(resource: Resource, *, old_from: str = _OLD_FROM, old_targets: bool = True) -> Iterator[str]:
-    """Warnings about old forms (kinds of targets, `from`, addresses of collectors).
+    """Yield a policy's deprecation warnings: for legacy targetRef kinds, `from`, and `openTelemetry.endpoint`.
 
-    old_from: the warning about `from`. old_targets: whether the legacy target kinds are deprecated for this policy.
+    Args:
+        old_from: The text of the warning about `from`.
+        old_targets: Whether the legacy targetRef kinds are deprecated for this policy.
     """
     spec = resource.spec
     ref: TargetRef | None = spec.target_ref
@@ -412,7 +451,7 @@ def defaults_of(spec: Any) -> list[Any]:
 
 
 def _names_collector(config: Any) -> bool:
-    """Whether a backend gives the address of its collector instead of a resource."""
+    """Return whether a config has a backend with the deprecated `openTelemetry.endpoint`, instead of a `backendRef`."""
     for backend in getattr(config, "backends", None) or ():
         otel = getattr(backend, "open_telemetry", None)
         if otel is not None and otel.endpoint and otel.backend_ref is None:

@@ -1,4 +1,4 @@
-"""Structs and limits that policies share: targets, and small parts of configuration."""
+"""Structs that several policies share: target references, header and client matches, and statuses."""
 
 from __future__ import annotations
 
@@ -30,11 +30,20 @@ HeaderName = Annotated[str, Meta(min_length=1, max_length=256, pattern=r"^[a-z0-
 
 
 class TargetRef(Model):
-    """Selects proxies (top level), destinations (`to`) or sources (`from`).
+    """A selector of proxies (at the top level of a policy), destinations (in `to`) or clients (in `from`).
 
-    kind: what is selected; `Mesh` for all. name: of one resource or service. tags: that inbounds or listeners must
-    have. mesh: of the target. proxyTypes: only `Sidecar`, or only `Gateway`. namespace: on Kubernetes. labels:
-    selects all that have them, instead of `name`. sectionName: only the port or inbound with this name.
+    Attributes:
+        kind: The kind of the target. `Mesh` selects everything. Each policy supports only some of the kinds.
+        name: The name of the resource or service to select.
+        tags: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset` and
+            `MeshGateway`.
+        mesh: Must not be set. The target is always in the policy's own mesh.
+        proxy_types: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+            `MeshSubset`.
+        namespace: The Kubernetes namespace of the resource in `name`.
+        labels: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
+        section_name: Selects a single service port or Dataplane inbound by its name, or by its number if it has no
+            name.
     """
 
     kind: RefKind
@@ -48,10 +57,20 @@ class TargetRef(Model):
 
 
 class BackendRef(Model):
-    """A destination of a route, with its weight.
+    """A destination to which a route sends traffic.
 
-    kind, name, tags, mesh, proxyTypes, namespace, labels, sectionName: as in a targetRef. weight: its share,
-    relative to the sum of all weights. port: of the service.
+    Attributes:
+        kind: The kind of the destination: `MeshService`, `MeshServiceSubset`, `MeshExternalService` or
+            `MeshMultiZoneService`. A mirror supports only the first two.
+        name: The name of the service.
+        tags: The tags that the service's instances must have. Only for `MeshServiceSubset`.
+        mesh: Must not be set. The destination is always in the route's own mesh.
+        proxy_types: Must not be set for a destination.
+        namespace: The Kubernetes namespace of the service in `name`.
+        labels: Selects the service by its labels. It cannot be combined with `name` or `namespace`.
+        section_name: The name of the service's port.
+        weight: The destination's share of the traffic, relative to the sum of all weights in the rule.
+        port: The number of the service's port. A MeshMultiZoneService requires it.
     """
 
     kind: RefKind
@@ -67,14 +86,25 @@ class BackendRef(Model):
 
 
 class HeaderKeyValue(Model):
-    """A header to send.  Several values are separated by commas. name, value: of the header."""
+    """An HTTP header with its value.
+
+    Attributes:
+        name: The header's name, in lower case.
+        value: The header's value. Separate several values with commas.
+    """
 
     name: HeaderName
     value: str
 
 
 class HeaderModifier(Model):
-    """Changes of headers: set, add or remove. remove: names of headers."""
+    """Changes to HTTP headers. A header may appear only once in the three lists.
+
+    Attributes:
+        set: Headers to set, replacing any existing values.
+        add: Headers to add, keeping any existing values.
+        remove: The names of headers to remove.
+    """
 
     set: Annotated[tuple[HeaderKeyValue, ...], Meta(max_length=16)] | None = None
     add: Annotated[tuple[HeaderKeyValue, ...], Meta(max_length=16)] | None = None
@@ -82,7 +112,13 @@ class HeaderModifier(Model):
 
 
 class HeaderMatch(Model, kw_only=True):
-    """A condition on a header. type: how it is compared. name, value: of the header."""
+    """A condition on an HTTP header.
+
+    Attributes:
+        type: How the header is matched. `Present` and `Absent` take no `value`.
+        name: The header's name, in lower case.
+        value: The exact value, prefix or RE2 regular expression to match.
+    """
 
     type: Literal["Exact", "Present", "RegularExpression", "Absent", "Prefix"] = default("Exact")
     name: HeaderName
@@ -90,9 +126,11 @@ class HeaderMatch(Model, kw_only=True):
 
 
 class SpiffeIDMatch(Model):
-    """Matches the identity of the client.
+    """A condition on the SPIFFE ID in the client's certificate.
 
-    type: how it is compared. value: such as `spiffe://default/web`.
+    Attributes:
+        type: Whether the ID must equal `value` or begin with it.
+        value: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
     """
 
     type: Literal["Exact", "Prefix"]
@@ -100,35 +138,56 @@ class SpiffeIDMatch(Model):
 
 
 class SNIMatch(Model):
-    """Matches the server name that the client requested. type: how it is compared. value: the name."""
+    """A condition on the server name (SNI) in the client's TLS handshake.
+
+    Attributes:
+        type: How the name is matched. Only exact matches are supported.
+        value: The server name.
+    """
 
     type: Literal["Exact"]
     value: str
 
 
 class Match(Model):
-    """The requests to which an inbound rule applies; all given conditions must hold."""
+    """A condition on inbound traffic. If both fields are set, both must match."""
 
     spiffe_id: SpiffeIDMatch | None = msgspec.field(default=None, name="spiffeID")
     sni: SNIMatch | None = None
 
 
 class BackendResourceRef(Model):
-    """Names a MeshOpenTelemetryBackend by its labels. kind, labels: of the resource."""
+    """A reference to a MeshOpenTelemetryBackend in the same mesh.
+
+    Attributes:
+        kind: The kind of the referenced resource.
+        labels: The labels that the resource must have. If several resources match, the first by name is used.
+    """
 
     kind: Literal["MeshOpenTelemetryBackend"]
     labels: Labels | None = None
 
 
 class OpenTelemetry(Model):
-    """An OpenTelemetry collector: an address, or a backend resource. endpoint: the address."""
+    """An OpenTelemetry collector. Set exactly one of the fields.
+
+    Attributes:
+        endpoint: The collector's OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
+    """
 
     endpoint: str = default("")
     backend_ref: BackendResourceRef | None = None
 
 
 class OtelCondition(Model):
-    """Whether the telemetry backends that a policy names exist."""
+    """A condition that reports whether the policy's references to MeshOpenTelemetryBackends resolve.
+
+    Attributes:
+        type: The name of the condition, `BackendRefsResolved`.
+        status: Whether all references resolve.
+        reason: A machine-readable word that explains the status, such as `UnresolvedBackendRefs`.
+        message: A human-readable explanation of the status.
+    """
 
     type: str
     status: Literal["True", "False", "Unknown"]

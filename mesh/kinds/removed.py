@@ -1,7 +1,7 @@
-"""Kinds of earlier Kuma that raftmesh does not have, and the ones that replace them.
+"""The legacy Kuma kinds that raftmesh does not support, and their replacements.
 
-Kuma deprecated them for policies with a `targetRef`, and removed them in 3.0. Who uses them learns what to write
-instead; `raftmesh migrate kuma` translates them.
+Kuma deprecated them in favour of policies with a `targetRef`, and removed them in 3.0. An attempt to use one gets an
+error that names the replacement, and `raftmesh migrate kuma` translates them.
 """
 
 from __future__ import annotations
@@ -15,7 +15,14 @@ _DOCS = "https://kuma.io/docs/latest"
 
 @dataclass(frozen=True, slots=True)
 class RemovedKind:
-    """arg: its name on the command line. instead: the kinds that replace it. docs: a page about the first of them."""
+    """A legacy Kuma kind, with its replacement.
+
+    Attributes:
+        path: Its URL segment in Kuma's API.
+        arg: Its name on the command line.
+        instead: The kinds that replace it, as text for a message.
+        docs: The path of the page about the first replacement in Kuma's documentation.
+    """
 
     name: str
     path: str
@@ -25,7 +32,7 @@ class RemovedKind:
 
     @property
     def detail(self) -> str:
-        """What to do, for a message to a user."""
+        """The error message for a user of this kind, which names the replacement and its documentation."""
         return f"{self.name} was removed: use {self.instead}, see {_DOCS}/{self.docs}/"
 
 
@@ -94,5 +101,5 @@ _BY_ARG = {arg: kind for kind in _ALL for arg in (kind.name.lower(), kind.path, 
 
 
 def removed_kind(argument: str) -> RemovedKind | None:
-    """Return the removed kind with that name, URL path or name on the command line."""
+    """Return the removed kind with this name, URL segment or command-line name, in any case; else None."""
     return _BY_ARG.get(argument.lower())

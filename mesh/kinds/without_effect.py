@@ -1,10 +1,11 @@
-"""Fields that are accepted, so that documents for Kuma can be used unchanged, but have no effect in this release.
+"""The fields that are accepted, so that Kuma documents can be applied unchanged, but have no effect in this release.
 
-This is the only list of them. Whoever writes such a field is told so by the API, `apply`, `plan` and `lint`, and the
-control plane names stored ones when it starts. A test verifies that all other fields have an effect
-(tests/unit/effects/test_fields.py): a new field that is forgotten fails it.
+This is the only list of them. The API, `apply`, `plan` and `lint` warn a user who writes such a field, and the control
+plane logs stored ones when it starts. tests/unit/effects/test_fields.py verifies that every other field has an effect,
+so it fails for a new field that is neither implemented nor listed.
 
-A path names a field, or a struct with everything in it; `[]` stands for each item of a list.
+`FIELDS` has the reason for each field, by kind and path. A path names a field, or a struct with everything in it; `[]`
+stands for each item of a list.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from types import MappingProxyType
 
 from mesh.kinds.mesh import EXTERNAL_TYPES
 
-# (name of a list, `type` of an item) in which all fields have an effect.
+# The list items in which all fields do have an effect, as (name of the list, `type` of the item).
 EXCEPTIONS = tuple(("backends", each) for each in EXTERNAL_TYPES)
 
 _LEGACY = "Kuma only uses it with {0}, which was removed; use {1}"

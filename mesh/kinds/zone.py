@@ -1,4 +1,4 @@
-"""Zone: a control plane with its own data planes, as registered on Global, and its insight."""
+"""Zone and ZoneInsight: a zone control plane as Global registers it, and the state of its KDS connections."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from mesh.kinds.base import Kds, Kind, Model, StringInt, UInt32
 
 
 class Zone(Model):
-    """A zone. While it is disabled, other zones do not receive its services.
+    """A zone of a multi-zone deployment, as registered on the global control plane.
 
-    enabled: whether it is offered to them.
+    Attributes:
+        enabled: Whether the zone's services are offered to the other zones. By default, true.
     """
 
     enabled: bool | None = None
@@ -21,7 +22,13 @@ class Zone(Model):
 
 
 class KdsServiceStats(Model):
-    """Counters of one kind on one stream."""
+    """Counters of KDS responses. Each is a decimal number in a string.
+
+    Attributes:
+        responses_sent: The number of responses that were sent.
+        responses_acknowledged: The number of responses that the receiver accepted (ACK).
+        responses_rejected: The number of responses that the receiver rejected (NACK).
+    """
 
     responses_sent: StringInt = ""
     responses_acknowledged: StringInt = ""
@@ -29,12 +36,30 @@ class KdsServiceStats(Model):
 
 
 class KdsSubscriptionStatus(Model):
+    """The statistics of a KDS connection.
+
+    Attributes:
+        last_update_time: When the statistics were last updated, in RFC 3339 format.
+        total: The counters for all resource kinds together.
+        stat: The counters by resource kind.
+    """
+
     last_update_time: str | None = None
     total: KdsServiceStats | None = None
     stat: dict[str, KdsServiceStats] | None = None
 
 
 class KumaCpVersion(Model):
+    """The build of a control plane.
+
+    Attributes:
+        version: The release version.
+        git_tag: The Git tag of the build.
+        git_commit: The Git commit of the build.
+        build_date: The date of the build.
+        kuma_cp_global_compatible: Whether the version is reported as compatible with the global control plane.
+    """
+
     version: str = ""
     git_tag: str = ""
     git_commit: str = ""
@@ -43,11 +68,24 @@ class KumaCpVersion(Model):
 
 
 class KdsVersion(Model):
+    """The version that the control plane at the other end reported."""
+
     kuma_cp: KumaCpVersion | None = None
 
 
 class KdsSubscription(Model):
-    """One connection of a zone to one instance of Global."""
+    """A KDS connection between a zone and a replica of the global control plane.
+
+    Attributes:
+        id: The unique ID of the connection.
+        global_instance_id: The ID of the global control plane's replica.
+        connect_time: When the connection was opened, in RFC 3339 format.
+        disconnect_time: When the connection was closed, in RFC 3339 format. It is absent while the connection is open.
+        config: The settings that the zone control plane reported, as JSON text.
+        auth_token_provided: Whether the zone presented a token.
+        generation: A counter that Kuma control planes maintain. raftmesh does not increase it.
+        zone_instance_id: The ID of the zone's cluster, or of the instance that connected.
+    """
 
     id: str = ""
     global_instance_id: str = ""
@@ -62,15 +100,38 @@ class KdsSubscription(Model):
 
 
 class HealthCheck(Model):
+    """The zone's most recently recorded health check.
+
+    Attributes:
+        time: When the health check was received, in RFC 3339 format.
+    """
+
     time: str | None = None
 
 
 class KdsStream(Model):
+    """An open gRPC stream between the zone and the global control plane.
+
+    Attributes:
+        global_instance_id: The ID of the global control plane's replica that holds the stream.
+        connect_time: When the stream was opened, in RFC 3339 format.
+    """
+
     global_instance_id: str = ""
     connect_time: str | None = None
 
 
 class KdsStreams(Model):
+    """The zone's open streams, by their purpose.
+
+    Attributes:
+        config_dump: The stream for requesting the Envoy config dumps of the zone's proxies.
+        stats: The stream for requesting the Envoy statistics of the zone's proxies.
+        clusters: The stream for requesting the Envoy clusters of the zone's proxies.
+        global_to_zone: The stream that syncs resources from the global control plane to the zone.
+        zone_to_global: The stream that syncs resources from the zone to the global control plane.
+    """
+
     config_dump: KdsStream | None = None
     stats: KdsStream | None = None
     clusters: KdsStream | None = None
@@ -79,7 +140,13 @@ class KdsStreams(Model):
 
 
 class EnvoyAdminStreams(Model):
-    """Old form of `kdsStreams`."""
+    """The older form of `kdsStreams`, which raftmesh does not write.
+
+    Attributes:
+        config_dump_global_instance_id: The ID of the global replica that holds the stream for config dumps.
+        stats_global_instance_id: The ID of the global replica that holds the stream for statistics.
+        clusters_global_instance_id: The ID of the global replica that holds the stream for clusters.
+    """
 
     config_dump_global_instance_id: str = ""
     stats_global_instance_id: str = ""
@@ -87,7 +154,11 @@ class EnvoyAdminStreams(Model):
 
 
 class ZoneInsight(Model):
-    """The connections of a zone to Global."""
+    """The observed state of a zone's connections to the global control plane.
+
+    Attributes:
+        subscriptions: The zone's current and recent KDS connections.
+    """
 
     subscriptions: tuple[KdsSubscription, ...] = ()
     envoy_admin_streams: EnvoyAdminStreams | None = None
@@ -96,7 +167,7 @@ class ZoneInsight(Model):
 
     @property
     def is_online(self) -> bool:
-        """Whether a subscription is open."""
+        """Whether the zone has an open connection."""
         return any(s.connect_time and not s.disconnect_time for s in self.subscriptions)
 
 

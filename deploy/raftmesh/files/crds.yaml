@@ -50,25 +50,25 @@ spec:
           metadata:
             type: object
           spec:
-            description: Gives roles to users and groups.
+            description: A grant of AccessRoles to users and groups.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               subjects:
                 type: array
                 items:
-                  description: A user, or all members of a group.
+                  description: A user or a group that receives the roles.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     type:
-                      description: 'which of the two. One of: Group, User.'
+                      description: 'Whether the subject is a single user or all members of a group. One of: Group, User.'
                       x-kubernetes-preserve-unknown-fields: true
                     name:
-                      description: as in tokens.
+                      description: The name of the user or group, as it appears in user tokens.
                       x-kubernetes-preserve-unknown-fields: true
               roles:
-                description: names of AccessRoles.
+                description: The names of the AccessRoles to grant.
                 type: array
                 items:
                   x-kubernetes-preserve-unknown-fields: true
@@ -129,20 +129,19 @@ spec:
           metadata:
             type: object
           spec:
-            description: A set of rights, which AccessRoleBindings give to users and groups.
+            description: A set of permissions, which AccessRoleBindings grant to users and groups.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               rules:
                 type: array
                 items:
-                  description: 'Grants `access` to resources of `types` (empty: all) called `names` (empty: all), in `mesh`
-                    (empty: anywhere, `*`: in any mesh), when one of the qualifiers is met.'
+                  description: A permission to perform some operations on some resources.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     access:
-                      description: the allowed operations.
+                      description: The operations that the rule allows.
                       type: array
                       items:
                         description: 'One of: CREATE, DELETE, GENERATE_DATAPLANE_TOKEN, GENERATE_USER_TOKEN, GENERATE_ZONE_CP_TOKEN,
@@ -150,166 +149,175 @@ spec:
                           VIEW_STATS.'
                         x-kubernetes-preserve-unknown-fields: true
                     types:
-                      description: kinds of resources.
+                      description: The resource kinds that the rule covers. If it is empty, all kinds, including secrets and
+                        roles.
                       type: array
                       items:
                         x-kubernetes-preserve-unknown-fields: true
                     names:
-                      description: only resources with these names.
+                      description: The resource names that the rule covers. If it is empty, all names.
                       type: array
                       items:
                         x-kubernetes-preserve-unknown-fields: true
                     mesh:
-                      description: only those of this mesh.
+                      description: The mesh that the rule covers, or `*` for any mesh. If it is empty, the rule also covers
+                        resources that belong to no mesh.
                       x-kubernetes-preserve-unknown-fields: true
                     when:
+                      description: Conditions on the contents, of which at least one must match. If it is empty, any contents
+                        are allowed.
                       type: array
                       items:
-                        description: A condition on the contents of a resource. Absent fields match anything.
+                        description: A condition on the contents of a resource or token. All fields that are set must match.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           targetRef:
-                            description: An allowed targetRef; absent fields match any value.
+                            description: The pattern for a policy's top-level `targetRef`.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               kind:
-                                description: 'what the targetRef must have in this field. One of: Dataplane, Mesh, MeshExternalService,
+                                description: 'The kind that the targetRef must have. One of: Dataplane, Mesh, MeshExternalService,
                                   MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
                                 x-kubernetes-preserve-unknown-fields: true
                               name:
-                                description: what the targetRef must have in this field.
+                                description: The name that the targetRef must have.
                                 x-kubernetes-preserve-unknown-fields: true
                               namespace:
-                                description: what the targetRef must have in this field.
+                                description: The namespace that the targetRef must have.
                                 x-kubernetes-preserve-unknown-fields: true
                               labels:
-                                description: what the targetRef must have in this field.
+                                description: The labels that the targetRef must have. It may have further ones.
                                 type: object
                                 additionalProperties:
                                   x-kubernetes-preserve-unknown-fields: true
                               sectionName:
-                                description: what the targetRef must have in this field.
+                                description: The `sectionName` that the targetRef must have.
                                 x-kubernetes-preserve-unknown-fields: true
                               tags:
-                                description: what the targetRef must have in this field.
+                                description: The tags that the targetRef must have. It may have further ones.
                                 type: object
                                 additionalProperties:
                                   x-kubernetes-preserve-unknown-fields: true
                           to:
-                            description: One entry of `to` or `from`.
+                            description: The pattern for the entries of a policy's `to`, and for the backends and mirrors
+                              of a route.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               targetRef:
-                                description: An allowed targetRef; absent fields match any value.
+                                description: A pattern for the targetRefs that the rule allows. A field that is absent matches
+                                  any value.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   kind:
-                                    description: 'what the targetRef must have in this field. One of: Dataplane, Mesh, MeshExternalService,
+                                    description: 'The kind that the targetRef must have. One of: Dataplane, Mesh, MeshExternalService,
                                       MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
                                     x-kubernetes-preserve-unknown-fields: true
                                   name:
-                                    description: what the targetRef must have in this field.
+                                    description: The name that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
                                   namespace:
-                                    description: what the targetRef must have in this field.
+                                    description: The namespace that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
                                   labels:
-                                    description: what the targetRef must have in this field.
+                                    description: The labels that the targetRef must have. It may have further ones.
                                     type: object
                                     additionalProperties:
                                       x-kubernetes-preserve-unknown-fields: true
                                   sectionName:
-                                    description: what the targetRef must have in this field.
+                                    description: The `sectionName` that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
                                   tags:
-                                    description: what the targetRef must have in this field.
+                                    description: The tags that the targetRef must have. It may have further ones.
                                     type: object
                                     additionalProperties:
                                       x-kubernetes-preserve-unknown-fields: true
                           from:
-                            description: One entry of `to` or `from`.
+                            description: The pattern for the entries of a policy's `from`.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               targetRef:
-                                description: An allowed targetRef; absent fields match any value.
+                                description: A pattern for the targetRefs that the rule allows. A field that is absent matches
+                                  any value.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   kind:
-                                    description: 'what the targetRef must have in this field. One of: Dataplane, Mesh, MeshExternalService,
+                                    description: 'The kind that the targetRef must have. One of: Dataplane, Mesh, MeshExternalService,
                                       MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
                                     x-kubernetes-preserve-unknown-fields: true
                                   name:
-                                    description: what the targetRef must have in this field.
+                                    description: The name that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
                                   namespace:
-                                    description: what the targetRef must have in this field.
+                                    description: The namespace that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
                                   labels:
-                                    description: what the targetRef must have in this field.
+                                    description: The labels that the targetRef must have. It may have further ones.
                                     type: object
                                     additionalProperties:
                                       x-kubernetes-preserve-unknown-fields: true
                                   sectionName:
-                                    description: what the targetRef must have in this field.
+                                    description: The `sectionName` that the targetRef must have.
                                     x-kubernetes-preserve-unknown-fields: true
                                   tags:
-                                    description: what the targetRef must have in this field.
+                                    description: The tags that the targetRef must have. It may have further ones.
                                     type: object
                                     additionalProperties:
                                       x-kubernetes-preserve-unknown-fields: true
                           sources:
-                            description: Required tags; `*` in a value matches any text.
+                            description: Accepted for compatibility. It never matches, because no kind has `sources`.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               match:
-                                description: their names and values.
+                                description: The tags that a selector must have. `*` in a value matches any text.
                                 type: object
                                 additionalProperties:
                                   x-kubernetes-preserve-unknown-fields: true
                           destinations:
-                            description: Required tags; `*` in a value matches any text.
+                            description: Accepted for compatibility. It never matches, because no kind has `destinations`.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               match:
-                                description: their names and values.
+                                description: The tags that a selector must have. `*` in a value matches any text.
                                 type: object
                                 additionalProperties:
                                   x-kubernetes-preserve-unknown-fields: true
                           selectors:
-                            description: Required tags; `*` in a value matches any text.
+                            description: The pattern for the `selectors` of a MeshGateway.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               match:
-                                description: their names and values.
+                                description: The tags that a selector must have. `*` in a value matches any text.
                                 type: object
                                 additionalProperties:
                                   x-kubernetes-preserve-unknown-fields: true
                           dpToken:
-                            description: The proxy tokens that may be generated.
+                            description: A condition on the proxy tokens that may be generated.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               tags:
+                                description: The tags and labels of an allowed token. The list must cover all that the token
+                                  has.
                                 type: array
                                 items:
-                                  description: A tag to which the token must be limited.
+                                  description: A tag or label that the token must be limited to.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     name:
-                                      description: of the tag.
+                                      description: The name of the tag or label.
                                       x-kubernetes-preserve-unknown-fields: true
                                     value:
-                                      description: of the tag.
+                                      description: The allowed value, or `*` for any.
                                       x-kubernetes-preserve-unknown-fields: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -447,57 +455,59 @@ spec:
           metadata:
             type: object
           spec:
-            description: Gives each selected destination the host name that results from its template.
+            description: A template that gives each selected service a DNS hostname.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               selector:
-                description: The kind of destination that the generator selects; exactly one must be set.
+                description: The services that get a hostname. Set exactly one of the fields.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   meshService:
-                    description: Selects resources that have all of the labels; an empty mapping selects everything.
+                    description: Selects MeshServices by their labels. An empty selector selects all.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       matchLabels:
-                        description: their names and values.
+                        description: The labels that a resource must all have, with these values.
                         type: object
                         additionalProperties:
                           type: string
                   meshExternalService:
-                    description: Selects resources that have all of the labels; an empty mapping selects everything.
+                    description: Selects MeshExternalServices by their labels. An empty selector selects all.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       matchLabels:
-                        description: their names and values.
+                        description: The labels that a resource must all have, with these values.
                         type: object
                         additionalProperties:
                           type: string
                   meshMultiZoneService:
-                    description: Selects resources that have all of the labels; an empty mapping selects everything.
+                    description: Selects MeshMultiZoneServices by their labels. An empty selector selects all.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       matchLabels:
-                        description: their names and values.
+                        description: The labels that a resource must all have, with these values.
                         type: object
                         additionalProperties:
                           type: string
               template:
-                description: such as `{{ .DisplayName }}.svc.mesh.local`.
+                description: A Go template for the hostname, such as `{{ .DisplayName }}.svc.mesh.local`. It can use `.Name`,
+                  `.DisplayName`, `.Namespace`, `.Mesh`, `.Zone` and `label "KEY"`.
                 type: string
               extension:
+                description: A reference to an extension of the control plane.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   type:
-                    description: the name of the extension.
+                    description: The name of the extension.
                     type: string
                   config:
-                    description: its settings.
+                    description: The extension's settings, in any form.
                     x-kubernetes-preserve-unknown-fields: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -572,531 +582,603 @@ spec:
           metadata:
             type: object
           spec:
-            description: Access logs of the selected proxies.
+            description: The access logs of the selected proxies.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               to:
                 type: array
                 items:
-                  description: Logs of traffic to one destination.
+                  description: The access log for outbound traffic to a destination.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'The destination that the entry applies to, or `kind: Mesh` for all destinations.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: The destinations of logs; an empty list disables logging.
+                      description: The access log settings.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         backends:
+                          description: The destinations that each receive the log. An empty list disables logging.
                           type: array
                           items:
-                            description: One destination of logs; `type` determines which field is used.
+                            description: A destination for access logs.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'the field that applies. One of: File, OpenTelemetry, Tcp.'
+                                description: 'The type of destination. The field of the same name holds its settings. One
+                                  of: File, OpenTelemetry, Tcp.'
                                 type: string
                               tcp:
-                                description: A log collector that is reached over TCP.
+                                description: A collector that receives log lines over TCP.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   format:
-                                    description: The format of a log line; `type` determines which field is used.
+                                    description: The format of a log line. Without it, a default text format for HTTP or TCP
+                                      is used.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       type:
-                                        description: 'text or JSON. One of: Json, Plain.'
+                                        description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
+                                          in `json`. One of: Json, Plain.'
                                         type: string
                                       plain:
-                                        description: text with variables such as `%START_TIME%`.
+                                        description: The format string, with Envoy command operators such as `%START_TIME%`
+                                          and placeholders such as `%KUMA_MESH%`.
                                         type: string
                                       json:
+                                        description: The fields of each JSON object.
                                         type: array
                                         items:
-                                          description: One field of a JSON log line.
+                                          description: A field of a JSON log line.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             key:
-                                              description: its name.
+                                              description: The field's name.
                                               type: string
                                             value:
-                                              description: text with variables such as `%START_TIME%`.
+                                              description: The field's value, which may contain Envoy command operators such
+                                                as `%START_TIME%`.
                                               type: string
                                       omitEmptyValues:
-                                        description: 'instead of writing `-` or null. Default: False.'
+                                        description: 'Whether to omit values that are not available, instead of writing `-`
+                                          or null. Default: False.'
                                         type: boolean
                                   address:
-                                    description: '`HOST:PORT`.'
+                                    description: The collector's address, as `host:port`.
                                     type: string
                               file:
-                                description: A file on the proxy's machine.
+                                description: A log file on the proxy's machine.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   format:
-                                    description: The format of a log line; `type` determines which field is used.
+                                    description: The format of a log line. Without it, a default text format for HTTP or TCP
+                                      is used.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       type:
-                                        description: 'text or JSON. One of: Json, Plain.'
+                                        description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
+                                          in `json`. One of: Json, Plain.'
                                         type: string
                                       plain:
-                                        description: text with variables such as `%START_TIME%`.
+                                        description: The format string, with Envoy command operators such as `%START_TIME%`
+                                          and placeholders such as `%KUMA_MESH%`.
                                         type: string
                                       json:
+                                        description: The fields of each JSON object.
                                         type: array
                                         items:
-                                          description: One field of a JSON log line.
+                                          description: A field of a JSON log line.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             key:
-                                              description: its name.
+                                              description: The field's name.
                                               type: string
                                             value:
-                                              description: text with variables such as `%START_TIME%`.
+                                              description: The field's value, which may contain Envoy command operators such
+                                                as `%START_TIME%`.
                                               type: string
                                       omitEmptyValues:
-                                        description: 'instead of writing `-` or null. Default: False.'
+                                        description: 'Whether to omit values that are not available, instead of writing `-`
+                                          or null. Default: False.'
                                         type: boolean
                                   path:
-                                    description: such as `/dev/stdout`.
+                                    description: The file's absolute path, such as `/dev/stdout`.
                                     type: string
                               openTelemetry:
-                                description: An OpenTelemetry collector.
+                                description: An OpenTelemetry collector that receives log records. Set either `endpoint` or
+                                  `backendRef`.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   attributes:
                                     type: array
                                     items:
-                                      description: An attribute of log records.
+                                      description: An attribute to add to each log record.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         key:
-                                          description: its name.
+                                          description: The attribute's name.
                                           type: string
                                         value:
-                                          description: text with variables such as `%START_TIME%`.
+                                          description: The attribute's value, which may contain Envoy command operators such
+                                            as `%START_TIME%`.
                                           type: string
                                   body:
-                                    description: of each record.
+                                    description: 'The body of each record: a format string, or a structured OpenTelemetry
+                                      value. By default, the default text format.'
                                     x-kubernetes-preserve-unknown-fields: true
                                   endpoint:
-                                    description: 'its address, instead of `backendRef`. Default: ''''.'
+                                    description: 'The collector''s OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
+                                      Default: ''''.'
                                     type: string
                                   backendRef:
-                                    description: Names a MeshOpenTelemetryBackend by its labels.
+                                    description: A reference to a MeshOpenTelemetryBackend in the same mesh.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       kind:
-                                        description: 'of the resource. One of: MeshOpenTelemetryBackend.'
+                                        description: 'The kind of the referenced resource. One of: MeshOpenTelemetryBackend.'
                                         type: string
                                       labels:
-                                        description: of the resource.
+                                        description: The labels that the resource must have. If several resources match, the
+                                          first by name is used.
                                         type: object
                                         additionalProperties:
                                           type: string
               from:
                 type: array
                 items:
-                  description: Logs of inbound traffic.
+                  description: The access log for inbound traffic, in the deprecated form that `rules` replaces.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'Must be `kind: Mesh`, which stands for all clients.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: The destinations of logs; an empty list disables logging.
+                      description: The access log settings.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         backends:
+                          description: The destinations that each receive the log. An empty list disables logging.
                           type: array
                           items:
-                            description: One destination of logs; `type` determines which field is used.
+                            description: A destination for access logs.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'the field that applies. One of: File, OpenTelemetry, Tcp.'
+                                description: 'The type of destination. The field of the same name holds its settings. One
+                                  of: File, OpenTelemetry, Tcp.'
                                 type: string
                               tcp:
-                                description: A log collector that is reached over TCP.
+                                description: A collector that receives log lines over TCP.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   format:
-                                    description: The format of a log line; `type` determines which field is used.
+                                    description: The format of a log line. Without it, a default text format for HTTP or TCP
+                                      is used.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       type:
-                                        description: 'text or JSON. One of: Json, Plain.'
+                                        description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
+                                          in `json`. One of: Json, Plain.'
                                         type: string
                                       plain:
-                                        description: text with variables such as `%START_TIME%`.
+                                        description: The format string, with Envoy command operators such as `%START_TIME%`
+                                          and placeholders such as `%KUMA_MESH%`.
                                         type: string
                                       json:
+                                        description: The fields of each JSON object.
                                         type: array
                                         items:
-                                          description: One field of a JSON log line.
+                                          description: A field of a JSON log line.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             key:
-                                              description: its name.
+                                              description: The field's name.
                                               type: string
                                             value:
-                                              description: text with variables such as `%START_TIME%`.
+                                              description: The field's value, which may contain Envoy command operators such
+                                                as `%START_TIME%`.
                                               type: string
                                       omitEmptyValues:
-                                        description: 'instead of writing `-` or null. Default: False.'
+                                        description: 'Whether to omit values that are not available, instead of writing `-`
+                                          or null. Default: False.'
                                         type: boolean
                                   address:
-                                    description: '`HOST:PORT`.'
+                                    description: The collector's address, as `host:port`.
                                     type: string
                               file:
-                                description: A file on the proxy's machine.
+                                description: A log file on the proxy's machine.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   format:
-                                    description: The format of a log line; `type` determines which field is used.
+                                    description: The format of a log line. Without it, a default text format for HTTP or TCP
+                                      is used.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       type:
-                                        description: 'text or JSON. One of: Json, Plain.'
+                                        description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
+                                          in `json`. One of: Json, Plain.'
                                         type: string
                                       plain:
-                                        description: text with variables such as `%START_TIME%`.
+                                        description: The format string, with Envoy command operators such as `%START_TIME%`
+                                          and placeholders such as `%KUMA_MESH%`.
                                         type: string
                                       json:
+                                        description: The fields of each JSON object.
                                         type: array
                                         items:
-                                          description: One field of a JSON log line.
+                                          description: A field of a JSON log line.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             key:
-                                              description: its name.
+                                              description: The field's name.
                                               type: string
                                             value:
-                                              description: text with variables such as `%START_TIME%`.
+                                              description: The field's value, which may contain Envoy command operators such
+                                                as `%START_TIME%`.
                                               type: string
                                       omitEmptyValues:
-                                        description: 'instead of writing `-` or null. Default: False.'
+                                        description: 'Whether to omit values that are not available, instead of writing `-`
+                                          or null. Default: False.'
                                         type: boolean
                                   path:
-                                    description: such as `/dev/stdout`.
+                                    description: The file's absolute path, such as `/dev/stdout`.
                                     type: string
                               openTelemetry:
-                                description: An OpenTelemetry collector.
+                                description: An OpenTelemetry collector that receives log records. Set either `endpoint` or
+                                  `backendRef`.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   attributes:
                                     type: array
                                     items:
-                                      description: An attribute of log records.
+                                      description: An attribute to add to each log record.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         key:
-                                          description: its name.
+                                          description: The attribute's name.
                                           type: string
                                         value:
-                                          description: text with variables such as `%START_TIME%`.
+                                          description: The attribute's value, which may contain Envoy command operators such
+                                            as `%START_TIME%`.
                                           type: string
                                   body:
-                                    description: of each record.
+                                    description: 'The body of each record: a format string, or a structured OpenTelemetry
+                                      value. By default, the default text format.'
                                     x-kubernetes-preserve-unknown-fields: true
                                   endpoint:
-                                    description: 'its address, instead of `backendRef`. Default: ''''.'
+                                    description: 'The collector''s OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
+                                      Default: ''''.'
                                     type: string
                                   backendRef:
-                                    description: Names a MeshOpenTelemetryBackend by its labels.
+                                    description: A reference to a MeshOpenTelemetryBackend in the same mesh.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       kind:
-                                        description: 'of the resource. One of: MeshOpenTelemetryBackend.'
+                                        description: 'The kind of the referenced resource. One of: MeshOpenTelemetryBackend.'
                                         type: string
                                       labels:
-                                        description: of the resource.
+                                        description: The labels that the resource must have. If several resources match, the
+                                          first by name is used.
                                         type: object
                                         additionalProperties:
                                           type: string
               rules:
                 type: array
                 items:
-                  description: Logs of inbound traffic from some clients or from all.
+                  description: The access log for inbound traffic.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     matches:
+                      description: The clients that the rule applies to; one of the entries must match. By default, all clients.
                       type: array
                       items:
-                        description: The requests to which an inbound rule applies; all given conditions must hold.
+                        description: A condition on inbound traffic. If both fields are set, both must match.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           spiffeID:
-                            description: Matches the identity of the client.
+                            description: A condition on the SPIFFE ID in the client's certificate.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'how it is compared. One of: Exact, Prefix.'
+                                description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
                               value:
-                                description: such as `spiffe://default/web`.
+                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
                                 type: string
                           sni:
-                            description: Matches the server name that the client requested.
+                            description: A condition on the server name (SNI) in the client's TLS handshake.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'how it is compared. One of: Exact.'
+                                description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                 type: string
                               value:
-                                description: the name.
+                                description: The server name.
                                 type: string
                     default:
-                      description: The destinations of logs; an empty list disables logging.
+                      description: The access log settings.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         backends:
+                          description: The destinations that each receive the log. An empty list disables logging.
                           type: array
                           items:
-                            description: One destination of logs; `type` determines which field is used.
+                            description: A destination for access logs.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'the field that applies. One of: File, OpenTelemetry, Tcp.'
+                                description: 'The type of destination. The field of the same name holds its settings. One
+                                  of: File, OpenTelemetry, Tcp.'
                                 type: string
                               tcp:
-                                description: A log collector that is reached over TCP.
+                                description: A collector that receives log lines over TCP.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   format:
-                                    description: The format of a log line; `type` determines which field is used.
+                                    description: The format of a log line. Without it, a default text format for HTTP or TCP
+                                      is used.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       type:
-                                        description: 'text or JSON. One of: Json, Plain.'
+                                        description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
+                                          in `json`. One of: Json, Plain.'
                                         type: string
                                       plain:
-                                        description: text with variables such as `%START_TIME%`.
+                                        description: The format string, with Envoy command operators such as `%START_TIME%`
+                                          and placeholders such as `%KUMA_MESH%`.
                                         type: string
                                       json:
+                                        description: The fields of each JSON object.
                                         type: array
                                         items:
-                                          description: One field of a JSON log line.
+                                          description: A field of a JSON log line.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             key:
-                                              description: its name.
+                                              description: The field's name.
                                               type: string
                                             value:
-                                              description: text with variables such as `%START_TIME%`.
+                                              description: The field's value, which may contain Envoy command operators such
+                                                as `%START_TIME%`.
                                               type: string
                                       omitEmptyValues:
-                                        description: 'instead of writing `-` or null. Default: False.'
+                                        description: 'Whether to omit values that are not available, instead of writing `-`
+                                          or null. Default: False.'
                                         type: boolean
                                   address:
-                                    description: '`HOST:PORT`.'
+                                    description: The collector's address, as `host:port`.
                                     type: string
                               file:
-                                description: A file on the proxy's machine.
+                                description: A log file on the proxy's machine.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   format:
-                                    description: The format of a log line; `type` determines which field is used.
+                                    description: The format of a log line. Without it, a default text format for HTTP or TCP
+                                      is used.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       type:
-                                        description: 'text or JSON. One of: Json, Plain.'
+                                        description: 'Whether lines are text, as given in `plain`, or JSON objects, as given
+                                          in `json`. One of: Json, Plain.'
                                         type: string
                                       plain:
-                                        description: text with variables such as `%START_TIME%`.
+                                        description: The format string, with Envoy command operators such as `%START_TIME%`
+                                          and placeholders such as `%KUMA_MESH%`.
                                         type: string
                                       json:
+                                        description: The fields of each JSON object.
                                         type: array
                                         items:
-                                          description: One field of a JSON log line.
+                                          description: A field of a JSON log line.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             key:
-                                              description: its name.
+                                              description: The field's name.
                                               type: string
                                             value:
-                                              description: text with variables such as `%START_TIME%`.
+                                              description: The field's value, which may contain Envoy command operators such
+                                                as `%START_TIME%`.
                                               type: string
                                       omitEmptyValues:
-                                        description: 'instead of writing `-` or null. Default: False.'
+                                        description: 'Whether to omit values that are not available, instead of writing `-`
+                                          or null. Default: False.'
                                         type: boolean
                                   path:
-                                    description: such as `/dev/stdout`.
+                                    description: The file's absolute path, such as `/dev/stdout`.
                                     type: string
                               openTelemetry:
-                                description: An OpenTelemetry collector.
+                                description: An OpenTelemetry collector that receives log records. Set either `endpoint` or
+                                  `backendRef`.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   attributes:
                                     type: array
                                     items:
-                                      description: An attribute of log records.
+                                      description: An attribute to add to each log record.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         key:
-                                          description: its name.
+                                          description: The attribute's name.
                                           type: string
                                         value:
-                                          description: text with variables such as `%START_TIME%`.
+                                          description: The attribute's value, which may contain Envoy command operators such
+                                            as `%START_TIME%`.
                                           type: string
                                   body:
-                                    description: of each record.
+                                    description: 'The body of each record: a format string, or a structured OpenTelemetry
+                                      value. By default, the default text format.'
                                     x-kubernetes-preserve-unknown-fields: true
                                   endpoint:
-                                    description: 'its address, instead of `backendRef`. Default: ''''.'
+                                    description: 'The collector''s OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
+                                      Default: ''''.'
                                     type: string
                                   backendRef:
-                                    description: Names a MeshOpenTelemetryBackend by its labels.
+                                    description: A reference to a MeshOpenTelemetryBackend in the same mesh.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       kind:
-                                        description: 'of the resource. One of: MeshOpenTelemetryBackend.'
+                                        description: 'The kind of the referenced resource. One of: MeshOpenTelemetryBackend.'
                                         type: string
                                       labels:
-                                        description: of the resource.
+                                        description: The labels that the resource must have. If several resources match, the
+                                          first by name is used.
                                         type: object
                                         additionalProperties:
                                           type: string
@@ -1108,18 +1190,21 @@ spec:
               conditions:
                 type: array
                 items:
-                  description: Whether the telemetry backends that a policy names exist.
+                  description: A condition that reports whether the policy's references to MeshOpenTelemetryBackends resolve.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     type:
+                      description: The name of the condition, `BackendRefsResolved`.
                       x-kubernetes-preserve-unknown-fields: true
                     status:
-                      description: 'One of: False, True, Unknown.'
+                      description: 'Whether all references resolve. One of: False, True, Unknown.'
                       x-kubernetes-preserve-unknown-fields: true
                     reason:
+                      description: A machine-readable word that explains the status, such as `UnresolvedBackendRefs`.
                       x-kubernetes-preserve-unknown-fields: true
                     message:
+                      description: A human-readable explanation of the status.
                       x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
@@ -1190,453 +1275,527 @@ spec:
           metadata:
             type: object
           spec:
-            description: Circuit breakers of the selected proxies.
+            description: The connection limits and outlier detection of the selected proxies.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               to:
                 type: array
                 items:
-                  description: Limits of one destination.
+                  description: The circuit breaker for outbound traffic to a destination.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'The destination that the entry applies to, or `kind: Mesh` for all destinations.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Connection limits and outlier detection.
+                      description: The connection limits and outlier detection. At least one of them must be set.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         connectionLimits:
-                          description: Limits per destination.
+                          description: The limits that each proxy applies to its traffic to a destination. A limit that no
+                            policy sets is unlimited.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             maxConnections:
-                              description: open connections.
+                              description: The maximum number of open connections.
                               type: integer
                             maxConnectionPools:
-                              description: pools of connections.
+                              description: The maximum number of connection pools.
                               type: integer
                             maxPendingRequests:
-                              description: requests that wait for a connection.
+                              description: The maximum number of requests that wait for a connection.
                               type: integer
                             maxRetries:
-                              description: retries at the same time.
+                              description: The maximum number of concurrent retries.
                               type: integer
                             maxRequests:
-                              description: requests at the same time.
+                              description: The maximum number of concurrent requests.
                               type: integer
                         outlierDetection:
-                          description: When endpoints are ejected, and for how long.
+                          description: Passive health checking, which temporarily ejects failing endpoints from load balancing.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             disabled:
-                              description: eject none.
+                              description: Whether to turn outlier detection off, so that no endpoint is ejected.
                               type: boolean
                             interval:
-                              description: between two evaluations.
+                              description: The time between two evaluations of the endpoints. By default, 10s.
                               type: string
                             baseEjectionTime:
-                              description: multiplied by the number of ejections.
+                              description: The duration of an endpoint's first ejection. Repeated ejections last multiples
+                                of it. By default, 30s.
                               type: string
                             maxEjectionPercent:
-                              description: of all endpoints.
+                              description: The maximum percentage of the endpoints that can be ejected at the same time. By
+                                default, 10.
                               type: integer
                             splitExternalAndLocalErrors:
-                              description: count failed connections apart from error responses.
+                              description: Whether errors that the proxy itself detects, such as connection failures, are
+                                counted separately from error responses. By default, false.
                               type: boolean
                             detectors:
-                              description: The conditions for ejecting an endpoint.
+                              description: The conditions for ejecting an endpoint. Only the detectors that are set are active;
+                                at least one must be.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 totalFailures:
-                                  description: Ejects an endpoint after this many consecutive failures.
+                                  description: Ejects an endpoint after consecutive 5xx responses. Connection failures and
+                                    timeouts count too, unless `splitExternalAndLocalErrors` is true.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     consecutive:
-                                      description: their number.
+                                      description: The number of consecutive failures that eject an endpoint. Without it,
+                                        the detector is off.
                                       type: integer
                                 gatewayFailures:
-                                  description: Ejects an endpoint after this many consecutive failures.
+                                  description: Ejects an endpoint after consecutive 502, 503 or 504 responses. Connection
+                                    failures and timeouts count too, unless `splitExternalAndLocalErrors` is true.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     consecutive:
-                                      description: their number.
+                                      description: The number of consecutive failures that eject an endpoint. Without it,
+                                        the detector is off.
                                       type: integer
                                 localOriginFailures:
-                                  description: Ejects an endpoint after this many consecutive failures.
+                                  description: Ejects an endpoint after consecutive connection failures, resets or timeouts.
+                                    It only works if `splitExternalAndLocalErrors` is true.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     consecutive:
-                                      description: their number.
+                                      description: The number of consecutive failures that eject an endpoint. Without it,
+                                        the detector is off.
                                       type: integer
                                 successRate:
-                                  description: Ejects endpoints whose success rate is far below the average.
+                                  description: A detector that ejects endpoints whose success rate is far below the mean of
+                                    all endpoints.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     minimumHosts:
-                                      description: endpoints with enough requests that are needed.
+                                      description: The number of endpoints that must reach `requestVolume` for the detector
+                                        to run. By default, 5.
                                       type: integer
                                     requestVolume:
-                                      description: requests per interval that are enough.
+                                      description: The number of requests that an endpoint needs in one interval to be evaluated.
+                                        By default, 100.
                                       type: integer
                                     standardDeviationFactor:
-                                      description: how many standard deviations below the mean.
+                                      description: How many standard deviations below the mean a success rate must be to eject
+                                        the endpoint, as an integer or a decimal string. By default, 1.9.
                                       x-kubernetes-preserve-unknown-fields: true
                                 failurePercentage:
-                                  description: Ejects endpoints with too large a share of failed requests.
+                                  description: A detector that ejects endpoints whose share of failed requests reaches a fixed
+                                    threshold.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     minimumHosts:
-                                      description: endpoints with enough requests that are needed.
+                                      description: The number of endpoints that must reach `requestVolume` for the detector
+                                        to run. By default, 5.
                                       type: integer
                                     requestVolume:
-                                      description: requests per interval that are enough.
+                                      description: The number of requests that an endpoint needs in one interval to be evaluated.
+                                        By default, 50.
                                       type: integer
                                     threshold:
-                                      description: the share, in percent.
+                                      description: The percentage of failed requests at which an endpoint is ejected. By default,
+                                        85.
                                       type: integer
                             healthyPanicThreshold:
-                              description: if fewer percent are healthy, all get traffic.
+                              description: The percentage of healthy endpoints below which the proxy ignores health, and sends
+                                traffic to all endpoints. It is an integer or a decimal string; 0 disables this panic mode.
                               x-kubernetes-preserve-unknown-fields: true
               from:
                 type: array
                 items:
-                  description: Limits of inbound traffic.
+                  description: The circuit breaker for inbound traffic, in the deprecated form that `rules` replaces.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'Must be `kind: Mesh`, which stands for all clients.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Connection limits and outlier detection.
+                      description: The connection limits and outlier detection. At least one of them must be set.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         connectionLimits:
-                          description: Limits per destination.
+                          description: The limits that each proxy applies to its traffic to a destination. A limit that no
+                            policy sets is unlimited.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             maxConnections:
-                              description: open connections.
+                              description: The maximum number of open connections.
                               type: integer
                             maxConnectionPools:
-                              description: pools of connections.
+                              description: The maximum number of connection pools.
                               type: integer
                             maxPendingRequests:
-                              description: requests that wait for a connection.
+                              description: The maximum number of requests that wait for a connection.
                               type: integer
                             maxRetries:
-                              description: retries at the same time.
+                              description: The maximum number of concurrent retries.
                               type: integer
                             maxRequests:
-                              description: requests at the same time.
+                              description: The maximum number of concurrent requests.
                               type: integer
                         outlierDetection:
-                          description: When endpoints are ejected, and for how long.
+                          description: Passive health checking, which temporarily ejects failing endpoints from load balancing.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             disabled:
-                              description: eject none.
+                              description: Whether to turn outlier detection off, so that no endpoint is ejected.
                               type: boolean
                             interval:
-                              description: between two evaluations.
+                              description: The time between two evaluations of the endpoints. By default, 10s.
                               type: string
                             baseEjectionTime:
-                              description: multiplied by the number of ejections.
+                              description: The duration of an endpoint's first ejection. Repeated ejections last multiples
+                                of it. By default, 30s.
                               type: string
                             maxEjectionPercent:
-                              description: of all endpoints.
+                              description: The maximum percentage of the endpoints that can be ejected at the same time. By
+                                default, 10.
                               type: integer
                             splitExternalAndLocalErrors:
-                              description: count failed connections apart from error responses.
+                              description: Whether errors that the proxy itself detects, such as connection failures, are
+                                counted separately from error responses. By default, false.
                               type: boolean
                             detectors:
-                              description: The conditions for ejecting an endpoint.
+                              description: The conditions for ejecting an endpoint. Only the detectors that are set are active;
+                                at least one must be.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 totalFailures:
-                                  description: Ejects an endpoint after this many consecutive failures.
+                                  description: Ejects an endpoint after consecutive 5xx responses. Connection failures and
+                                    timeouts count too, unless `splitExternalAndLocalErrors` is true.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     consecutive:
-                                      description: their number.
+                                      description: The number of consecutive failures that eject an endpoint. Without it,
+                                        the detector is off.
                                       type: integer
                                 gatewayFailures:
-                                  description: Ejects an endpoint after this many consecutive failures.
+                                  description: Ejects an endpoint after consecutive 502, 503 or 504 responses. Connection
+                                    failures and timeouts count too, unless `splitExternalAndLocalErrors` is true.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     consecutive:
-                                      description: their number.
+                                      description: The number of consecutive failures that eject an endpoint. Without it,
+                                        the detector is off.
                                       type: integer
                                 localOriginFailures:
-                                  description: Ejects an endpoint after this many consecutive failures.
+                                  description: Ejects an endpoint after consecutive connection failures, resets or timeouts.
+                                    It only works if `splitExternalAndLocalErrors` is true.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     consecutive:
-                                      description: their number.
+                                      description: The number of consecutive failures that eject an endpoint. Without it,
+                                        the detector is off.
                                       type: integer
                                 successRate:
-                                  description: Ejects endpoints whose success rate is far below the average.
+                                  description: A detector that ejects endpoints whose success rate is far below the mean of
+                                    all endpoints.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     minimumHosts:
-                                      description: endpoints with enough requests that are needed.
+                                      description: The number of endpoints that must reach `requestVolume` for the detector
+                                        to run. By default, 5.
                                       type: integer
                                     requestVolume:
-                                      description: requests per interval that are enough.
+                                      description: The number of requests that an endpoint needs in one interval to be evaluated.
+                                        By default, 100.
                                       type: integer
                                     standardDeviationFactor:
-                                      description: how many standard deviations below the mean.
+                                      description: How many standard deviations below the mean a success rate must be to eject
+                                        the endpoint, as an integer or a decimal string. By default, 1.9.
                                       x-kubernetes-preserve-unknown-fields: true
                                 failurePercentage:
-                                  description: Ejects endpoints with too large a share of failed requests.
+                                  description: A detector that ejects endpoints whose share of failed requests reaches a fixed
+                                    threshold.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     minimumHosts:
-                                      description: endpoints with enough requests that are needed.
+                                      description: The number of endpoints that must reach `requestVolume` for the detector
+                                        to run. By default, 5.
                                       type: integer
                                     requestVolume:
-                                      description: requests per interval that are enough.
+                                      description: The number of requests that an endpoint needs in one interval to be evaluated.
+                                        By default, 50.
                                       type: integer
                                     threshold:
-                                      description: the share, in percent.
+                                      description: The percentage of failed requests at which an endpoint is ejected. By default,
+                                        85.
                                       type: integer
                             healthyPanicThreshold:
-                              description: if fewer percent are healthy, all get traffic.
+                              description: The percentage of healthy endpoints below which the proxy ignores health, and sends
+                                traffic to all endpoints. It is an integer or a decimal string; 0 disables this panic mode.
                               x-kubernetes-preserve-unknown-fields: true
               rules:
                 type: array
                 items:
-                  description: Limits of inbound traffic.
+                  description: The circuit breaker for inbound traffic, between the proxy and its application.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     default:
-                      description: Connection limits and outlier detection.
+                      description: The connection limits and outlier detection. At least one of them must be set.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         connectionLimits:
-                          description: Limits per destination.
+                          description: The limits that each proxy applies to its traffic to a destination. A limit that no
+                            policy sets is unlimited.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             maxConnections:
-                              description: open connections.
+                              description: The maximum number of open connections.
                               type: integer
                             maxConnectionPools:
-                              description: pools of connections.
+                              description: The maximum number of connection pools.
                               type: integer
                             maxPendingRequests:
-                              description: requests that wait for a connection.
+                              description: The maximum number of requests that wait for a connection.
                               type: integer
                             maxRetries:
-                              description: retries at the same time.
+                              description: The maximum number of concurrent retries.
                               type: integer
                             maxRequests:
-                              description: requests at the same time.
+                              description: The maximum number of concurrent requests.
                               type: integer
                         outlierDetection:
-                          description: When endpoints are ejected, and for how long.
+                          description: Passive health checking, which temporarily ejects failing endpoints from load balancing.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             disabled:
-                              description: eject none.
+                              description: Whether to turn outlier detection off, so that no endpoint is ejected.
                               type: boolean
                             interval:
-                              description: between two evaluations.
+                              description: The time between two evaluations of the endpoints. By default, 10s.
                               type: string
                             baseEjectionTime:
-                              description: multiplied by the number of ejections.
+                              description: The duration of an endpoint's first ejection. Repeated ejections last multiples
+                                of it. By default, 30s.
                               type: string
                             maxEjectionPercent:
-                              description: of all endpoints.
+                              description: The maximum percentage of the endpoints that can be ejected at the same time. By
+                                default, 10.
                               type: integer
                             splitExternalAndLocalErrors:
-                              description: count failed connections apart from error responses.
+                              description: Whether errors that the proxy itself detects, such as connection failures, are
+                                counted separately from error responses. By default, false.
                               type: boolean
                             detectors:
-                              description: The conditions for ejecting an endpoint.
+                              description: The conditions for ejecting an endpoint. Only the detectors that are set are active;
+                                at least one must be.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 totalFailures:
-                                  description: Ejects an endpoint after this many consecutive failures.
+                                  description: Ejects an endpoint after consecutive 5xx responses. Connection failures and
+                                    timeouts count too, unless `splitExternalAndLocalErrors` is true.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     consecutive:
-                                      description: their number.
+                                      description: The number of consecutive failures that eject an endpoint. Without it,
+                                        the detector is off.
                                       type: integer
                                 gatewayFailures:
-                                  description: Ejects an endpoint after this many consecutive failures.
+                                  description: Ejects an endpoint after consecutive 502, 503 or 504 responses. Connection
+                                    failures and timeouts count too, unless `splitExternalAndLocalErrors` is true.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     consecutive:
-                                      description: their number.
+                                      description: The number of consecutive failures that eject an endpoint. Without it,
+                                        the detector is off.
                                       type: integer
                                 localOriginFailures:
-                                  description: Ejects an endpoint after this many consecutive failures.
+                                  description: Ejects an endpoint after consecutive connection failures, resets or timeouts.
+                                    It only works if `splitExternalAndLocalErrors` is true.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     consecutive:
-                                      description: their number.
+                                      description: The number of consecutive failures that eject an endpoint. Without it,
+                                        the detector is off.
                                       type: integer
                                 successRate:
-                                  description: Ejects endpoints whose success rate is far below the average.
+                                  description: A detector that ejects endpoints whose success rate is far below the mean of
+                                    all endpoints.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     minimumHosts:
-                                      description: endpoints with enough requests that are needed.
+                                      description: The number of endpoints that must reach `requestVolume` for the detector
+                                        to run. By default, 5.
                                       type: integer
                                     requestVolume:
-                                      description: requests per interval that are enough.
+                                      description: The number of requests that an endpoint needs in one interval to be evaluated.
+                                        By default, 100.
                                       type: integer
                                     standardDeviationFactor:
-                                      description: how many standard deviations below the mean.
+                                      description: How many standard deviations below the mean a success rate must be to eject
+                                        the endpoint, as an integer or a decimal string. By default, 1.9.
                                       x-kubernetes-preserve-unknown-fields: true
                                 failurePercentage:
-                                  description: Ejects endpoints with too large a share of failed requests.
+                                  description: A detector that ejects endpoints whose share of failed requests reaches a fixed
+                                    threshold.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     minimumHosts:
-                                      description: endpoints with enough requests that are needed.
+                                      description: The number of endpoints that must reach `requestVolume` for the detector
+                                        to run. By default, 5.
                                       type: integer
                                     requestVolume:
-                                      description: requests per interval that are enough.
+                                      description: The number of requests that an endpoint needs in one interval to be evaluated.
+                                        By default, 50.
                                       type: integer
                                     threshold:
-                                      description: the share, in percent.
+                                      description: The percentage of failed requests at which an endpoint is ejected. By default,
+                                        85.
                                       type: integer
                             healthyPanicThreshold:
-                              description: if fewer percent are healthy, all get traffic.
+                              description: The percentage of healthy endpoints below which the proxy ignores health, and sends
+                                traffic to all endpoints. It is an integer or a decimal string; 0 disables this panic mode.
                               x-kubernetes-preserve-unknown-fields: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -1697,221 +1856,250 @@ spec:
           metadata:
             type: object
           spec:
-            description: A mesh.
+            description: 'A mesh: an isolated group of proxies, services and policies, with the settings that apply to all
+              of them.'
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               compatibility:
-                description: 'the Kuma version whose defaults and rules apply where versions differ (docs/kuma/compatibility.md).
-                  The control plane sets it when the mesh is created, and only users change it. Older meshes without it are
-                  2.14. One of: 2.14, 3.0.'
+                description: 'The Kuma version whose defaults and rules apply where the versions differ (docs/kuma/compatibility.md).
+                  The control plane sets it when the mesh is created, and after that only users change it. An older mesh without
+                  it follows 2.14. One of: 2.14, 3.0.'
                 x-kubernetes-preserve-unknown-fields: true
               mtls:
-                description: mTLS of the whole mesh. It is enabled while `enabledBackend` names a backend.
+                description: Mutual TLS between the proxies of the mesh, with certificates from one CA.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   enabledBackend:
-                    description: the name of one of `backends`.
+                    description: The name of the entry of `backends` that issues certificates. If it is empty, none does.
                     x-kubernetes-preserve-unknown-fields: true
                   backends:
+                    description: The certificate authority. At most one is allowed.
                     type: array
                     items:
-                      description: 'One certificate authority. `conf` depends on `type`: builtin, provided, vault, acmpca,
-                        certmanager or command.'
+                      description: A certificate authority (CA) that can issue the certificates of the mesh's proxies.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         name:
-                          description: for `enabledBackend`.
+                          description: The name by which `enabledBackend` refers to this CA.
                           x-kubernetes-preserve-unknown-fields: true
                         type:
-                          description: such as `builtin` or `provided`.
+                          description: 'The type of CA: `builtin` (generated by the control plane), `provided` (with your
+                            certificate and key), or one of the external types `vault`, `acmpca`, `certmanager` and `command`.'
                           x-kubernetes-preserve-unknown-fields: true
                         dpCert:
-                          description: The certificates of proxies.
+                          description: The settings for the certificates that the CA issues to proxies.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             rotation:
+                              description: The rotation of proxy certificates.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 expiration:
-                                  description: the lifetime of a certificate.
+                                  description: The lifetime of a proxy certificate, such as `12h` or `30d`. By default, 24
+                                    hours.
                                   x-kubernetes-preserve-unknown-fields: true
                             requestTimeout:
+                              description: The timeout for a signing request to an external CA. By default, 10s; at most 60s.
+                                The types `builtin` and `provided` ignore it.
                               x-kubernetes-preserve-unknown-fields: true
                         conf:
-                          description: its settings.
+                          description: The settings for the type. `builtin` takes `caCert.RSAbits` (by default 2048) and `caCert.expiration`
+                            (by default `10y`). `provided` requires the data sources `cert` and `key`. The external types
+                            require `authority`, an entry of the control plane's setting `externalAuthorities`, and may have
+                            `cert`.
                           type: object
                           additionalProperties:
                             x-kubernetes-preserve-unknown-fields: true
                         mode:
-                          description: '`PERMISSIVE` also accepts clients without TLS. One of: PERMISSIVE, STRICT.'
+                          description: 'Whether inbounds require mTLS (`STRICT`, the default) or also accept plaintext (`PERMISSIVE`).
+                            One of: PERMISSIVE, STRICT.'
                           x-kubernetes-preserve-unknown-fields: true
                         rootChain:
+                          description: The settings for fetching the root certificates of an external CA.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             requestTimeout:
+                              description: The timeout for the request to an external CA. By default, 10s; at most 60s. The
+                                types `builtin` and `provided` ignore it.
                               x-kubernetes-preserve-unknown-fields: true
                   skipValidation:
+                    description: Kuma's switch to skip the validation of the CA.
                     x-kubernetes-preserve-unknown-fields: true
               tracing:
+                description: The trace collectors for Kuma's legacy policy TrafficTrace.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   defaultBackend:
-                    description: the name of one of `backends`.
+                    description: The name of the default entry of `backends`.
                     x-kubernetes-preserve-unknown-fields: true
                   backends:
                     type: array
                     items:
+                      description: A trace collector.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         name:
-                          description: of the backend.
+                          description: The name by which `defaultBackend` refers to this backend.
                           x-kubernetes-preserve-unknown-fields: true
                         sampling:
-                          description: percent of the requests.
+                          description: The percentage of requests to trace, from 0 to 100.
                           x-kubernetes-preserve-unknown-fields: true
                         type:
-                          description: of the backend.
+                          description: 'The type of collector: `zipkin` or `datadog`.'
                           x-kubernetes-preserve-unknown-fields: true
                         conf:
-                          description: its settings.
+                          description: The settings for the type. `zipkin` requires `url`; `datadog` requires `address` and
+                            `port`.
                           type: object
                           additionalProperties:
                             x-kubernetes-preserve-unknown-fields: true
               logging:
+                description: The access log destinations for Kuma's legacy policy TrafficLog.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   defaultBackend:
-                    description: the name of one of `backends`.
+                    description: The name of the default entry of `backends`.
                     x-kubernetes-preserve-unknown-fields: true
                   backends:
                     type: array
                     items:
+                      description: A destination for access logs.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         name:
-                          description: of the backend.
+                          description: The name by which `defaultBackend` refers to this backend.
                           x-kubernetes-preserve-unknown-fields: true
                         format:
-                          description: of a line.
+                          description: The format string of a log line.
                           x-kubernetes-preserve-unknown-fields: true
                         type:
-                          description: of the backend.
+                          description: 'The type of destination: `file` or `tcp`.'
                           x-kubernetes-preserve-unknown-fields: true
                         conf:
-                          description: its settings.
+                          description: The settings for the type. `file` requires `path`; `tcp` requires `address`, as `host:port`.
                           type: object
                           additionalProperties:
                             x-kubernetes-preserve-unknown-fields: true
               metrics:
-                description: The older form of a MeshMetric.
+                description: Prometheus metrics for all proxies of the mesh. MeshMetric is the newer way to configure them.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   enabledBackend:
-                    description: the name of one of `backends`.
+                    description: The name of the entry of `backends` to use. If it is empty, none is used.
                     x-kubernetes-preserve-unknown-fields: true
                   backends:
                     type: array
                     items:
+                      description: A metrics endpoint that each proxy serves.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         name:
-                          description: of the backend.
+                          description: The name by which `enabledBackend` refers to this backend.
                           x-kubernetes-preserve-unknown-fields: true
                         type:
-                          description: of the backend.
+                          description: The type of backend, which must be `prometheus`.
                           x-kubernetes-preserve-unknown-fields: true
                         conf:
-                          description: its settings.
+                          description: The endpoint's settings, such as `port` (by default 5670), `path` (by default `/metrics`)
+                            and `tls.mode`.
                           type: object
                           additionalProperties:
                             x-kubernetes-preserve-unknown-fields: true
               networking:
+                description: The network settings for all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   outbound:
+                    description: The handling of outbound traffic on hosts with transparent proxying.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       passthrough:
-                        description: whether redirected traffic may reach unknown destinations.
+                        description: Whether traffic may reach destinations that the mesh does not know, unless a MeshPassthrough
+                          decides. By default, true with `compatibility` 2.14 and false with 3.0.
                         x-kubernetes-preserve-unknown-fields: true
                       loading:
-                        description: 'whether a redirected proxy gets `All` destinations (the default), or each one `OnDemand`,
-                          when its workload first calls it. One of: All, OnDemand.'
+                        description: 'Whether a proxy is configured with `All` destinations (the default), or loads each one
+                          `OnDemand`, when its workload first calls it. One of: All, OnDemand.'
                         x-kubernetes-preserve-unknown-fields: true
               routing:
-                description: Where traffic goes.
+                description: The routing of traffic between zones and to external services.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   localityAwareLoadBalancing:
-                    description: prefer the own zone.
+                    description: Whether clients prefer endpoints in their own zone, unless a MeshLoadBalancingStrategy decides.
                     x-kubernetes-preserve-unknown-fields: true
                   zoneEgress:
-                    description: leave the zone through its egress.
+                    description: Whether traffic that leaves a zone passes through the zone's egress. It requires `mtls`.
                     x-kubernetes-preserve-unknown-fields: true
                   defaultForbidMeshExternalServiceAccess:
-                    description: deny calls of MeshExternalServices.
+                    description: Whether calls to MeshExternalServices are denied by default.
                     x-kubernetes-preserve-unknown-fields: true
               constraints:
+                description: Restrictions on the Dataplanes that may join the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   dataplaneProxy:
+                    description: The rules for the tags of Dataplanes. Each inbound or gateway is checked separately.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       requirements:
+                        description: The tags must match at least one of these rules. An empty list allows all tags.
                         type: array
                         items:
-                          description: Tags that a Dataplane must have (requirement) or must not have (restriction); "*" is
-                            any value.
+                          description: A rule that matches Dataplanes by the tags of an inbound or gateway.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             tags:
-                              description: their names and values; `*` for any value.
+                              description: The tags that must all be present. The value `*` matches any non-empty value.
                               type: object
                               additionalProperties:
                                 x-kubernetes-preserve-unknown-fields: true
                       restrictions:
+                        description: The tags must match none of these rules.
                         type: array
                         items:
-                          description: Tags that a Dataplane must have (requirement) or must not have (restriction); "*" is
-                            any value.
+                          description: A rule that matches Dataplanes by the tags of an inbound or gateway.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             tags:
-                              description: their names and values; `*` for any value.
+                              description: The tags that must all be present. The value `*` matches any non-empty value.
                               type: object
                               additionalProperties:
                                 x-kubernetes-preserve-unknown-fields: true
               skipCreatingInitialPolicies:
-                description: kinds of which a new mesh gets no default policy; `*` for all.
+                description: The policy kinds for which a new mesh gets no default policies, or `*` for all.
                 type: array
                 items:
                   x-kubernetes-preserve-unknown-fields: true
               meshServices:
+                description: The representation of services. By default, the mode is `Disabled` with `compatibility` 2.14
+                  and `Exclusive` with 3.0.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   mode:
-                    description: 'whether services are tags (`Disabled`), MeshServices (`Exclusive`), or both. One of: Disabled,
-                      Everywhere, Exclusive, ReachableBackends.'
+                    description: 'Whether services are `kuma.io/service` tags (`Disabled`), MeshServices (`Exclusive`), or
+                      both (`Everywhere`). `ReachableBackends` has both too, but a transparent proxy gets only the MeshServices
+                      in its `reachableBackends`. One of: Disabled, Everywhere, Exclusive, ReachableBackends.'
                     x-kubernetes-preserve-unknown-fields: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -1978,203 +2166,219 @@ spec:
           metadata:
             type: object
           spec:
-            description: 'A destination outside the mesh, reached through the zone''s egress. With the label `raftmesh.io/direct:
-              "true"` all proxies connect to it themselves, and get its client key; with `direct.raftmesh.io/SERVICE: "true"`
-              those of one service. With `raftmesh.io/service: TAG` it is the destination of outbounds with that `kuma.io/service`
-              tag.'
+            description: 'A destination outside the mesh, which proxies reach through the zone''s egress. With the label `raftmesh.io/direct:
+              "true"`, all proxies connect to it directly, and so receive its client key. With `direct.raftmesh.io/SERVICE:
+              "true"`, only the proxies of that service do. With `raftmesh.io/service: TAG`, it is the destination of the
+              outbounds that have this `kuma.io/service` tag.'
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               match:
-                description: The port and protocol under which the mesh reaches the service.
+                description: The port and protocol that applications in the mesh use to call the service.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   type:
-                    description: 'how it gets its host name. One of: HostnameGenerator. Default: ''HostnameGenerator''.'
+                    description: 'The source of the service''s hostname. Only HostnameGenerators are supported. One of: HostnameGenerator.
+                      Default: ''HostnameGenerator''.'
                     type: string
                   port:
-                    description: what callers use.
+                    description: The port that applications call. It may differ from the ports of the endpoints.
                     type: integer
                   protocol:
-                    description: 'what callers use. One of: grpc, http, http2, tcp. Default: ''tcp''.'
+                    description: 'The protocol that applications speak. One of: grpc, http, http2, tcp. Default: ''tcp''.'
                     type: string
               extension:
+                description: A reference to an extension of the control plane.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   type:
-                    description: the name of the extension.
+                    description: The name of the extension.
                     type: string
                   config:
-                    description: its settings.
+                    description: The extension's settings, in any form.
                     x-kubernetes-preserve-unknown-fields: true
               endpoints:
                 type: array
                 items:
-                  description: 'One address of the service: an IP or a DNS name. Lower priorities are used first.'
+                  description: A server of the external service.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     address:
-                      description: where it listens.
+                      description: The server's IP address or DNS name.
                       type: string
                     port:
-                      description: where it listens.
+                      description: The port on which the server listens.
                       type: integer
                     priority:
-                      description: lower numbers are used first.
+                      description: The failover priority. Endpoints with lower numbers are used first. By default, 0.
                       type: integer
               tls:
-                description: TLS that the proxy originates.
+                description: 'TLS origination: the proxy encrypts the connections to the endpoints.'
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   enabled:
-                    description: 'whether it does. Default: False.'
+                    description: 'Whether the proxy connects with TLS. Default: False.'
                     type: boolean
                   version:
+                    description: The range of TLS versions that the proxy offers.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       min:
-                        description: 'the oldest version of TLS. One of: TLS10, TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
+                        description: 'The oldest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10, TLS11,
+                          TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                         type: string
                       max:
-                        description: 'the newest. One of: TLS10, TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
+                        description: 'The newest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10, TLS11,
+                          TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                         type: string
                   allowRenegotiation:
-                    description: 'if the server asks for it. Default: False.'
+                    description: 'Whether the server may renegotiate the TLS session. Default: False.'
                     type: boolean
                   verification:
-                    description: How the server's certificate is verified, and the client certificate that the proxy presents.
+                    description: The verification of the server's certificate, and the client certificate that the proxy presents.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       mode:
-                        description: 'which checks are skipped; `Secured` for none. One of: Secured, SkipAll, SkipCA, SkipSAN.
-                          Default: ''Secured''.'
+                        description: 'The checks to perform. `Secured` verifies the CA and the subject alternative names,
+                          and `SkipSAN` only the CA. `SkipCA` and `SkipAll` both verify nothing. One of: Secured, SkipAll,
+                          SkipCA, SkipSAN. Default: ''Secured''.'
                         type: string
                       serverName:
-                        description: sent as SNI.
+                        description: The server name to send as SNI. By default, the address of the first endpoint, unless
+                          it is an IP address.
                         type: string
                       subjectAltNames:
+                        description: The accepted names, of which the certificate must have one. By default, `serverName`,
+                          or else the address of the first endpoint.
                         type: array
                         items:
-                          description: A name that the certificate must have.
+                          description: A subject alternative name (SAN) that is accepted in the server's certificate.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             type:
-                              description: 'how it is compared. One of: Exact, Prefix. Default: ''Exact''.'
+                              description: 'Whether the SAN must equal `value` or begin with it. One of: Exact, Prefix. Default:
+                                ''Exact''.'
                               type: string
                             value:
-                              description: the name.
+                              description: A DNS name, URI or IP address, or a prefix of one.
                               type: string
                       caCert:
-                        description: 'The source of data: a Secret of the mesh, base64 or text. `type`, `insecureInline` and
-                          `secretRef` are the form of Kuma 3.0, the others that of 2.14.'
+                        description: The CA certificates to trust, in PEM. By default, those of the proxy's host.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           secret:
-                            description: its name.
+                            description: The name of a Secret in the same mesh.
                             type: string
                           inline:
-                            description: the data in base64.
+                            description: The data itself, base64-encoded.
                             type: string
                           inlineString:
-                            description: the data as text.
+                            description: The data itself, as plain text.
                             type: string
                           type:
-                            description: 'the field that applies, in the form of Kuma 3.0. One of: InsecureInline, Secret.'
+                            description: 'Selects `insecureInline` or `secretRef` as the source, in the form of Kuma 3.0.
+                              One of: InsecureInline, Secret.'
                             type: string
                           insecureInline:
+                            description: Data that is stored in the resource itself.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               value:
-                                description: the data as text.
+                                description: The data, as plain text.
                                 type: string
                           secretRef:
+                            description: A reference to a Secret in the same mesh.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               name:
-                                description: of the Secret.
+                                description: The name of the Secret.
                                 type: string
                               kind:
-                                description: 'of the Secret. One of: Secret. Default: ''Secret''.'
+                                description: 'The kind of the referenced resource. One of: Secret. Default: ''Secret''.'
                                 type: string
                       clientCert:
-                        description: 'The source of data: a Secret of the mesh, base64 or text. `type`, `insecureInline` and
-                          `secretRef` are the form of Kuma 3.0, the others that of 2.14.'
+                        description: The client certificate for mutual TLS, in PEM. It requires `clientKey`.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           secret:
-                            description: its name.
+                            description: The name of a Secret in the same mesh.
                             type: string
                           inline:
-                            description: the data in base64.
+                            description: The data itself, base64-encoded.
                             type: string
                           inlineString:
-                            description: the data as text.
+                            description: The data itself, as plain text.
                             type: string
                           type:
-                            description: 'the field that applies, in the form of Kuma 3.0. One of: InsecureInline, Secret.'
+                            description: 'Selects `insecureInline` or `secretRef` as the source, in the form of Kuma 3.0.
+                              One of: InsecureInline, Secret.'
                             type: string
                           insecureInline:
+                            description: Data that is stored in the resource itself.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               value:
-                                description: the data as text.
+                                description: The data, as plain text.
                                 type: string
                           secretRef:
+                            description: A reference to a Secret in the same mesh.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               name:
-                                description: of the Secret.
+                                description: The name of the Secret.
                                 type: string
                               kind:
-                                description: 'of the Secret. One of: Secret. Default: ''Secret''.'
+                                description: 'The kind of the referenced resource. One of: Secret. Default: ''Secret''.'
                                 type: string
                       clientKey:
-                        description: 'The source of data: a Secret of the mesh, base64 or text. `type`, `insecureInline` and
-                          `secretRef` are the form of Kuma 3.0, the others that of 2.14.'
+                        description: The private key of the client certificate, in PEM. It requires `clientCert`.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           secret:
-                            description: its name.
+                            description: The name of a Secret in the same mesh.
                             type: string
                           inline:
-                            description: the data in base64.
+                            description: The data itself, base64-encoded.
                             type: string
                           inlineString:
-                            description: the data as text.
+                            description: The data itself, as plain text.
                             type: string
                           type:
-                            description: 'the field that applies, in the form of Kuma 3.0. One of: InsecureInline, Secret.'
+                            description: 'Selects `insecureInline` or `secretRef` as the source, in the form of Kuma 3.0.
+                              One of: InsecureInline, Secret.'
                             type: string
                           insecureInline:
+                            description: Data that is stored in the resource itself.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               value:
-                                description: the data as text.
+                                description: The data, as plain text.
                                 type: string
                           secretRef:
+                            description: A reference to a Secret in the same mesh.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               name:
-                                description: of the Secret.
+                                description: The name of the Secret.
                                 type: string
                               kind:
-                                description: 'of the Secret. One of: Secret. Default: ''Secret''.'
+                                description: 'The kind of the referenced resource. One of: Secret. Default: ''Secret''.'
                                 type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -2182,53 +2386,69 @@ spec:
             x-kubernetes-preserve-unknown-fields: true
             properties:
               vip:
+                description: A virtual IP address of the service, which applications call through transparent proxying.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   ip:
+                    description: The IP address.
                     x-kubernetes-preserve-unknown-fields: true
               addresses:
                 type: array
                 items:
+                  description: A hostname under which applications can call the service.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     hostname:
+                      description: The DNS name.
                       x-kubernetes-preserve-unknown-fields: true
                     origin:
+                      description: The source of the name, such as `HostnameGenerator`.
                       x-kubernetes-preserve-unknown-fields: true
                     hostnameGeneratorRef:
+                      description: The HostnameGenerator that produced the name.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         coreName:
+                          description: The name of the HostnameGenerator.
                           x-kubernetes-preserve-unknown-fields: true
               hostnameGenerators:
                 type: array
                 items:
+                  description: The outcome of a HostnameGenerator that selects the service.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     hostnameGeneratorRef:
+                      description: A reference to a HostnameGenerator.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         coreName:
+                          description: The name of the HostnameGenerator.
                           x-kubernetes-preserve-unknown-fields: true
                     conditions:
+                      description: The condition `Generated`, which is false if the template fails or another service has
+                        the hostname.
                       type: array
                       items:
+                        description: An observation about the resource, in the form of a Kubernetes condition.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           type:
+                            description: The aspect that the condition reports on.
                             x-kubernetes-preserve-unknown-fields: true
                           status:
-                            description: 'One of: False, True, Unknown.'
+                            description: 'Whether the condition holds. One of: False, True, Unknown.'
                             x-kubernetes-preserve-unknown-fields: true
                           reason:
+                            description: A machine-readable word that explains the status.
                             x-kubernetes-preserve-unknown-fields: true
                           message:
+                            description: A human-readable explanation of the status.
                             x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
@@ -2299,95 +2519,106 @@ spec:
           metadata:
             type: object
           spec:
-            description: Faults at the selected proxies.
+            description: The faults that the selected proxies inject into requests.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               from:
                 type: array
                 items:
-                  description: Faults for some clients.
+                  description: The faults for inbound requests, in the deprecated form that `rules` replaces.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'The clients that the entry applies to, selected by service or tags; `kind: Mesh` for all
+                        clients.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Faults, each applied independently.
+                      description: The faults to inject.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         http:
+                          description: The faults for HTTP and gRPC requests. Each entry is applied independently of the others.
                           type: array
                           items:
                             description: Faults to inject into HTTP requests.
@@ -2395,87 +2626,98 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               abort:
-                                description: Responds with a status instead of the service.
+                                description: A fault that answers requests with an HTTP status, instead of forwarding them.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   httpStatus:
-                                    description: the status.
+                                    description: The HTTP status of the response, up to 599. A status from 100 to 199 is accepted,
+                                      but has no effect.
                                     type: integer
                                   percentage:
-                                    description: of the requests.
+                                    description: The percentage of requests to abort, from 0 to 100, as an integer or a decimal
+                                      string.
                                     x-kubernetes-preserve-unknown-fields: true
                               delay:
-                                description: Delays requests.
+                                description: A fault that delays requests before they are forwarded.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   value:
-                                    description: for how long.
+                                    description: The duration of the delay.
                                     type: string
                                   percentage:
-                                    description: of the requests.
+                                    description: The percentage of requests to delay, from 0 to 100, as an integer or a decimal
+                                      string.
                                     x-kubernetes-preserve-unknown-fields: true
                               responseBandwidth:
-                                description: Limits the bandwidth of responses, e.g. to "50Mbps".
+                                description: A fault that limits the bandwidth of responses.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   limit:
-                                    description: the bandwidth.
+                                    description: The maximum bandwidth, as an integer with the unit `kbps`, `Mbps` or `Gbps`,
+                                      such as `50Mbps`.
                                     type: string
                                   percentage:
-                                    description: of the responses.
+                                    description: The percentage of responses to limit, from 0 to 100, as an integer or a decimal
+                                      string.
                                     x-kubernetes-preserve-unknown-fields: true
               to:
                 type: array
                 items:
-                  description: Faults at a gateway.
+                  description: The faults for requests that pass through a builtin gateway.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'Must be `kind: Mesh`, which stands for all traffic through the gateway.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Faults, each applied independently.
+                      description: The faults to inject.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         http:
+                          description: The faults for HTTP and gRPC requests. Each entry is applied independently of the others.
                           type: array
                           items:
                             description: Faults to inject into HTTP requests.
@@ -2483,80 +2725,87 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               abort:
-                                description: Responds with a status instead of the service.
+                                description: A fault that answers requests with an HTTP status, instead of forwarding them.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   httpStatus:
-                                    description: the status.
+                                    description: The HTTP status of the response, up to 599. A status from 100 to 199 is accepted,
+                                      but has no effect.
                                     type: integer
                                   percentage:
-                                    description: of the requests.
+                                    description: The percentage of requests to abort, from 0 to 100, as an integer or a decimal
+                                      string.
                                     x-kubernetes-preserve-unknown-fields: true
                               delay:
-                                description: Delays requests.
+                                description: A fault that delays requests before they are forwarded.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   value:
-                                    description: for how long.
+                                    description: The duration of the delay.
                                     type: string
                                   percentage:
-                                    description: of the requests.
+                                    description: The percentage of requests to delay, from 0 to 100, as an integer or a decimal
+                                      string.
                                     x-kubernetes-preserve-unknown-fields: true
                               responseBandwidth:
-                                description: Limits the bandwidth of responses, e.g. to "50Mbps".
+                                description: A fault that limits the bandwidth of responses.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   limit:
-                                    description: the bandwidth.
+                                    description: The maximum bandwidth, as an integer with the unit `kbps`, `Mbps` or `Gbps`,
+                                      such as `50Mbps`.
                                     type: string
                                   percentage:
-                                    description: of the responses.
+                                    description: The percentage of responses to limit, from 0 to 100, as an integer or a decimal
+                                      string.
                                     x-kubernetes-preserve-unknown-fields: true
               rules:
                 type: array
                 items:
-                  description: Faults for some clients or for all.
+                  description: The faults for inbound requests.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     matches:
+                      description: The clients that the rule applies to; one of the entries must match. By default, all clients.
                       type: array
                       items:
-                        description: The requests to which an inbound rule applies; all given conditions must hold.
+                        description: A condition on inbound traffic. If both fields are set, both must match.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           spiffeID:
-                            description: Matches the identity of the client.
+                            description: A condition on the SPIFFE ID in the client's certificate.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'how it is compared. One of: Exact, Prefix.'
+                                description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
                               value:
-                                description: such as `spiffe://default/web`.
+                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
                                 type: string
                           sni:
-                            description: Matches the server name that the client requested.
+                            description: A condition on the server name (SNI) in the client's TLS handshake.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'how it is compared. One of: Exact.'
+                                description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                 type: string
                               value:
-                                description: the name.
+                                description: The server name.
                                 type: string
                     default:
-                      description: Faults, each applied independently.
+                      description: The faults to inject.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         http:
+                          description: The faults for HTTP and gRPC requests. Each entry is applied independently of the others.
                           type: array
                           items:
                             description: Faults to inject into HTTP requests.
@@ -2564,37 +2813,42 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               abort:
-                                description: Responds with a status instead of the service.
+                                description: A fault that answers requests with an HTTP status, instead of forwarding them.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   httpStatus:
-                                    description: the status.
+                                    description: The HTTP status of the response, up to 599. A status from 100 to 199 is accepted,
+                                      but has no effect.
                                     type: integer
                                   percentage:
-                                    description: of the requests.
+                                    description: The percentage of requests to abort, from 0 to 100, as an integer or a decimal
+                                      string.
                                     x-kubernetes-preserve-unknown-fields: true
                               delay:
-                                description: Delays requests.
+                                description: A fault that delays requests before they are forwarded.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   value:
-                                    description: for how long.
+                                    description: The duration of the delay.
                                     type: string
                                   percentage:
-                                    description: of the requests.
+                                    description: The percentage of requests to delay, from 0 to 100, as an integer or a decimal
+                                      string.
                                     x-kubernetes-preserve-unknown-fields: true
                               responseBandwidth:
-                                description: Limits the bandwidth of responses, e.g. to "50Mbps".
+                                description: A fault that limits the bandwidth of responses.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   limit:
-                                    description: the bandwidth.
+                                    description: The maximum bandwidth, as an integer with the unit `kbps`, `Mbps` or `Gbps`,
+                                      such as `50Mbps`.
                                     type: string
                                   percentage:
-                                    description: of the responses.
+                                    description: The percentage of responses to limit, from 0 to 100, as an integer or a decimal
+                                      string.
                                     x-kubernetes-preserve-unknown-fields: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -2735,93 +2989,103 @@ spec:
           metadata:
             type: object
           spec:
-            description: The listeners of the selected gateway Dataplanes.
+            description: The listeners of a builtin gateway. MeshHTTPRoutes and MeshTCPRoutes route the traffic that they
+              accept.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               selectors:
                 type: array
                 items:
-                  description: Selects gateway Dataplanes by tags.
+                  description: A selector of builtin gateway Dataplanes.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     match:
-                      description: tags that the gateway must have.
+                      description: The tags that a Dataplane's `networking.gateway` must have, including `kuma.io/service`.
                       type: object
                       additionalProperties:
                         x-kubernetes-preserve-unknown-fields: true
               tags:
-                description: of all listeners.
+                description: Tags that all listeners get, in addition to their own.
                 type: object
                 additionalProperties:
                   x-kubernetes-preserve-unknown-fields: true
               conf:
+                description: The configuration of the gateway.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   listeners:
                     type: array
                     items:
-                      description: A port of the gateway, for one host name or for all.
+                      description: A port on which the gateway accepts clients, for one hostname or for all.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         hostname:
-                          description: may begin with `*.`.
+                          description: The hostname that the listener serves, which may begin with the wildcard `*.`. By default,
+                            all hostnames.
                           x-kubernetes-preserve-unknown-fields: true
                         port:
-                          description: that clients use.
+                          description: The port on which the gateway listens. Listeners may share a port if they have the
+                            same protocol and different hostnames.
                           x-kubernetes-preserve-unknown-fields: true
                         protocol:
-                          description: 'that clients use. One of: HTTP, HTTPS, NONE, TCP, TLS.'
+                          description: 'The protocol that clients speak. It is required, and cannot be `NONE`. One of: HTTP,
+                            HTTPS, NONE, TCP, TLS.'
                           x-kubernetes-preserve-unknown-fields: true
                         tls:
-                          description: TLS of clients.
+                          description: The handling of TLS connections from clients.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             mode:
-                              description: 'whether the gateway decrypts it. One of: NONE, PASSTHROUGH, TERMINATE.'
+                              description: 'Whether the gateway decrypts the traffic (`TERMINATE`) or forwards it encrypted
+                                (`PASSTHROUGH`). `HTTPS` listeners must terminate TLS. One of: NONE, PASSTHROUGH, TERMINATE.'
                               x-kubernetes-preserve-unknown-fields: true
                             certificates:
+                              description: The server certificates for `TERMINATE`, each with its private key, in PEM. At
+                                most two are allowed, for RSA and ECDSA.
                               type: array
                               items:
-                                description: 'The source of data: a Secret of the mesh, a file of the control plane, or the
-                                  document itself.'
+                                description: A source of data, such as a certificate or a key. Set one of the fields.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   secret:
-                                    description: its name.
+                                    description: The name of a Secret in the same mesh.
                                     x-kubernetes-preserve-unknown-fields: true
                                   file:
-                                    description: its path.
+                                    description: The path of a file on the control plane's machines.
                                     x-kubernetes-preserve-unknown-fields: true
                                   inline:
-                                    description: the data in base64.
+                                    description: The data itself, base64-encoded.
                                     x-kubernetes-preserve-unknown-fields: true
                                   inlineString:
-                                    description: the data as text.
+                                    description: The data itself, as plain text.
                                     x-kubernetes-preserve-unknown-fields: true
                             options:
-                              description: TLS options; there are none yet.
+                              description: Further TLS options. None are defined.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                         tags:
-                          description: by which policies select it.
+                          description: The tags by which a policy's `targetRef` can select this listener.
                           type: object
                           additionalProperties:
                             x-kubernetes-preserve-unknown-fields: true
                         crossMesh:
-                          description: accept only proxies of other meshes.
+                          description: Whether the listener serves the proxies of other meshes, over mTLS, instead of outside
+                            clients. It requires the protocol `HTTP`.
                           x-kubernetes-preserve-unknown-fields: true
                         resources:
+                          description: The resource limits of a listener.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             connectionLimit:
-                              description: open connections of this port.
+                              description: The maximum number of open connections on the port. By default, there is no limit.
+                                Listeners that share a port cannot set different limits.
                               x-kubernetes-preserve-unknown-fields: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -2904,496 +3168,528 @@ spec:
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               from:
                 type: array
                 items:
-                  description: Limits of inbound traffic.
+                  description: The shared limit for inbound requests, in the deprecated form that `rules` replaces.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'Must be `kind: Mesh`, which stands for all clients.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: A limit for all instances.
+                      description: A rate limit that all instances share.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         http:
-                          description: Limits of HTTP requests.
+                          description: The limits for HTTP and gRPC requests.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             disabled:
-                              description: no limit.
+                              description: Whether to turn the limits off, for example to override a less specific policy.
                               type: boolean
                             requestRate:
-                              description: A number per interval.
+                              description: The limit for all requests together.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 num:
-                                  description: how many all instances allow together.
+                                  description: The number of requests that all instances together accept in each interval.
                                   type: integer
                                 interval:
-                                  description: 1s, 1m, 1h or 24h.
+                                  description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                   type: string
                             ratelimitOnRequest:
                               type: array
                               items:
-                                description: Further limits for requests with certain values of a header.
+                                description: Additional limits for requests that have specific values of a header.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   kind:
-                                    description: 'what is compared. One of: OnHeader.'
+                                    description: 'The part of the request to match. Only headers are supported. One of: OnHeader.'
                                     type: string
                                   name:
-                                    description: of the header.
+                                    description: The header's name, in lower case.
                                     type: string
                                   limits:
                                     type: array
                                     items:
-                                      description: The limit for one value.
+                                      description: The limit for the requests that have one value of the header.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         value:
-                                          description: of the header.
+                                          description: The header value that the limit applies to.
                                           type: string
                                         requestRate:
-                                          description: A number per interval.
+                                          description: A request rate that all instances share.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             num:
-                                              description: how many all instances allow together.
+                                              description: The number of requests that all instances together accept in each
+                                                interval.
                                               type: integer
                                             interval:
-                                              description: 1s, 1m, 1h or 24h.
+                                              description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                               type: string
                             onRateLimit:
-                              description: The response to requests over the limit.
+                              description: The response to requests that exceed the limit.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 status:
-                                  description: instead of 429.
+                                  description: The HTTP status of the response, which should be 400 or higher. By default,
+                                    429.
                                   type: integer
                                 headers:
-                                  description: Headers of probes.
+                                  description: The headers to add to the response.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     set:
+                                      description: Headers to set, replacing any existing values.
                                       type: array
                                       items:
-                                        description: A header to send. Several values are separated by commas.
+                                        description: An HTTP header with its value.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: of the header.
+                                            description: The header's name, in lower case.
                                             type: string
                                           value:
-                                            description: of the header.
+                                            description: The header's value. Separate several values with commas.
                                             type: string
                                     add:
+                                      description: Headers to add, keeping any existing values.
                                       type: array
                                       items:
-                                        description: A header to send. Several values are separated by commas.
+                                        description: An HTTP header with its value.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: of the header.
+                                            description: The header's name, in lower case.
                                             type: string
                                           value:
-                                            description: of the header.
+                                            description: The header's value. Separate several values with commas.
                                             type: string
                         mode:
-                          description: '`Shadow` only counts the requests over the limit; by default `Limit`. One of: Limit,
-                            Shadow.'
+                          description: 'Whether requests over the limit are rejected (`Limit`, the default) or only counted
+                            (`Shadow`). One of: Limit, Shadow.'
                           type: string
                         backend:
-                          description: Where requests are counted.
+                          description: The service that counts the requests of all instances.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             rateLimitService:
-                              description: A server of Envoy's rate limit protocol, which proxies ask for each request.
+                              description: A server that implements Envoy's rate limit protocol, and that proxies call for
+                                each request.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 url:
-                                  description: '`http://host:port`, or `https://` for TLS. Without one, the limit is divided
-                                    among the healthy instances.'
+                                  description: 'The server''s URL: `http://host:port`, or `https://host:port` for TLS. Without
+                                    it, no server is called, and the limit is divided among the healthy instances.'
                                   type: string
                                 timeout:
-                                  description: of one call; by default 20ms.
+                                  description: The timeout of one call to the server, from 1ms to 1m. By default, 20ms.
                                   type: string
                                 limitOnServiceFail:
-                                  description: if true, respond with status 500 when the call fails.
+                                  description: Whether a request is rejected with status 500 if the call fails. By default,
+                                    it is allowed.
                                   type: boolean
               to:
                 type: array
                 items:
-                  description: Limits at a gateway.
+                  description: The shared limit for requests that pass through a builtin gateway.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'Must be `kind: Mesh`, which stands for all traffic through the gateway.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: A limit for all instances.
+                      description: A rate limit that all instances share.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         http:
-                          description: Limits of HTTP requests.
+                          description: The limits for HTTP and gRPC requests.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             disabled:
-                              description: no limit.
+                              description: Whether to turn the limits off, for example to override a less specific policy.
                               type: boolean
                             requestRate:
-                              description: A number per interval.
+                              description: The limit for all requests together.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 num:
-                                  description: how many all instances allow together.
+                                  description: The number of requests that all instances together accept in each interval.
                                   type: integer
                                 interval:
-                                  description: 1s, 1m, 1h or 24h.
+                                  description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                   type: string
                             ratelimitOnRequest:
                               type: array
                               items:
-                                description: Further limits for requests with certain values of a header.
+                                description: Additional limits for requests that have specific values of a header.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   kind:
-                                    description: 'what is compared. One of: OnHeader.'
+                                    description: 'The part of the request to match. Only headers are supported. One of: OnHeader.'
                                     type: string
                                   name:
-                                    description: of the header.
+                                    description: The header's name, in lower case.
                                     type: string
                                   limits:
                                     type: array
                                     items:
-                                      description: The limit for one value.
+                                      description: The limit for the requests that have one value of the header.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         value:
-                                          description: of the header.
+                                          description: The header value that the limit applies to.
                                           type: string
                                         requestRate:
-                                          description: A number per interval.
+                                          description: A request rate that all instances share.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             num:
-                                              description: how many all instances allow together.
+                                              description: The number of requests that all instances together accept in each
+                                                interval.
                                               type: integer
                                             interval:
-                                              description: 1s, 1m, 1h or 24h.
+                                              description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                               type: string
                             onRateLimit:
-                              description: The response to requests over the limit.
+                              description: The response to requests that exceed the limit.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 status:
-                                  description: instead of 429.
+                                  description: The HTTP status of the response, which should be 400 or higher. By default,
+                                    429.
                                   type: integer
                                 headers:
-                                  description: Headers of probes.
+                                  description: The headers to add to the response.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     set:
+                                      description: Headers to set, replacing any existing values.
                                       type: array
                                       items:
-                                        description: A header to send. Several values are separated by commas.
+                                        description: An HTTP header with its value.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: of the header.
+                                            description: The header's name, in lower case.
                                             type: string
                                           value:
-                                            description: of the header.
+                                            description: The header's value. Separate several values with commas.
                                             type: string
                                     add:
+                                      description: Headers to add, keeping any existing values.
                                       type: array
                                       items:
-                                        description: A header to send. Several values are separated by commas.
+                                        description: An HTTP header with its value.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: of the header.
+                                            description: The header's name, in lower case.
                                             type: string
                                           value:
-                                            description: of the header.
+                                            description: The header's value. Separate several values with commas.
                                             type: string
                         mode:
-                          description: '`Shadow` only counts the requests over the limit; by default `Limit`. One of: Limit,
-                            Shadow.'
+                          description: 'Whether requests over the limit are rejected (`Limit`, the default) or only counted
+                            (`Shadow`). One of: Limit, Shadow.'
                           type: string
                         backend:
-                          description: Where requests are counted.
+                          description: The service that counts the requests of all instances.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             rateLimitService:
-                              description: A server of Envoy's rate limit protocol, which proxies ask for each request.
+                              description: A server that implements Envoy's rate limit protocol, and that proxies call for
+                                each request.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 url:
-                                  description: '`http://host:port`, or `https://` for TLS. Without one, the limit is divided
-                                    among the healthy instances.'
+                                  description: 'The server''s URL: `http://host:port`, or `https://host:port` for TLS. Without
+                                    it, no server is called, and the limit is divided among the healthy instances.'
                                   type: string
                                 timeout:
-                                  description: of one call; by default 20ms.
+                                  description: The timeout of one call to the server, from 1ms to 1m. By default, 20ms.
                                   type: string
                                 limitOnServiceFail:
-                                  description: if true, respond with status 500 when the call fails.
+                                  description: Whether a request is rejected with status 500 if the call fails. By default,
+                                    it is allowed.
                                   type: boolean
               rules:
                 type: array
                 items:
-                  description: Limits of inbound traffic.
+                  description: The shared limit for inbound requests.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     default:
-                      description: A limit for all instances.
+                      description: A rate limit that all instances share.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         http:
-                          description: Limits of HTTP requests.
+                          description: The limits for HTTP and gRPC requests.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             disabled:
-                              description: no limit.
+                              description: Whether to turn the limits off, for example to override a less specific policy.
                               type: boolean
                             requestRate:
-                              description: A number per interval.
+                              description: The limit for all requests together.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 num:
-                                  description: how many all instances allow together.
+                                  description: The number of requests that all instances together accept in each interval.
                                   type: integer
                                 interval:
-                                  description: 1s, 1m, 1h or 24h.
+                                  description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                   type: string
                             ratelimitOnRequest:
                               type: array
                               items:
-                                description: Further limits for requests with certain values of a header.
+                                description: Additional limits for requests that have specific values of a header.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   kind:
-                                    description: 'what is compared. One of: OnHeader.'
+                                    description: 'The part of the request to match. Only headers are supported. One of: OnHeader.'
                                     type: string
                                   name:
-                                    description: of the header.
+                                    description: The header's name, in lower case.
                                     type: string
                                   limits:
                                     type: array
                                     items:
-                                      description: The limit for one value.
+                                      description: The limit for the requests that have one value of the header.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         value:
-                                          description: of the header.
+                                          description: The header value that the limit applies to.
                                           type: string
                                         requestRate:
-                                          description: A number per interval.
+                                          description: A request rate that all instances share.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             num:
-                                              description: how many all instances allow together.
+                                              description: The number of requests that all instances together accept in each
+                                                interval.
                                               type: integer
                                             interval:
-                                              description: 1s, 1m, 1h or 24h.
+                                              description: 'The length of the interval: `1s`, `1m`, `1h` or `24h`.'
                                               type: string
                             onRateLimit:
-                              description: The response to requests over the limit.
+                              description: The response to requests that exceed the limit.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 status:
-                                  description: instead of 429.
+                                  description: The HTTP status of the response, which should be 400 or higher. By default,
+                                    429.
                                   type: integer
                                 headers:
-                                  description: Headers of probes.
+                                  description: The headers to add to the response.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     set:
+                                      description: Headers to set, replacing any existing values.
                                       type: array
                                       items:
-                                        description: A header to send. Several values are separated by commas.
+                                        description: An HTTP header with its value.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: of the header.
+                                            description: The header's name, in lower case.
                                             type: string
                                           value:
-                                            description: of the header.
+                                            description: The header's value. Separate several values with commas.
                                             type: string
                                     add:
+                                      description: Headers to add, keeping any existing values.
                                       type: array
                                       items:
-                                        description: A header to send. Several values are separated by commas.
+                                        description: An HTTP header with its value.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: of the header.
+                                            description: The header's name, in lower case.
                                             type: string
                                           value:
-                                            description: of the header.
+                                            description: The header's value. Separate several values with commas.
                                             type: string
                         mode:
-                          description: '`Shadow` only counts the requests over the limit; by default `Limit`. One of: Limit,
-                            Shadow.'
+                          description: 'Whether requests over the limit are rejected (`Limit`, the default) or only counted
+                            (`Shadow`). One of: Limit, Shadow.'
                           type: string
                         backend:
-                          description: Where requests are counted.
+                          description: The service that counts the requests of all instances.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             rateLimitService:
-                              description: A server of Envoy's rate limit protocol, which proxies ask for each request.
+                              description: A server that implements Envoy's rate limit protocol, and that proxies call for
+                                each request.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 url:
-                                  description: '`http://host:port`, or `https://` for TLS. Without one, the limit is divided
-                                    among the healthy instances.'
+                                  description: 'The server''s URL: `http://host:port`, or `https://host:port` for TLS. Without
+                                    it, no server is called, and the limit is divided among the healthy instances.'
                                   type: string
                                 timeout:
-                                  description: of one call; by default 20ms.
+                                  description: The timeout of one call to the server, from 1ms to 1m. By default, 20ms.
                                   type: string
                                 limitOnServiceFail:
-                                  description: if true, respond with status 500 when the call fails.
+                                  description: Whether a request is rejected with status 500 if the call fails. By default,
+                                    it is allowed.
                                   type: boolean
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -3468,210 +3764,231 @@ spec:
           metadata:
             type: object
           spec:
-            description: Health checks of the selected proxies.
+            description: The active health checks that the selected proxies run against their destinations.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               to:
                 type: array
                 items:
-                  description: Probes of one destination.
+                  description: The health checks of a destination's endpoints.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'The destination that the entry applies to, or `kind: Mesh` for all destinations.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: The probes, and how their results are interpreted.
+                      description: The health checks, their timing and their thresholds. At least one of `tcp`, `http` and
+                        `grpc` must be set.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         interval:
-                          description: between two probes.
+                          description: The time between two checks of an endpoint. By default, 1m.
                           type: string
                         timeout:
-                          description: of one.
+                          description: The timeout of one check. By default, 15s.
                           type: string
                         unhealthyThreshold:
-                          description: failures in a row that make an endpoint unhealthy.
+                          description: The number of consecutive failures that make an endpoint unhealthy. By default, 5.
                           type: integer
                         healthyThreshold:
-                          description: successes in a row that make it healthy.
+                          description: The number of consecutive successes that make an endpoint healthy again. By default,
+                            1.
                           type: integer
                         initialJitter:
-                          description: the longest random delay of the first probe.
+                          description: The maximum random delay before the first check. By default, there is none.
                           type: string
                         intervalJitter:
-                          description: that of the others.
+                          description: The maximum random time that is added to each interval. By default, there is none.
                           type: string
                         intervalJitterPercent:
-                          description: the same, as a share of `interval`.
+                          description: The maximum random time that is added to each interval, as a percentage of `interval`.
                           type: integer
                         healthyPanicThreshold:
-                          description: if fewer percent are healthy, all get traffic.
+                          description: 'The percentage of healthy endpoints below which the proxy ignores health, and sends
+                            traffic to all endpoints. Deprecated: set it in a MeshCircuitBreaker.'
                           x-kubernetes-preserve-unknown-fields: true
                         failTrafficOnPanic:
-                          description: fail all requests instead.
+                          description: Whether all requests fail below the panic threshold, instead of going to all endpoints.
+                            By default, false.
                           type: boolean
                         eventLogPath:
-                          description: a file for changes of health.
+                          description: The absolute path of a file on the proxy's machine to which changes of health are logged.
                           type: string
                         alwaysLogHealthCheckFailures:
-                          description: log each failure there.
+                          description: Whether every failed check is logged to `eventLogPath`, and not only the first. By
+                            default, false.
                           type: boolean
                         noTrafficInterval:
-                          description: between two probes of a destination that was never called. Keep it above the duration
-                            of the slowest probe, or Envoy may use a changed destination before it has found a healthy instance.
+                          description: The time between two checks of a destination that has never been called. By default,
+                            1m. Keep it above the duration of the slowest check, or Envoy may use a changed destination before
+                            it has found a healthy instance.
                           type: string
                         tcp:
-                          description: Opens a connection; optionally sends and expects bytes (base64).
+                          description: A check that opens a TCP connection, and optionally exchanges data. It is used for
+                            TCP destinations, and in place of an `http` or `grpc` check that is disabled.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             disabled:
-                              description: do not use this probe.
+                              description: Whether to turn the TCP check off.
                               type: boolean
                             send:
-                              description: bytes in base64.
+                              description: The text to send after connecting. It is sent as written, without base64 decoding.
                               type: string
                             receive:
-                              description: blocks in base64 that the response must contain.
+                              description: The pieces of text that the response must contain, in this order. They are compared
+                                as written, without base64 decoding.
                               type: array
                               items:
                                 type: string
                         http:
-                          description: Sends a request.
+                          description: A check that sends an HTTP request. It is used for destinations with the protocol `http`
+                            or `http2`.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             disabled:
-                              description: do not use this probe.
+                              description: Whether to turn the HTTP check off. The `tcp` check is then used, if there is one.
                               type: boolean
                             path:
-                              description: of the request.
+                              description: The path to request. By default, `/`.
                               type: string
                             requestHeadersToAdd:
-                              description: Headers of probes.
+                              description: The headers to send with each check.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 set:
+                                  description: Headers to set, replacing any existing values.
                                   type: array
                                   items:
-                                    description: A header to send. Several values are separated by commas.
+                                    description: An HTTP header with its value.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       name:
-                                        description: of the header.
+                                        description: The header's name, in lower case.
                                         type: string
                                       value:
-                                        description: of the header.
+                                        description: The header's value. Separate several values with commas.
                                         type: string
                                 add:
+                                  description: Headers to add, keeping any existing values.
                                   type: array
                                   items:
-                                    description: A header to send. Several values are separated by commas.
+                                    description: An HTTP header with its value.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       name:
-                                        description: of the header.
+                                        description: The header's name, in lower case.
                                         type: string
                                       value:
-                                        description: of the header.
+                                        description: The header's value. Separate several values with commas.
                                         type: string
                             expectedStatuses:
-                              description: those that count as healthy.
+                              description: The response statuses that count as healthy. By default, only 200.
                               type: array
                               items:
                                 type: integer
                         grpc:
-                          description: Calls the gRPC health service.
+                          description: A check that calls the standard gRPC health service. It is used for destinations with
+                            the protocol `grpc`.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             disabled:
-                              description: do not use this probe.
+                              description: Whether to turn the gRPC check off. The `tcp` check is then used, if there is one.
                               type: boolean
                             serviceName:
-                              description: about which it asks.
+                              description: The gRPC service whose health is requested. By default, that of the whole server.
                               type: string
                             authority:
-                              description: the header `:authority`.
+                              description: The value of the `:authority` header. By default, the name of the Envoy cluster.
                               type: string
                         reuseConnection:
-                          description: keep it open between probes.
+                          description: Whether the connection stays open between checks. By default, true.
                           type: boolean
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -3746,395 +4063,433 @@ spec:
           metadata:
             type: object
           spec:
-            description: Routes of HTTP requests that the selected proxies send.
+            description: The routes for the HTTP requests that the selected proxies send.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               to:
                 type: array
                 items:
-                  description: Routes of one destination.
+                  description: The routing rules for the requests to a destination.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     hostnames:
-                      description: of a gateway, only these.
+                      description: The hostnames to which the rules are limited; by default, all. Only for routes of a MeshGateway.
                       type: array
                       items:
                         type: string
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'The service whose requests are routed. For routes of a MeshGateway, it must be `kind:
+                        Mesh`.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     rules:
                       type: array
                       items:
-                        description: Conditions on requests (any of the matches), and what happens to those that match.
+                        description: 'A routing rule: conditions on requests, and the handling of those that match.'
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           matches:
+                            description: The requests that the rule applies to. A request must match at least one entry.
                             type: array
                             items:
-                              description: A condition on requests; all given fields must match.
+                              description: A set of conditions on a request, all of which must hold.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 path:
-                                  description: A condition on the path.
+                                  description: A condition on the request path.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     value:
-                                      description: a path, or an expression.
+                                      description: The path or prefix, beginning with `/`, or the RE2 regular expression to
+                                        match.
                                       type: string
                                     type:
-                                      description: 'how it is compared. One of: Exact, PathPrefix, RegularExpression.'
+                                      description: 'How the path is matched. `PathPrefix` matches whole segments: `/v1` matches
+                                        `/v1/users`, but not `/v10`. One of: Exact, PathPrefix, RegularExpression.'
                                       type: string
                                 method:
-                                  description: 'of the request. One of: CONNECT, DELETE, GET, HEAD, OPTIONS, PATCH, POST,
-                                    PUT, TRACE.'
+                                  description: 'The HTTP method that the request must have. One of: CONNECT, DELETE, GET,
+                                    HEAD, OPTIONS, PATCH, POST, PUT, TRACE.'
                                   type: string
                                 queryParams:
                                   type: array
                                   items:
-                                    description: A condition on one query parameter.
+                                    description: A condition on a query parameter.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       type:
-                                        description: 'how it is compared. One of: Exact, RegularExpression.'
+                                        description: 'How the parameter''s value is matched. One of: Exact, RegularExpression.'
                                         type: string
                                       name:
-                                        description: of the parameter.
+                                        description: The parameter's name.
                                         type: string
                                       value:
-                                        description: of the parameter.
+                                        description: The exact value or the RE2 regular expression to match.
                                         type: string
                                 headers:
                                   type: array
                                   items:
-                                    description: A condition on a header.
+                                    description: A condition on an HTTP header.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       type:
-                                        description: 'how it is compared. One of: Absent, Exact, Prefix, Present, RegularExpression.
-                                          Default: ''Exact''.'
+                                        description: 'How the header is matched. `Present` and `Absent` take no `value`. One
+                                          of: Absent, Exact, Prefix, Present, RegularExpression. Default: ''Exact''.'
                                         type: string
                                       name:
-                                        description: of the header.
+                                        description: The header's name, in lower case.
                                         type: string
                                       value:
-                                        description: of the header.
+                                        description: The exact value, prefix or RE2 regular expression to match.
                                         type: string
                           default:
-                            description: What happens to matching requests.
+                            description: The filters and destinations for the matching requests.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               filters:
                                 type: array
                                 items:
-                                  description: One modification of requests or responses; `type` determines which field is
-                                    set.
+                                  description: A processing step for the matching requests or their responses.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     type:
-                                      description: 'the field that applies. One of: RequestHeaderModifier, RequestMirror,
-                                        RequestRedirect, ResponseHeaderModifier, URLRewrite.'
+                                      description: 'The type of filter. The field of the same name holds its settings. One
+                                        of: RequestHeaderModifier, RequestMirror, RequestRedirect, ResponseHeaderModifier,
+                                        URLRewrite.'
                                       type: string
                                     requestHeaderModifier:
-                                      description: 'Changes of headers: set, add or remove.'
+                                      description: A filter that changes the headers of requests.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         set:
+                                          description: Headers to set, replacing any existing values.
                                           type: array
                                           items:
-                                            description: A header to send. Several values are separated by commas.
+                                            description: An HTTP header with its value.
                                             type: object
                                             x-kubernetes-preserve-unknown-fields: true
                                             properties:
                                               name:
-                                                description: of the header.
+                                                description: The header's name, in lower case.
                                                 type: string
                                               value:
-                                                description: of the header.
+                                                description: The header's value. Separate several values with commas.
                                                 type: string
                                         add:
+                                          description: Headers to add, keeping any existing values.
                                           type: array
                                           items:
-                                            description: A header to send. Several values are separated by commas.
+                                            description: An HTTP header with its value.
                                             type: object
                                             x-kubernetes-preserve-unknown-fields: true
                                             properties:
                                               name:
-                                                description: of the header.
+                                                description: The header's name, in lower case.
                                                 type: string
                                               value:
-                                                description: of the header.
+                                                description: The header's value. Separate several values with commas.
                                                 type: string
                                         remove:
-                                          description: names of headers.
+                                          description: The names of headers to remove.
                                           type: array
                                           items:
                                             type: string
                                     responseHeaderModifier:
-                                      description: 'Changes of headers: set, add or remove.'
+                                      description: A filter that changes the headers of responses.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         set:
+                                          description: Headers to set, replacing any existing values.
                                           type: array
                                           items:
-                                            description: A header to send. Several values are separated by commas.
+                                            description: An HTTP header with its value.
                                             type: object
                                             x-kubernetes-preserve-unknown-fields: true
                                             properties:
                                               name:
-                                                description: of the header.
+                                                description: The header's name, in lower case.
                                                 type: string
                                               value:
-                                                description: of the header.
+                                                description: The header's value. Separate several values with commas.
                                                 type: string
                                         add:
+                                          description: Headers to add, keeping any existing values.
                                           type: array
                                           items:
-                                            description: A header to send. Several values are separated by commas.
+                                            description: An HTTP header with its value.
                                             type: object
                                             x-kubernetes-preserve-unknown-fields: true
                                             properties:
                                               name:
-                                                description: of the header.
+                                                description: The header's name, in lower case.
                                                 type: string
                                               value:
-                                                description: of the header.
+                                                description: The header's value. Separate several values with commas.
                                                 type: string
                                         remove:
-                                          description: names of headers.
+                                          description: The names of headers to remove.
                                           type: array
                                           items:
                                             type: string
                                     requestRedirect:
-                                      description: Responds with a redirect.
+                                      description: A filter that answers with a redirect, instead of forwarding the request.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         scheme:
-                                          description: 'of the new location. One of: http, https.'
+                                          description: 'The scheme of the new location. By default, that of the request. One
+                                            of: http, https.'
                                           type: string
                                         hostname:
-                                          description: of the new location.
+                                          description: The hostname of the new location. By default, that of the request.
                                           type: string
                                         path:
-                                          description: How a path is rewritten.
+                                          description: The path of the new location. By default, that of the request.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             type:
-                                              description: 'the field that applies. One of: ReplaceFullPath, ReplacePrefixMatch.'
+                                              description: 'Whether the whole path or only the matched prefix is replaced.
+                                                The field of the same name holds the replacement. One of: ReplaceFullPath,
+                                                ReplacePrefixMatch.'
                                               type: string
                                             replaceFullPath:
-                                              description: the new path.
+                                              description: The new path.
                                               type: string
                                             replacePrefixMatch:
-                                              description: replaces the prefix that matched.
+                                              description: The replacement for the matched prefix. All matches of the rule
+                                                must have a `PathPrefix`.
                                               type: string
                                         port:
-                                          description: of the new location.
+                                          description: The port of the new location.
                                           type: integer
                                         statusCode:
-                                          description: 'of the response. One of: 301, 302, 303, 307, 308. Default: 302.'
+                                          description: 'The HTTP status of the redirect. One of: 301, 302, 303, 307, 308.
+                                            Default: 302.'
                                           type: integer
                                     urlRewrite:
-                                      description: Rewrites host and path before the request is forwarded.
+                                      description: A filter that rewrites the host and the path of a request before it is
+                                        forwarded.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         hostname:
-                                          description: the new header Host.
+                                          description: The new value of the `Host` header.
                                           type: string
                                         path:
-                                          description: How a path is rewritten.
+                                          description: A replacement for the request path.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             type:
-                                              description: 'the field that applies. One of: ReplaceFullPath, ReplacePrefixMatch.'
+                                              description: 'Whether the whole path or only the matched prefix is replaced.
+                                                The field of the same name holds the replacement. One of: ReplaceFullPath,
+                                                ReplacePrefixMatch.'
                                               type: string
                                             replaceFullPath:
-                                              description: the new path.
+                                              description: The new path.
                                               type: string
                                             replacePrefixMatch:
-                                              description: replaces the prefix that matched.
+                                              description: The replacement for the matched prefix. All matches of the rule
+                                                must have a `PathPrefix`.
                                               type: string
                                         hostToBackendHostname:
-                                          description: take that of the endpoint instead.
+                                          description: Whether to set the `Host` header to the hostname of the chosen endpoint,
+                                            unless `hostname` is set. Only for routes of a MeshGateway.
                                           type: boolean
                                     requestMirror:
-                                      description: Sends a copy of a percentage of the requests to another destination.
+                                      description: A filter that sends copies of requests to another destination, and ignores
+                                        its responses.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         percentage:
-                                          description: of the requests.
+                                          description: The percentage of requests to copy, from 0 to 100, as an integer or
+                                            a decimal string. By default, 100.
                                           x-kubernetes-preserve-unknown-fields: true
                                         backendRef:
-                                          description: A destination of a route, with its weight.
+                                          description: The destination that receives the copies.
                                           type: object
                                           x-kubernetes-preserve-unknown-fields: true
                                           properties:
                                             kind:
-                                              description: 'as in a targetRef. One of: Dataplane, Mesh, MeshExternalService,
-                                                MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset,
-                                                MeshSubset.'
+                                              description: 'The kind of the destination: `MeshService`, `MeshServiceSubset`,
+                                                `MeshExternalService` or `MeshMultiZoneService`. A mirror supports only the
+                                                first two. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute,
+                                                MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
                                               type: string
                                             name:
-                                              description: as in a targetRef.
+                                              description: The name of the service.
                                               type: string
                                             tags:
-                                              description: as in a targetRef.
+                                              description: The tags that the service's instances must have. Only for `MeshServiceSubset`.
                                               type: object
                                               additionalProperties:
                                                 type: string
                                             mesh:
-                                              description: as in a targetRef.
+                                              description: Must not be set. The destination is always in the route's own mesh.
                                               type: string
                                             proxyTypes:
-                                              description: as in a targetRef.
+                                              description: Must not be set for a destination.
                                               type: array
                                               items:
                                                 type: string
                                             namespace:
-                                              description: as in a targetRef.
+                                              description: The Kubernetes namespace of the service in `name`.
                                               type: string
                                             labels:
-                                              description: as in a targetRef.
+                                              description: Selects the service by its labels. It cannot be combined with `name`
+                                                or `namespace`.
                                               type: object
                                               additionalProperties:
                                                 type: string
                                             sectionName:
-                                              description: as in a targetRef.
+                                              description: The name of the service's port.
                                               type: string
                                             weight:
-                                              description: 'its share, relative to the sum of all weights. Default: 1.'
+                                              description: 'The destination''s share of the traffic, relative to the sum of
+                                                all weights in the rule. Default: 1.'
                                               type: integer
                                             port:
-                                              description: of the service.
+                                              description: The number of the service's port. A MeshMultiZoneService requires
+                                                it.
                                               type: integer
                               backendRefs:
+                                description: The destinations among which the requests are split by weight.
                                 type: array
                                 items:
-                                  description: A destination of a route, with its weight.
+                                  description: A destination to which a route sends traffic.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     kind:
-                                      description: 'as in a targetRef. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                                        MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                                      description: 'The kind of the destination: `MeshService`, `MeshServiceSubset`, `MeshExternalService`
+                                        or `MeshMultiZoneService`. A mirror supports only the first two. One of: Dataplane,
+                                        Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService,
+                                        MeshServiceSubset, MeshSubset.'
                                       type: string
                                     name:
-                                      description: as in a targetRef.
+                                      description: The name of the service.
                                       type: string
                                     tags:
-                                      description: as in a targetRef.
+                                      description: The tags that the service's instances must have. Only for `MeshServiceSubset`.
                                       type: object
                                       additionalProperties:
                                         type: string
                                     mesh:
-                                      description: as in a targetRef.
+                                      description: Must not be set. The destination is always in the route's own mesh.
                                       type: string
                                     proxyTypes:
-                                      description: as in a targetRef.
+                                      description: Must not be set for a destination.
                                       type: array
                                       items:
                                         type: string
                                     namespace:
-                                      description: as in a targetRef.
+                                      description: The Kubernetes namespace of the service in `name`.
                                       type: string
                                     labels:
-                                      description: as in a targetRef.
+                                      description: Selects the service by its labels. It cannot be combined with `name` or
+                                        `namespace`.
                                       type: object
                                       additionalProperties:
                                         type: string
                                     sectionName:
-                                      description: as in a targetRef.
+                                      description: The name of the service's port.
                                       type: string
                                     weight:
-                                      description: 'its share, relative to the sum of all weights. Default: 1.'
+                                      description: 'The destination''s share of the traffic, relative to the sum of all weights
+                                        in the rule. Default: 1.'
                                       type: integer
                                     port:
-                                      description: of the service.
+                                      description: The number of the service's port. A MeshMultiZoneService requires it.
                                       type: integer
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -4198,171 +4553,195 @@ spec:
           metadata:
             type: object
           spec:
-            description: Gives the selected proxies a SPIFFE identity.
+            description: A SPIFFE identity for the selected proxies, and the issuer of their certificates.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               selector:
+                description: The proxies that get the identity. If several MeshIdentities select a proxy, the one with the
+                  most labels takes precedence, and then the first by name.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   dataplane:
-                    description: Selects resources that have all of the labels; an empty mapping selects everything.
+                    description: Selects Dataplanes by their labels. An empty selector selects all; without one, none is selected.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       matchLabels:
-                        description: their names and values.
+                        description: The labels that a resource must all have, with these values.
                         type: object
                         additionalProperties:
                           type: string
               spiffeID:
-                description: Templates for the parts of the SPIFFE ID.
+                description: Go templates for the two parts of the SPIFFE ID, `spiffe://<trustDomain><path>`.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   trustDomain:
-                    description: the part after `spiffe://`.
+                    description: The template for the trust domain, which can use `.Mesh` and `.Zone`. By default, `{{ .Mesh
+                      }}.{{ .Zone }}.mesh.local`.
                     type: string
                   path:
-                    description: the rest.
+                    description: The template for the path, which must begin with `/`. By default, `/ns/{{ .Namespace }}/sa/{{
+                      .ServiceAccount }}` on Kubernetes, and `/workload/{{ .Workload }}` elsewhere.
                     type: string
               provider:
-                description: The issuer of certificates.
+                description: The issuer of the certificates. An identity without a provider issues none. It only announces
+                  its SPIFFE IDs to clients, ahead of a change.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   type:
-                    description: 'the field that applies. One of: Bundled, Extension, Spire.'
+                    description: 'The type of provider. The field of the same name holds its settings. One of: Bundled, Extension,
+                      Spire.'
                     type: string
                   bundled:
-                    description: The control plane itself issues certificates.
+                    description: The provider with which the control plane itself issues certificates, from a generated or
+                      provided CA.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       meshTrustCreation:
-                        description: 'whether a MeshTrust for the CA is created. One of: Disabled, Enabled.'
+                        description: 'Whether the control plane creates a MeshTrust for the CA, so that proxies trust it.
+                          By default, `Enabled`. One of: Disabled, Enabled.'
                         type: string
                       insecureAllowSelfSigned:
-                        description: accept a self-signed CA.
+                        description: Whether a self-signed CA, such as a generated one, is accepted. By default, false.
                         type: boolean
                       autogenerate:
+                        description: The generation of a CA by the control plane.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           enabled:
-                            description: the control plane creates the CA.
+                            description: Whether the control plane generates a self-signed CA, and stores it in Secrets. `ca`
+                              must then be absent.
                             type: boolean
                       ca:
+                        description: A CA that you provide, instead of a generated one.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           certificate:
-                            description: The source of a key or certificate.
+                            description: The source of the CA's certificate, in PEM.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'the field that applies. One of: EnvVar, File, InsecureInline, Secret.'
+                                description: 'The type of source, which selects the field `file`, `secretRef`, `envVar` or
+                                  `insecureInline`. One of: EnvVar, File, InsecureInline, Secret.'
                                 type: string
                               file:
+                                description: A file on the machines of the control plane replicas that holds the data.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   path:
-                                    description: on the machines of the replicas.
+                                    description: The file's absolute path, without `..`.
                                     type: string
                               secretRef:
+                                description: A reference to a Secret in the same mesh.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   kind:
-                                    description: 'of the Secret. One of: Secret.'
+                                    description: 'The kind of the referenced resource. One of: Secret.'
                                     type: string
                                   name:
-                                    description: of the Secret.
+                                    description: The name of the Secret.
                                     type: string
                               envVar:
+                                description: An environment variable of the control plane replicas that holds the data.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   name:
-                                    description: of a variable of the replicas.
+                                    description: The name of the variable.
                                     type: string
                               insecureInline:
+                                description: Data that is stored in the resource itself.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   value:
-                                    description: the data as text.
+                                    description: The data, as plain text.
                                     type: string
                           privateKey:
-                            description: The source of a key or certificate.
+                            description: The source of the CA's private key, in PEM.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'the field that applies. One of: EnvVar, File, InsecureInline, Secret.'
+                                description: 'The type of source, which selects the field `file`, `secretRef`, `envVar` or
+                                  `insecureInline`. One of: EnvVar, File, InsecureInline, Secret.'
                                 type: string
                               file:
+                                description: A file on the machines of the control plane replicas that holds the data.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   path:
-                                    description: on the machines of the replicas.
+                                    description: The file's absolute path, without `..`.
                                     type: string
                               secretRef:
+                                description: A reference to a Secret in the same mesh.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   kind:
-                                    description: 'of the Secret. One of: Secret.'
+                                    description: 'The kind of the referenced resource. One of: Secret.'
                                     type: string
                                   name:
-                                    description: of the Secret.
+                                    description: The name of the Secret.
                                     type: string
                               envVar:
+                                description: An environment variable of the control plane replicas that holds the data.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   name:
-                                    description: of a variable of the replicas.
+                                    description: The name of the variable.
                                     type: string
                               insecureInline:
+                                description: Data that is stored in the resource itself.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   value:
-                                    description: the data as text.
+                                    description: The data, as plain text.
                                     type: string
                       certificateParameters:
+                        description: The settings for the certificates that are issued to proxies.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           expiry:
-                            description: the lifetime of a certificate.
+                            description: The lifetime of a proxy certificate. By default, 24h.
                             type: string
                   spire:
-                    description: The SPIRE agent on the proxy's machine issues certificates.
+                    description: The provider with which the SPIRE agent on each proxy's machine issues certificates.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       agent:
+                        description: The connection from Envoy to the SPIRE agent.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           timeout:
-                            description: for connections to the agent.
+                            description: The timeout for connecting to the agent. By default, 1s.
                             type: string
                   extension:
+                    description: A provider that an extension of the control plane implements.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       name:
-                        description: of the extension.
+                        description: The name of the extension.
                         type: string
                       config:
-                        description: its settings.
+                        description: The extension's settings, in any form.
                         x-kubernetes-preserve-unknown-fields: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -4370,22 +4749,28 @@ spec:
             x-kubernetes-preserve-unknown-fields: true
             properties:
               conditions:
+                description: The identity's conditions. `Ready` says whether its certificates can be issued.
                 type: array
                 items:
+                  description: An observation about the resource, in the form of a Kubernetes condition.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     type:
+                      description: The aspect that the condition reports on.
                       x-kubernetes-preserve-unknown-fields: true
                     status:
-                      description: 'One of: False, True, Unknown.'
+                      description: 'Whether the condition holds. One of: False, True, Unknown.'
                       x-kubernetes-preserve-unknown-fields: true
                     reason:
+                      description: A machine-readable word that explains the status.
                       x-kubernetes-preserve-unknown-fields: true
                     message:
+                      description: A human-readable explanation of the status.
                       x-kubernetes-preserve-unknown-fields: true
               trustDomain:
-                description: as it was rendered when the identity first became ready; it does not change.
+                description: The trust domain, as it was rendered when the identity first became ready. It does not change
+                  afterwards.
                 x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
@@ -4456,92 +4841,102 @@ spec:
           metadata:
             type: object
           spec:
-            description: The tokens that the selected proxies require. A selected port without HTTP refuses all connections.
+            description: The JSON Web Tokens that the selected proxies require from end users. A selected port that does not
+              speak HTTP refuses all connections.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               to:
                 type: array
                 items:
-                  description: Tokens at the listeners of a builtin gateway.
+                  description: The token requirements for requests that arrive at a builtin gateway.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'Must be `kind: Mesh`, which stands for all traffic through the gateway.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Whose tokens are accepted, and for which requests. The lists of a more specific policy
-                        replace those of others.
+                      description: The accepted token issuers and the allowed requests. The lists of a more specific policy
+                        replace those of other policies.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
@@ -4553,113 +4948,121 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               issuer:
-                                description: the claim `iss`.
+                                description: The value that a token's `iss` claim must have.
                                 type: string
                               audiences:
-                                description: the claim `aud` must have one of them.
+                                description: The accepted audiences. A token's `aud` claim must contain at least one of them.
                                 type: array
                                 items:
                                   type: string
                               jwks:
-                                description: The public keys of an issuer, as a JSON Web Key Set.
+                                description: The issuer's public keys, as a JSON Web Key Set. Set either `inline` or `url`.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   inline:
-                                    description: the key set itself.
+                                    description: The key set itself, as JSON text.
                                     type: string
                                   url:
-                                    description: where each proxy fetches it; `https`, or `http` on the loopback address.
+                                    description: The URL from which each proxy fetches the key set. It must use `https`, or
+                                      `http` on the loopback address.
                                     type: string
                                   caCert:
-                                    description: the CA of that server in PEM, instead of the CAs of the proxy's host.
+                                    description: The CA certificates, in PEM, that verify the server at `url`. By default,
+                                      those of the proxy's host.
                                     type: string
                                   cacheDuration:
-                                    description: after how long the keys are fetched again; by default 5m.
+                                    description: The time after which the keys are fetched again, from 1s to 24h. By default,
+                                      5m.
                                     type: string
                               forwardToken:
-                                description: false removes the header `Authorization` from the request.
+                                description: Whether the `Authorization` header is passed on to the application. By default,
+                                  true.
                                 type: boolean
                               claimsToHeaders:
                                 type: array
                                 items:
-                                  description: Passes a claim to the application.
+                                  description: A claim that is passed to the application in a request header.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     claim:
-                                      description: its name; dots lead into objects.
+                                      description: The claim's name. Dots separate the names of nested objects.
                                       type: string
                                     header:
-                                      description: begins with `x-`. A value that the client has sent is removed.
+                                      description: The header's name, which must begin with `x-`. A value that the client
+                                        has sent in it is removed.
                                       type: string
                         allow:
-                          description: a request must match one entry; without the list, each request with a valid token is
-                            allowed.
+                          description: The allowed requests. A request must match at least one entry. Without the list, every
+                            request with a valid token is allowed.
                           type: array
                           items:
-                            description: Requests that are allowed; all given conditions must hold.
+                            description: A set of allowed requests. All conditions that are set must hold.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               methods:
-                                description: one of them.
+                                description: The HTTP methods, of which the request must have one.
                                 type: array
                                 items:
                                   description: 'One of: CONNECT, DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT, TRACE.'
                                   type: string
                               paths:
-                                description: one of them.
+                                description: The path conditions, of which at least one must match.
                                 type: array
                                 items:
-                                  description: A condition on the path, without the query.
+                                  description: A condition on the request path, without the query string.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     value:
-                                      description: begins with a slash.
+                                      description: The path or prefix to match, beginning with `/`.
                                       type: string
                                     type:
-                                      description: 'a prefix matches whole segments. One of: Exact, PathPrefix. Default: ''PathPrefix''.'
+                                      description: 'How the path is matched. `PathPrefix` matches whole segments: `/v1` matches
+                                        `/v1/users`, but not `/v10`. One of: Exact, PathPrefix. Default: ''PathPrefix''.'
                                       type: string
                               claims:
-                                description: all of them.
+                                description: The claim conditions, all of which must match.
                                 type: array
                                 items:
-                                  description: A condition on a claim.
+                                  description: A condition on a claim of the token.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     name:
-                                      description: of the claim.
+                                      description: The claim's name.
                                       type: string
                                     values:
-                                      description: it must be one of these strings or Booleans, or a list with one of them;
-                                        `scope` and `scp` are lists of words.
+                                      description: The accepted values. The claim must be one of these strings or Booleans,
+                                        or a list that contains one. The claims `scope` and `scp` are read as lists of words.
                                       type: array
                                       items:
                                         type: string
                                     within:
-                                      description: the names of the objects that contain it, outermost first.
+                                      description: For a nested claim, the names of the objects that contain it, outermost
+                                        first.
                                       type: array
                                       items:
                                         type: string
                               anonymous:
-                                description: true if the request needs no token.
+                                description: Whether these requests are allowed without a token. It cannot be true together
+                                  with `claims`.
                                 type: boolean
                         disabled:
-                          description: no tokens are checked, whatever other policies say.
+                          description: Whether to turn the verification of tokens off, whatever other policies say.
                           type: boolean
               rules:
                 type: array
                 items:
-                  description: Tokens at inbounds.
+                  description: The token requirements for inbound requests.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     default:
-                      description: Whose tokens are accepted, and for which requests. The lists of a more specific policy
-                        replace those of others.
+                      description: The accepted token issuers and the allowed requests. The lists of a more specific policy
+                        replace those of other policies.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
@@ -4671,102 +5074,110 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               issuer:
-                                description: the claim `iss`.
+                                description: The value that a token's `iss` claim must have.
                                 type: string
                               audiences:
-                                description: the claim `aud` must have one of them.
+                                description: The accepted audiences. A token's `aud` claim must contain at least one of them.
                                 type: array
                                 items:
                                   type: string
                               jwks:
-                                description: The public keys of an issuer, as a JSON Web Key Set.
+                                description: The issuer's public keys, as a JSON Web Key Set. Set either `inline` or `url`.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   inline:
-                                    description: the key set itself.
+                                    description: The key set itself, as JSON text.
                                     type: string
                                   url:
-                                    description: where each proxy fetches it; `https`, or `http` on the loopback address.
+                                    description: The URL from which each proxy fetches the key set. It must use `https`, or
+                                      `http` on the loopback address.
                                     type: string
                                   caCert:
-                                    description: the CA of that server in PEM, instead of the CAs of the proxy's host.
+                                    description: The CA certificates, in PEM, that verify the server at `url`. By default,
+                                      those of the proxy's host.
                                     type: string
                                   cacheDuration:
-                                    description: after how long the keys are fetched again; by default 5m.
+                                    description: The time after which the keys are fetched again, from 1s to 24h. By default,
+                                      5m.
                                     type: string
                               forwardToken:
-                                description: false removes the header `Authorization` from the request.
+                                description: Whether the `Authorization` header is passed on to the application. By default,
+                                  true.
                                 type: boolean
                               claimsToHeaders:
                                 type: array
                                 items:
-                                  description: Passes a claim to the application.
+                                  description: A claim that is passed to the application in a request header.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     claim:
-                                      description: its name; dots lead into objects.
+                                      description: The claim's name. Dots separate the names of nested objects.
                                       type: string
                                     header:
-                                      description: begins with `x-`. A value that the client has sent is removed.
+                                      description: The header's name, which must begin with `x-`. A value that the client
+                                        has sent in it is removed.
                                       type: string
                         allow:
-                          description: a request must match one entry; without the list, each request with a valid token is
-                            allowed.
+                          description: The allowed requests. A request must match at least one entry. Without the list, every
+                            request with a valid token is allowed.
                           type: array
                           items:
-                            description: Requests that are allowed; all given conditions must hold.
+                            description: A set of allowed requests. All conditions that are set must hold.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               methods:
-                                description: one of them.
+                                description: The HTTP methods, of which the request must have one.
                                 type: array
                                 items:
                                   description: 'One of: CONNECT, DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT, TRACE.'
                                   type: string
                               paths:
-                                description: one of them.
+                                description: The path conditions, of which at least one must match.
                                 type: array
                                 items:
-                                  description: A condition on the path, without the query.
+                                  description: A condition on the request path, without the query string.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     value:
-                                      description: begins with a slash.
+                                      description: The path or prefix to match, beginning with `/`.
                                       type: string
                                     type:
-                                      description: 'a prefix matches whole segments. One of: Exact, PathPrefix. Default: ''PathPrefix''.'
+                                      description: 'How the path is matched. `PathPrefix` matches whole segments: `/v1` matches
+                                        `/v1/users`, but not `/v10`. One of: Exact, PathPrefix. Default: ''PathPrefix''.'
                                       type: string
                               claims:
-                                description: all of them.
+                                description: The claim conditions, all of which must match.
                                 type: array
                                 items:
-                                  description: A condition on a claim.
+                                  description: A condition on a claim of the token.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     name:
-                                      description: of the claim.
+                                      description: The claim's name.
                                       type: string
                                     values:
-                                      description: it must be one of these strings or Booleans, or a list with one of them;
-                                        `scope` and `scp` are lists of words.
+                                      description: The accepted values. The claim must be one of these strings or Booleans,
+                                        or a list that contains one. The claims `scope` and `scp` are read as lists of words.
                                       type: array
                                       items:
                                         type: string
                                     within:
-                                      description: the names of the objects that contain it, outermost first.
+                                      description: For a nested claim, the names of the objects that contain it, outermost
+                                        first.
                                       type: array
                                       items:
                                         type: string
                               anonymous:
-                                description: true if the request needs no token.
+                                description: Whether these requests are allowed without a token. It cannot be true together
+                                  with `claims`.
                                 type: boolean
                         disabled:
-                          description: no tokens are checked, whatever other policies say.
+                          description: Whether to turn the verification of tokens off, whatever other policies say.
                           type: boolean
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -4841,139 +5252,157 @@ spec:
           metadata:
             type: object
           spec:
-            description: Load balancing of the selected proxies.
+            description: The load balancing of the traffic that the selected proxies send.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               to:
                 type: array
                 items:
-                  description: Load balancing of one destination.
+                  description: The load balancing among a destination's endpoints.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'The destination that the entry applies to, or `kind: Mesh` for all destinations.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: The load balancer, hashing and locality awareness.
+                      description: The load-balancing algorithm, the inputs to its hash, and the locality preferences.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         localityAwareness:
-                          description: Whether endpoints in the client's locality are preferred.
+                          description: The preference for endpoints that are close to the client.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             disabled:
-                              description: treat all zones alike.
+                              description: Whether to turn the preference off, so that the endpoints of all zones are treated
+                                equally.
                               type: boolean
                             localZone:
-                              description: Preferences within the zone.
+                              description: The preferences among the endpoints in the client's own zone.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 affinityTags:
+                                  description: The tags that define the preferred endpoints, most important first. An endpoint
+                                    counts for the first tag that it shares with the client.
                                   type: array
                                   items:
-                                    description: Prefers endpoints that have the client's value of this tag, by weight.
+                                    description: A tag by which the client prefers the endpoints that have the same value
+                                      as itself.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       key:
-                                        description: the name of the tag.
+                                        description: The tag's name.
                                         type: string
                                       weight:
-                                        description: the share of these endpoints.
+                                        description: The relative weight of these endpoints; those that match no tag have
+                                          the weight 1 together. Set it for all tags or for none. By default, the first tag
+                                          gets 90% of the traffic, the next one 90% of the rest, and so on.
                                         type: integer
                             crossZone:
-                              description: Traffic to other zones.
+                              description: The failover of traffic to other zones.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 failover:
+                                  description: The failover rules, in order of priority. If there are any, a zone that no
+                                    rule selects gets no traffic.
                                   type: array
                                   items:
-                                    description: Where traffic goes if the client's zone cannot serve it.
+                                    description: A rule that names the zones to use if the client's own zone has too few healthy
+                                      endpoints.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       from:
-                                        description: The zones to whose clients a rule applies.
+                                        description: The client zones that the failover rule applies to. By default, all zones.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           zones:
-                                            description: their names.
+                                            description: The names of the zones.
                                             type: array
                                             items:
                                               type: string
@@ -4983,249 +5412,271 @@ spec:
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           type:
-                                            description: 'how `zones` is read. One of: Any, AnyExcept, None, Only.'
+                                            description: 'Whether the rule selects no zone (`None`), the listed zones (`Only`),
+                                              all zones (`Any`), or all but the listed ones (`AnyExcept`). One of: Any, AnyExcept,
+                                              None, Only.'
                                             type: string
                                           zones:
-                                            description: their names.
+                                            description: The names of the zones, for `Only` and `AnyExcept`.
                                             type: array
                                             items:
                                               type: string
                                 failoverThreshold:
-                                  description: The percentage of healthy endpoints below which traffic fails over.
+                                  description: The level of health at which traffic starts to fail over.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     percentage:
-                                      description: from 0 to 100.
+                                      description: The percentage of healthy endpoints below which traffic fails over, as
+                                        an integer or a decimal string. It must be above 0 and at most 100. Without `failoverThreshold`,
+                                        it is 50.
                                       x-kubernetes-preserve-unknown-fields: true
                         loadBalancer:
-                          description: The algorithm; `type` determines which field is used.
+                          description: The load-balancing algorithm.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             type:
-                              description: 'its name. One of: LeastRequest, Maglev, Random, RingHash, RoundRobin.'
+                              description: 'The name of the algorithm. The field of the same name holds its optional settings.
+                                One of: LeastRequest, Maglev, Random, RingHash, RoundRobin.'
                               type: string
                             roundRobin:
-                              description: Selects the endpoints in turn.
+                              description: The algorithm that chooses the endpoints in turn. It has no settings.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                             leastRequest:
-                              description: Selects the endpoint with the fewest requests among some random ones.
+                              description: The algorithm that compares a few random endpoints, and chooses the one with the
+                                fewest active requests.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 choiceCount:
-                                  description: how many random endpoints are compared.
+                                  description: The number of random endpoints to compare. By default, 2.
                                   type: integer
                                 activeRequestBias:
-                                  description: how much open requests lower a weight.
+                                  description: How strongly active requests lower an endpoint's weight, if the endpoints have
+                                    different weights. It is an integer or a decimal string; 0 ignores active requests. By
+                                    default, 1.
                                   x-kubernetes-preserve-unknown-fields: true
                             ringHash:
-                              description: Consistent hashing on a ring.
+                              description: The algorithm that maps requests to endpoints by consistent hashing on a ring.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 hashFunction:
-                                  description: 'places endpoints on the ring. One of: MurmurHash2, XXHash.'
+                                  description: 'The hash function that places the endpoints on the ring. By default, `XXHash`.
+                                    One of: MurmurHash2, XXHash.'
                                   type: string
                                 minRingSize:
-                                  description: in entries; more spread the load more evenly.
+                                  description: The minimum number of entries in the ring. A larger ring spreads the load more
+                                    evenly. By default, 1024.
                                   type: integer
                                 maxRingSize:
-                                  description: in entries; more spread the load more evenly.
+                                  description: The maximum number of entries in the ring. By default, about 8 million.
                                   type: integer
                                 hashPolicies:
+                                  description: 'The inputs to the hash. Deprecated: use `hashPolicies` next to `loadBalancer`.'
                                   type: array
                                   items:
-                                    description: The input of the hash; `type` determines which field is used.
+                                    description: An input to the hash by which `RingHash` and `Maglev` choose an endpoint.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       type:
-                                        description: 'the field that applies. One of: Connection, Cookie, FilterState, Header,
+                                        description: 'The type of input. The field of the same name holds its settings. `SourceIP`
+                                          is an older name for `Connection`. One of: Connection, Cookie, FilterState, Header,
                                           QueryParameter, SourceIP.'
                                         type: string
                                       terminal:
-                                        description: if this one gives a hash, skip the following ones.
+                                        description: Whether to skip the remaining hash policies if this one produces a hash.
+                                          By default, false.
                                         type: boolean
                                       header:
-                                        description: A header or query parameter.
+                                        description: The request header whose value is hashed.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: its name.
+                                            description: The name of the header or query parameter.
                                             type: string
                                       cookie:
-                                        description: A cookie; it is created if it is absent and has a TTL.
+                                        description: A cookie whose value is hashed.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: its name.
+                                            description: The cookie's name.
                                             type: string
                                           ttl:
-                                            description: of one that is created.
+                                            description: The lifetime of the cookie that the proxy creates if a request has
+                                              none. Without it, no cookie is created.
                                             type: string
                                           path:
-                                            description: of one that is created.
+                                            description: The `Path` attribute of a cookie that the proxy creates.
                                             type: string
                                       connection:
-                                        description: The connection's source address.
+                                        description: The properties of the client's connection that are hashed.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           sourceIP:
-                                            description: whether it is hashed.
+                                            description: Whether the source IP address is hashed. By default, true.
                                             type: boolean
                                       queryParameter:
-                                        description: A header or query parameter.
+                                        description: The query parameter whose value is hashed.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: its name.
+                                            description: The name of the header or query parameter.
                                             type: string
                                       filterState:
-                                        description: A value that a filter has stored.
+                                        description: An object in Envoy's filter state whose value is hashed.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           key:
-                                            description: its name.
+                                            description: The key under which a filter has stored the object.
                                             type: string
                             random:
-                              description: Any.
+                              description: The algorithm that chooses an endpoint at random. It has no settings.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                             maglev:
-                              description: Consistent hashing by Google's Maglev; the table size must be prime.
+                              description: The algorithm that maps requests to endpoints by consistent hashing with a Maglev
+                                lookup table.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 tableSize:
-                                  description: in entries.
+                                  description: The number of entries in the table, which must be prime. By default, 65537.
                                   type: integer
                                 hashPolicies:
+                                  description: 'The inputs to the hash. Deprecated: use `hashPolicies` next to `loadBalancer`.'
                                   type: array
                                   items:
-                                    description: The input of the hash; `type` determines which field is used.
+                                    description: An input to the hash by which `RingHash` and `Maglev` choose an endpoint.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       type:
-                                        description: 'the field that applies. One of: Connection, Cookie, FilterState, Header,
+                                        description: 'The type of input. The field of the same name holds its settings. `SourceIP`
+                                          is an older name for `Connection`. One of: Connection, Cookie, FilterState, Header,
                                           QueryParameter, SourceIP.'
                                         type: string
                                       terminal:
-                                        description: if this one gives a hash, skip the following ones.
+                                        description: Whether to skip the remaining hash policies if this one produces a hash.
+                                          By default, false.
                                         type: boolean
                                       header:
-                                        description: A header or query parameter.
+                                        description: The request header whose value is hashed.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: its name.
+                                            description: The name of the header or query parameter.
                                             type: string
                                       cookie:
-                                        description: A cookie; it is created if it is absent and has a TTL.
+                                        description: A cookie whose value is hashed.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: its name.
+                                            description: The cookie's name.
                                             type: string
                                           ttl:
-                                            description: of one that is created.
+                                            description: The lifetime of the cookie that the proxy creates if a request has
+                                              none. Without it, no cookie is created.
                                             type: string
                                           path:
-                                            description: of one that is created.
+                                            description: The `Path` attribute of a cookie that the proxy creates.
                                             type: string
                                       connection:
-                                        description: The connection's source address.
+                                        description: The properties of the client's connection that are hashed.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           sourceIP:
-                                            description: whether it is hashed.
+                                            description: Whether the source IP address is hashed. By default, true.
                                             type: boolean
                                       queryParameter:
-                                        description: A header or query parameter.
+                                        description: The query parameter whose value is hashed.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           name:
-                                            description: its name.
+                                            description: The name of the header or query parameter.
                                             type: string
                                       filterState:
-                                        description: A value that a filter has stored.
+                                        description: An object in Envoy's filter state whose value is hashed.
                                         type: object
                                         x-kubernetes-preserve-unknown-fields: true
                                         properties:
                                           key:
-                                            description: its name.
+                                            description: The key under which a filter has stored the object.
                                             type: string
                         hashPolicies:
                           type: array
                           items:
-                            description: The input of the hash; `type` determines which field is used.
+                            description: An input to the hash by which `RingHash` and `Maglev` choose an endpoint.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'the field that applies. One of: Connection, Cookie, FilterState, Header, QueryParameter,
+                                description: 'The type of input. The field of the same name holds its settings. `SourceIP`
+                                  is an older name for `Connection`. One of: Connection, Cookie, FilterState, Header, QueryParameter,
                                   SourceIP.'
                                 type: string
                               terminal:
-                                description: if this one gives a hash, skip the following ones.
+                                description: Whether to skip the remaining hash policies if this one produces a hash. By default,
+                                  false.
                                 type: boolean
                               header:
-                                description: A header or query parameter.
+                                description: The request header whose value is hashed.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   name:
-                                    description: its name.
+                                    description: The name of the header or query parameter.
                                     type: string
                               cookie:
-                                description: A cookie; it is created if it is absent and has a TTL.
+                                description: A cookie whose value is hashed.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   name:
-                                    description: its name.
+                                    description: The cookie's name.
                                     type: string
                                   ttl:
-                                    description: of one that is created.
+                                    description: The lifetime of the cookie that the proxy creates if a request has none.
+                                      Without it, no cookie is created.
                                     type: string
                                   path:
-                                    description: of one that is created.
+                                    description: The `Path` attribute of a cookie that the proxy creates.
                                     type: string
                               connection:
-                                description: The connection's source address.
+                                description: The properties of the client's connection that are hashed.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   sourceIP:
-                                    description: whether it is hashed.
+                                    description: Whether the source IP address is hashed. By default, true.
                                     type: boolean
                               queryParameter:
-                                description: A header or query parameter.
+                                description: The query parameter whose value is hashed.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   name:
-                                    description: its name.
+                                    description: The name of the header or query parameter.
                                     type: string
                               filterState:
-                                description: A value that a filter has stored.
+                                description: An object in Envoy's filter state whose value is hashed.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   key:
-                                    description: its name.
+                                    description: The key under which a filter has stored the object.
                                     type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -5300,175 +5751,193 @@ spec:
           metadata:
             type: object
           spec:
-            description: Metrics of the selected proxies.
+            description: The metrics of the selected proxies and their applications.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               default:
-                description: The published metrics and their destinations.
+                description: The metrics to publish, and their destinations.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   sidecar:
-                    description: Metrics of Envoy.
+                    description: The settings for Envoy's own metrics.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       profiles:
-                        description: Which of Envoy's metrics are published.
+                        description: The selection of Envoy metrics to publish.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           appendProfiles:
+                            description: The predefined sets to start from. The largest one applies; by default, `Basic`.
                             type: array
                             items:
-                              description: A predefined selection of Envoy's metrics.
+                              description: A predefined set of Envoy metrics.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 name:
-                                  description: 'which one. One of: All, Basic, None.'
+                                  description: 'The name of the set: `All` metrics, a `Basic` selection, or `None`. One of:
+                                    All, Basic, None.'
                                   type: string
                           exclude:
+                            description: The metrics to remove from the set.
                             type: array
                             items:
-                              description: Selects metrics by their name.
+                              description: A selector of metrics by name.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 type:
-                                  description: 'how it is compared. One of: Contains, Exact, Prefix, Regex.'
+                                  description: 'How a metric''s name is compared with `match`. One of: Contains, Exact, Prefix,
+                                    Regex.'
                                   type: string
                                 match:
-                                  description: a name, a part of it, or an expression.
+                                  description: The prefix, regular expression, exact name or substring to look for.
                                   type: string
                           include:
+                            description: The metrics to publish in any case, even if they are not in the set or are excluded.
                             type: array
                             items:
-                              description: Selects metrics by their name.
+                              description: A selector of metrics by name.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 type:
-                                  description: 'how it is compared. One of: Contains, Exact, Prefix, Regex.'
+                                  description: 'How a metric''s name is compared with `match`. One of: Contains, Exact, Prefix,
+                                    Regex.'
                                   type: string
                                 match:
-                                  description: a name, a part of it, or an expression.
+                                  description: The prefix, regular expression, exact name or substring to look for.
                                   type: string
                       includeUnused:
-                        description: also those that have never changed.
+                        description: Whether to also publish the metrics that Envoy has never updated. By default, false.
                         type: boolean
                   applications:
                     type: array
                     items:
-                      description: Metrics of an application.
+                      description: An application endpoint whose Prometheus metrics the proxy scrapes and publishes with its
+                        own.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         name:
-                          description: of the application.
+                          description: A name that identifies the application.
                           type: string
                         path:
-                          description: 'where the runner scrapes it. Default: ''/metrics''.'
+                          description: 'The HTTP path of the application''s metrics. Default: ''/metrics''.'
                           type: string
                         address:
-                          description: where the runner scrapes it.
+                          description: The address on which the application serves its metrics. By default, the proxy's address.
                           type: string
                         port:
-                          description: where the runner scrapes it.
+                          description: The port on which the application serves its metrics.
                           type: integer
                   backends:
                     type: array
                     items:
-                      description: One destination of metrics; `type` determines which field is used.
+                      description: A destination for metrics.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         type:
-                          description: 'the field that applies. One of: OpenTelemetry, Prometheus.'
+                          description: 'The type of destination. The field of the same name holds its settings. One of: OpenTelemetry,
+                            Prometheus.'
                           type: string
                         prometheus:
-                          description: An endpoint that Prometheus scrapes.
+                          description: An endpoint on each proxy that Prometheus scrapes.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             clientId:
-                              description: only the Prometheus with this id discovers it.
+                              description: The client ID of the only Prometheus that discovers this endpoint. Without it,
+                                every Prometheus whose ID no MeshMetric names does.
                               type: string
                             port:
-                              description: 'where the proxy publishes. Default: 5670.'
+                              description: 'The port on which the proxy serves the metrics. Default: 5670.'
                               type: integer
                             path:
-                              description: 'where the proxy publishes. Default: ''/metrics''.'
+                              description: 'The HTTP path at which the proxy serves the metrics. Default: ''/metrics''.'
                               type: string
                             tls:
-                              description: How the metrics endpoint is protected.
+                              description: The TLS settings of the metrics endpoint.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 mode:
-                                  description: 'whose certificate it has, if any. One of: ActiveMTLSBackend, Disabled, ProvidedTLS.
-                                    Default: ''Disabled''.'
+                                  description: 'Whether the endpoint uses plain HTTP (`Disabled`), a certificate given to
+                                    the proxy''s runner (`ProvidedTLS`), or the mesh''s mTLS (`ActiveMTLSBackend`). The last
+                                    needs a mesh with `compatibility` 3.0, and otherwise results in plain HTTP. One of: ActiveMTLSBackend,
+                                    Disabled, ProvidedTLS. Default: ''Disabled''.'
                                   type: string
                         openTelemetry:
-                          description: A collector to which metrics are pushed.
+                          description: An OpenTelemetry collector to which the proxy pushes metrics. Set either `endpoint`
+                            or `backendRef`.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             endpoint:
-                              description: 'its address, instead of `backendRef`. Default: ''''.'
+                              description: 'The collector''s OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
+                                Default: ''''.'
                               type: string
                             backendRef:
-                              description: Names a MeshOpenTelemetryBackend by its labels.
+                              description: A reference to a MeshOpenTelemetryBackend in the same mesh.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 kind:
-                                  description: 'of the resource. One of: MeshOpenTelemetryBackend.'
+                                  description: 'The kind of the referenced resource. One of: MeshOpenTelemetryBackend.'
                                   type: string
                                 labels:
-                                  description: of the resource.
+                                  description: The labels that the resource must have. If several resources match, the first
+                                    by name is used.
                                   type: object
                                   additionalProperties:
                                     type: string
                             refreshInterval:
-                              description: between two pushes.
+                              description: The time between two pushes. By default, 1m.
                               type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -5478,18 +5947,21 @@ spec:
               conditions:
                 type: array
                 items:
-                  description: Whether the telemetry backends that a policy names exist.
+                  description: A condition that reports whether the policy's references to MeshOpenTelemetryBackends resolve.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     type:
+                      description: The name of the condition, `BackendRefsResolved`.
                       x-kubernetes-preserve-unknown-fields: true
                     status:
-                      description: 'One of: False, True, Unknown.'
+                      description: 'Whether all references resolve. One of: False, True, Unknown.'
                       x-kubernetes-preserve-unknown-fields: true
                     reason:
+                      description: A machine-readable word that explains the status, such as `UnresolvedBackendRefs`.
                       x-kubernetes-preserve-unknown-fields: true
                     message:
+                      description: A human-readable explanation of the status.
                       x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
@@ -5552,39 +6024,40 @@ spec:
           metadata:
             type: object
           spec:
-            description: A destination that consists of MeshServices with the selector's labels, in any zone.
+            description: A service that combines MeshServices from any number of zones into one destination.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               selector:
+                description: The MeshServices that make up the multi-zone service.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   meshService:
-                    description: Selects resources that have all of the labels; an empty mapping selects everything.
+                    description: Selects MeshServices of any zone by their labels. At least one label is required.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       matchLabels:
-                        description: their names and values.
+                        description: The labels that a resource must all have, with these values.
                         type: object
                         additionalProperties:
                           type: string
               ports:
                 type: array
                 items:
-                  description: A port of the service.
+                  description: A port of the multi-zone service.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     name:
-                      description: for `sectionName`.
+                      description: The name by which a policy's `sectionName` refers to the port.
                       type: string
                     port:
-                      description: what callers use.
+                      description: The port number that clients call.
                       type: integer
                     appProtocol:
-                      description: 'what callers use. Default: ''tcp''.'
+                      description: 'The application protocol: `tcp`, `http`, `http2`, `grpc` or `kafka`. Default: ''tcp''.'
                       type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -5594,82 +6067,107 @@ spec:
               addresses:
                 type: array
                 items:
+                  description: A hostname under which applications can call the service.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     hostname:
+                      description: The DNS name.
                       x-kubernetes-preserve-unknown-fields: true
                     origin:
+                      description: The source of the name, such as `HostnameGenerator`.
                       x-kubernetes-preserve-unknown-fields: true
                     hostnameGeneratorRef:
+                      description: The HostnameGenerator that produced the name.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         coreName:
+                          description: The name of the HostnameGenerator.
                           x-kubernetes-preserve-unknown-fields: true
               vips:
                 type: array
                 items:
+                  description: A virtual IP address of the service, which applications call through transparent proxying.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     ip:
+                      description: The IP address.
                       x-kubernetes-preserve-unknown-fields: true
               meshServices:
                 type: array
                 items:
+                  description: A MeshService that the selector matches.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     name:
+                      description: The name of the MeshService in its own zone.
                       x-kubernetes-preserve-unknown-fields: true
                     namespace:
+                      description: Its Kubernetes namespace; empty outside Kubernetes.
                       x-kubernetes-preserve-unknown-fields: true
                     zone:
+                      description: The zone in which it runs.
                       x-kubernetes-preserve-unknown-fields: true
                     mesh:
+                      description: The mesh to which it belongs.
                       x-kubernetes-preserve-unknown-fields: true
               hostnameGenerators:
                 type: array
                 items:
+                  description: The outcome of a HostnameGenerator that selects the service.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     hostnameGeneratorRef:
+                      description: A reference to a HostnameGenerator.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         coreName:
+                          description: The name of the HostnameGenerator.
                           x-kubernetes-preserve-unknown-fields: true
                     conditions:
+                      description: The condition `Generated`, which is false if the template fails or another service has
+                        the hostname.
                       type: array
                       items:
+                        description: An observation about the resource, in the form of a Kubernetes condition.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           type:
+                            description: The aspect that the condition reports on.
                             x-kubernetes-preserve-unknown-fields: true
                           status:
-                            description: 'One of: False, True, Unknown.'
+                            description: 'Whether the condition holds. One of: False, True, Unknown.'
                             x-kubernetes-preserve-unknown-fields: true
                           reason:
+                            description: A machine-readable word that explains the status.
                             x-kubernetes-preserve-unknown-fields: true
                           message:
+                            description: A human-readable explanation of the status.
                             x-kubernetes-preserve-unknown-fields: true
               conditions:
                 type: array
                 items:
+                  description: An observation about the resource, in the form of a Kubernetes condition.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     type:
+                      description: The aspect that the condition reports on.
                       x-kubernetes-preserve-unknown-fields: true
                     status:
-                      description: 'One of: False, True, Unknown.'
+                      description: 'Whether the condition holds. One of: False, True, Unknown.'
                       x-kubernetes-preserve-unknown-fields: true
                     reason:
+                      description: A machine-readable word that explains the status.
                       x-kubernetes-preserve-unknown-fields: true
                     message:
+                      description: A human-readable explanation of the status.
                       x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
@@ -5740,157 +6238,171 @@ spec:
           metadata:
             type: object
           spec:
-            description: The authorization of the HTTP requests to the selected proxies.
+            description: The authorization by Open Policy Agent of the HTTP requests that the selected proxies receive.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               default:
-                description: The decision about requests.
+                description: The Rego modules that authorize requests, and the settings of OPA.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   appendPolicies:
-                    description: joined with those of all other MeshOPAs of the proxy. In each package, `allow` must be true
-                      and `deny` must not hold.
+                    description: The Rego modules, which are combined with those of all other MeshOPAs that select the proxy.
+                      A request is allowed if, in each package, `allow` is true and `deny` does not hold.
                     type: array
                     items:
-                      description: One module of Rego, in the syntax of OPA 0.x or 1.x.
+                      description: A Rego module, in the syntax of OPA 0.x or 1.x.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         rego:
-                          description: its source.
+                          description: The module's source code.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             inlineString:
-                              description: the text.
+                              description: The text itself.
                               type: string
                             inline:
-                              description: the text in base64.
+                              description: The text itself, base64-encoded.
                               type: string
                             secret:
-                              description: the name of a Secret of the mesh.
+                              description: The name of a Secret in the same mesh that holds the text.
                               type: string
                             type:
-                              description: 'the form of 3.0, which names the field that applies. One of: InsecureInline, Secret.'
+                              description: 'Selects `insecureInline` or `secretRef` as the source, in the form of Kong Mesh
+                                3.0. One of: InsecureInline, Secret.'
                               type: string
                             insecureInline:
+                              description: Text that is stored in the policy itself, where every reader of the policy can
+                                see it.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 value:
-                                  description: the text.
+                                  description: The text, without any encoding.
                                   type: string
                             secretRef:
+                              description: A reference to a Secret in the same mesh.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 kind:
-                                  description: 'of the Secret. One of: Secret.'
+                                  description: 'The kind of the referenced resource. One of: Secret.'
                                   type: string
                                 name:
-                                  description: of the Secret.
+                                  description: The name of the Secret.
                                   type: string
                         ignoreDecision:
-                          description: it is a library, whose `allow` and `deny` are no part of the decision.
+                          description: Whether the module is only a library, whose `allow` and `deny` rules do not take part
+                            in the decision. By default, false.
                           type: boolean
                   agentConfig:
-                    description: OPA's own configuration in YAML, such as for decision logs and bundles; that of the most
-                      specific policy applies.
+                    description: OPA's own configuration in YAML, such as for decision logs and bundles. Only that of the
+                      most specific policy applies.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       inlineString:
-                        description: the text.
+                        description: The text itself.
                         type: string
                       inline:
-                        description: the text in base64.
+                        description: The text itself, base64-encoded.
                         type: string
                       secret:
-                        description: the name of a Secret of the mesh.
+                        description: The name of a Secret in the same mesh that holds the text.
                         type: string
                       type:
-                        description: 'the form of 3.0, which names the field that applies. One of: InsecureInline, Secret.'
+                        description: 'Selects `insecureInline` or `secretRef` as the source, in the form of Kong Mesh 3.0.
+                          One of: InsecureInline, Secret.'
                         type: string
                       insecureInline:
+                        description: Text that is stored in the policy itself, where every reader of the policy can see it.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           value:
-                            description: the text.
+                            description: The text, without any encoding.
                             type: string
                       secretRef:
+                        description: A reference to a Secret in the same mesh.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           kind:
-                            description: 'of the Secret. One of: Secret.'
+                            description: 'The kind of the referenced resource. One of: Secret.'
                             type: string
                           name:
-                            description: of the Secret.
+                            description: The name of the Secret.
                             type: string
                   authConfig:
-                    description: How the proxy asks OPA.
+                    description: The settings for the proxy's authorization requests to OPA.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       onAgentFailure:
-                        description: 'what happens to a request if OPA is absent, slow or fails; by default Deny. One of:
-                          Allow, Deny.'
+                        description: 'Whether a request is allowed or denied if OPA is absent, times out or fails. By default,
+                          `Deny`. One of: Allow, Deny.'
                         type: string
                       statusOnError:
-                        description: the status of the response in that case; by default 403.
+                        description: The HTTP status of a request that is denied because OPA failed. By default, 403.
                         type: integer
                       timeout:
-                        description: of one decision; by default 1s.
+                        description: The timeout of one decision, from 1ms to 1m. By default, 1s.
                         type: string
                       requestBody:
-                        description: What OPA gets of the body of a request.
+                        description: The part of the request body that is sent to OPA.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           maxSize:
-                            description: bytes; a longer body is cut, and 0 (the default) sends none.
+                            description: The maximum number of bytes to send. A longer body is truncated. The default, 0,
+                              sends no body.
                             type: integer
                           sendRawBody:
-                            description: in base64 as `rawBody`, instead of as text in `body`.
+                            description: Whether OPA gets the body base64-encoded in `rawBody`, instead of as text in `body`.
+                              By default, false.
                             type: boolean
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -5954,39 +6466,44 @@ spec:
           metadata:
             type: object
           spec:
-            description: An OpenTelemetry collector that policies refer to.
+            description: An OpenTelemetry collector that MeshAccessLog, MeshMetric and MeshTrace policies can refer to by
+              its labels.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               endpoint:
+                description: The address of the collector.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   address:
-                    description: where the collector listens.
+                    description: The collector's IP address or DNS name.
                     type: string
                   port:
-                    description: where the collector listens.
+                    description: The collector's OTLP port. By default, 4317.
                     type: integer
                   path:
-                    description: a prefix, for HTTP.
+                    description: The prefix of the OTLP request paths, beginning with `/`. Only for the protocol `http`.
                     type: string
               protocol:
-                description: 'the transport of OTLP. One of: grpc, http.'
+                description: 'The OTLP transport. By default, `grpc`. One of: grpc, http.'
                 type: string
               env:
-                description: Whether the proxy's OTEL_* environment variables are used, and which settings take precedence.
+                description: The use of the `OTEL_EXPORTER_OTLP_*` environment variables on a proxy's host.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   mode:
-                    description: 'whether they may or must be set. One of: Disabled, Optional, Required. Default: ''Optional''.'
+                    description: 'Whether the variables are ignored (`Disabled`), used if they are set (`Optional`), or `Required`.
+                      One of: Disabled, Optional, Required. Default: ''Optional''.'
                     type: string
                   precedence:
-                    description: 'whether they or this resource win. One of: EnvFirst, ExplicitFirst. Default: ''EnvFirst''.'
+                    description: 'Whether this resource (`ExplicitFirst`) or the variables (`EnvFirst`) win if both have a
+                      value. One of: EnvFirst, ExplicitFirst. Default: ''EnvFirst''.'
                     type: string
                   allowSignalOverrides:
-                    description: also use those for one signal.
+                    description: Whether the variables for a single signal (traces, logs or metrics) are used too. By default,
+                      true.
                     type: boolean
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -5996,17 +6513,21 @@ spec:
               conditions:
                 type: array
                 items:
+                  description: An observation about the resource, in the form of a Kubernetes condition.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     type:
+                      description: The aspect that the condition reports on.
                       x-kubernetes-preserve-unknown-fields: true
                     status:
-                      description: 'One of: False, True, Unknown.'
+                      description: 'Whether the condition holds. One of: False, True, Unknown.'
                       x-kubernetes-preserve-unknown-fields: true
                     reason:
+                      description: A machine-readable word that explains the status.
                       x-kubernetes-preserve-unknown-fields: true
                     message:
+                      description: A human-readable explanation of the status.
                       x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
@@ -6077,72 +6598,82 @@ spec:
           metadata:
             type: object
           spec:
-            description: Passthrough of the selected proxies.
+            description: The destinations outside the mesh that the selected proxies may reach through transparent proxying.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               default:
-                description: 'The allowed traffic: all, what matches, or none.'
+                description: The traffic that may leave the mesh for destinations that it does not know.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   passthroughMode:
-                    description: 'which of the three. One of: All, Matched, None.'
+                    description: 'Whether `All` such traffic is allowed, only the destinations in `appendMatch` (`Matched`,
+                      the default), or `None`. One of: All, Matched, None.'
                     type: string
                   appendMatch:
+                    description: The allowed destinations for the mode `Matched`. The lists of all MeshPassthroughs that select
+                      a proxy are concatenated.
                     type: array
                     items:
-                      description: A destination outside the mesh.
+                      description: An allowed destination outside the mesh.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         type:
-                          description: 'how `value` is read. One of: CIDR, Domain, IP.'
+                          description: 'Whether `value` is a domain name, an IP address or a CIDR range. One of: CIDR, Domain,
+                            IP.'
                           type: string
                         value:
-                          description: a domain, an address, or a network.
+                          description: The domain name, IP address or CIDR range. A domain may begin with the wildcard `*.`.
                           type: string
                         port:
-                          description: what callers use.
+                          description: The destination port. By default, all ports. It is required for `mysql`, for a wildcard
+                            domain with an HTTP protocol, and for every domain in a mesh with `compatibility` 3.0.
                           type: integer
                         protocol:
-                          description: 'what callers use. One of: grpc, http, http2, mysql, tcp, tls. Default: ''tcp''.'
+                          description: 'The protocol that the application speaks. A domain cannot have `tcp` or `mysql`. One
+                            of: grpc, http, http2, mysql, tcp, tls. Default: ''tcp''.'
                           type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -6217,286 +6748,314 @@ spec:
           metadata:
             type: object
           spec:
-            description: Changes of the configuration of the selected proxies.
+            description: Direct changes to the Envoy configuration of the selected proxies.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               default:
-                description: Changes, in the order in which they are applied.
+                description: The changes to a proxy's Envoy configuration.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   appendModifications:
+                    description: The changes, in the order in which they are applied. The lists of all MeshProxyPatches that
+                      select a proxy are concatenated.
                     type: array
                     items:
-                      description: One change, of exactly one type of Envoy resource.
+                      description: A change to one type of Envoy resource. Set exactly one of the fields.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         cluster:
-                          description: Adds, removes or changes clusters.
+                          description: A modification that adds, removes or patches Envoy clusters.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             match:
-                              description: Selects clusters.
+                              description: The clusters to remove or patch. By default, all. It must be absent for `Add`.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 origin:
-                                  description: what it was derived for, such as `inbound`.
+                                  description: The purpose for which the cluster was generated, such as `inbound` or `outbound`.
                                   type: string
                                 name:
-                                  description: in Envoy.
+                                  description: The cluster's name in Envoy.
                                   type: string
                             operation:
-                              description: 'what is done. One of: Add, Patch, Remove.'
+                              description: 'The change to make. `Patch` requires either `value` or `jsonPatches`. One of:
+                                Add, Patch, Remove.'
                               type: string
                             value:
-                              description: Envoy's Cluster, as YAML.
+                              description: An Envoy Cluster in YAML, to add or to merge into the matching clusters.
                               type: string
                             jsonPatches:
+                              description: JSON Patch operations to apply to each matching cluster.
                               type: array
                               items:
-                                description: One RFC 6902 operation (without `test`).
+                                description: A JSON Patch operation (RFC 6902).
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   op:
-                                    description: 'the operation. One of: add, copy, move, remove, replace.'
+                                    description: 'The operation to perform. `test` is not supported. One of: add, copy, move,
+                                      remove, replace.'
                                     type: string
                                   path:
-                                    description: a JSON pointer to its target.
+                                    description: A JSON Pointer to the field to change.
                                     type: string
                                   value:
-                                    description: to add or replace.
+                                    description: The new value, for `add` and `replace`.
                                     x-kubernetes-preserve-unknown-fields: true
                                   from:
-                                    description: a pointer to what is moved or copied.
+                                    description: A JSON Pointer to the source field, for `move` and `copy`.
                                     type: string
                         listener:
-                          description: Adds, removes or changes listeners.
+                          description: A modification that adds, removes or patches Envoy listeners.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             match:
-                              description: Selects listeners.
+                              description: The listeners to remove or patch. By default, all. It must be absent for `Add`.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 origin:
-                                  description: what it was derived for, such as `inbound`.
+                                  description: The purpose for which the listener was generated, such as `inbound` or `outbound`.
                                   type: string
                                 name:
-                                  description: in Envoy.
+                                  description: The listener's name in Envoy.
                                   type: string
                                 tags:
-                                  description: in its metadata.
+                                  description: The tags that the listener must have in its `io.kuma.tags` metadata.
                                   type: object
                                   additionalProperties:
                                     type: string
                             operation:
-                              description: 'what is done. One of: Add, Patch, Remove.'
+                              description: 'The change to make. `Patch` requires either `value` or `jsonPatches`. One of:
+                                Add, Patch, Remove.'
                               type: string
                             value:
-                              description: Envoy's Listener, as YAML.
+                              description: An Envoy Listener in YAML, to add or to merge into the matching listeners.
                               type: string
                             jsonPatches:
+                              description: JSON Patch operations to apply to each matching listener.
                               type: array
                               items:
-                                description: One RFC 6902 operation (without `test`).
+                                description: A JSON Patch operation (RFC 6902).
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   op:
-                                    description: 'the operation. One of: add, copy, move, remove, replace.'
+                                    description: 'The operation to perform. `test` is not supported. One of: add, copy, move,
+                                      remove, replace.'
                                     type: string
                                   path:
-                                    description: a JSON pointer to its target.
+                                    description: A JSON Pointer to the field to change.
                                     type: string
                                   value:
-                                    description: to add or replace.
+                                    description: The new value, for `add` and `replace`.
                                     x-kubernetes-preserve-unknown-fields: true
                                   from:
-                                    description: a pointer to what is moved or copied.
+                                    description: A JSON Pointer to the source field, for `move` and `copy`.
                                     type: string
                         networkFilter:
-                          description: Adds, removes or changes filters.
+                          description: Adds, removes or patches the network filters in the filter chains of listeners.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             match:
-                              description: Selects filters, by their name and that of the listener.
+                              description: The filters to modify, and the listeners that contain them. All given fields must
+                                match.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 origin:
-                                  description: select the listener.
+                                  description: The purpose for which the listener was generated, such as `inbound` or `outbound`.
                                   type: string
                                 name:
-                                  description: of the filter.
+                                  description: The filter's name in Envoy. `Patch`, `AddBefore` and `AddAfter` require it;
+                                    without it, `Remove` removes all filters.
                                   type: string
                                 listenerName:
-                                  description: select the listener.
+                                  description: The listener's name in Envoy.
                                   type: string
                                 listenerTags:
-                                  description: select the listener.
+                                  description: The tags that the listener must have in its `io.kuma.tags` metadata.
                                   type: object
                                   additionalProperties:
                                     type: string
                             operation:
-                              description: 'what is done. One of: AddAfter, AddBefore, AddFirst, AddLast, Patch, Remove.'
+                              description: 'The change to make. `AddBefore` and `AddAfter` insert next to the filter in `match.name`.
+                                `Patch` requires either `value` or `jsonPatches`. One of: AddAfter, AddBefore, AddFirst, AddLast,
+                                Patch, Remove.'
                               type: string
                             value:
-                              description: Envoy's filter, as YAML.
+                              description: An Envoy filter in YAML, to add or to merge into the matching filters.
                               type: string
                             jsonPatches:
+                              description: JSON Patch operations to apply to the `typedConfig` of each matching filter.
                               type: array
                               items:
-                                description: One RFC 6902 operation (without `test`).
+                                description: A JSON Patch operation (RFC 6902).
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   op:
-                                    description: 'the operation. One of: add, copy, move, remove, replace.'
+                                    description: 'The operation to perform. `test` is not supported. One of: add, copy, move,
+                                      remove, replace.'
                                     type: string
                                   path:
-                                    description: a JSON pointer to its target.
+                                    description: A JSON Pointer to the field to change.
                                     type: string
                                   value:
-                                    description: to add or replace.
+                                    description: The new value, for `add` and `replace`.
                                     x-kubernetes-preserve-unknown-fields: true
                                   from:
-                                    description: a pointer to what is moved or copied.
+                                    description: A JSON Pointer to the source field, for `move` and `copy`.
                                     type: string
                         httpFilter:
-                          description: Adds, removes or changes filters.
+                          description: Adds, removes or patches the HTTP filters of HTTP connection managers.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             match:
-                              description: Selects filters, by their name and that of the listener.
+                              description: The filters to modify, and the listeners that contain them. All given fields must
+                                match.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 origin:
-                                  description: select the listener.
+                                  description: The purpose for which the listener was generated, such as `inbound` or `outbound`.
                                   type: string
                                 name:
-                                  description: of the filter.
+                                  description: The filter's name in Envoy. `Patch`, `AddBefore` and `AddAfter` require it;
+                                    without it, `Remove` removes all filters.
                                   type: string
                                 listenerName:
-                                  description: select the listener.
+                                  description: The listener's name in Envoy.
                                   type: string
                                 listenerTags:
-                                  description: select the listener.
+                                  description: The tags that the listener must have in its `io.kuma.tags` metadata.
                                   type: object
                                   additionalProperties:
                                     type: string
                             operation:
-                              description: 'what is done. One of: AddAfter, AddBefore, AddFirst, AddLast, Patch, Remove.'
+                              description: 'The change to make. `AddBefore` and `AddAfter` insert next to the filter in `match.name`.
+                                `Patch` requires either `value` or `jsonPatches`. One of: AddAfter, AddBefore, AddFirst, AddLast,
+                                Patch, Remove.'
                               type: string
                             value:
-                              description: Envoy's filter, as YAML.
+                              description: An Envoy filter in YAML, to add or to merge into the matching filters.
                               type: string
                             jsonPatches:
+                              description: JSON Patch operations to apply to the `typedConfig` of each matching filter.
                               type: array
                               items:
-                                description: One RFC 6902 operation (without `test`).
+                                description: A JSON Patch operation (RFC 6902).
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   op:
-                                    description: 'the operation. One of: add, copy, move, remove, replace.'
+                                    description: 'The operation to perform. `test` is not supported. One of: add, copy, move,
+                                      remove, replace.'
                                     type: string
                                   path:
-                                    description: a JSON pointer to its target.
+                                    description: A JSON Pointer to the field to change.
                                     type: string
                                   value:
-                                    description: to add or replace.
+                                    description: The new value, for `add` and `replace`.
                                     x-kubernetes-preserve-unknown-fields: true
                                   from:
-                                    description: a pointer to what is moved or copied.
+                                    description: A JSON Pointer to the source field, for `move` and `copy`.
                                     type: string
                         virtualHost:
-                          description: Adds, removes or changes virtual hosts.
+                          description: A modification that adds, removes or patches Envoy virtual hosts.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             match:
-                              description: Selects virtual hosts.
+                              description: The virtual hosts to modify. All given fields must match.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 origin:
-                                  description: what it was derived for, such as `inbound`.
+                                  description: The purpose for which the route configuration was generated, such as `inbound`
+                                    or `outbound`.
                                   type: string
                                 name:
-                                  description: in Envoy.
+                                  description: The virtual host's name in Envoy. It must be absent for `Add`.
                                   type: string
                                 routeConfigurationName:
-                                  description: in Envoy.
+                                  description: The name of the route configuration that contains the virtual host.
                                   type: string
                             operation:
-                              description: 'what is done. One of: Add, Patch, Remove.'
+                              description: 'The change to make. `Patch` requires either `value` or `jsonPatches`. One of:
+                                Add, Patch, Remove.'
                               type: string
                             value:
-                              description: Envoy's VirtualHost, as YAML.
+                              description: An Envoy VirtualHost in YAML, to add or to merge into the matching virtual hosts.
                               type: string
                             jsonPatches:
+                              description: JSON Patch operations to apply to each matching virtual host.
                               type: array
                               items:
-                                description: One RFC 6902 operation (without `test`).
+                                description: A JSON Patch operation (RFC 6902).
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   op:
-                                    description: 'the operation. One of: add, copy, move, remove, replace.'
+                                    description: 'The operation to perform. `test` is not supported. One of: add, copy, move,
+                                      remove, replace.'
                                     type: string
                                   path:
-                                    description: a JSON pointer to its target.
+                                    description: A JSON Pointer to the field to change.
                                     type: string
                                   value:
-                                    description: to add or replace.
+                                    description: The new value, for `add` and `replace`.
                                     x-kubernetes-preserve-unknown-fields: true
                                   from:
-                                    description: a pointer to what is moved or copied.
+                                    description: A JSON Pointer to the source field, for `move` and `copy`.
                                     type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -6571,428 +7130,455 @@ spec:
           metadata:
             type: object
           spec:
-            description: Rate limits of the selected proxies.
+            description: The rate limits that each selected proxy enforces on its own.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               from:
                 type: array
                 items:
-                  description: Limits of inbound traffic.
+                  description: The limits for inbound traffic, in the deprecated form that `rules` replaces.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'Must be `kind: Mesh`, which stands for all clients.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Rate limits.
+                      description: The rate limits to enforce.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         local:
-                          description: Limits that each proxy applies on its own.
+                          description: The limits that each proxy enforces on its own. At least one of `http` and `tcp` must
+                            be set.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             http:
-                              description: Limit of HTTP requests.
+                              description: The limit for HTTP and gRPC requests.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 disabled:
-                                  description: no limit.
+                                  description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
                                 requestRate:
-                                  description: A number per interval.
+                                  description: The maximum rate of requests.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     num:
-                                      description: how many each proxy allows.
+                                      description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
                                     interval:
-                                      description: in which time.
+                                      description: The length of the interval, which must be more than 50ms.
                                       type: string
                                 onRateLimit:
-                                  description: The response to requests over the limit.
+                                  description: The response to requests that exceed the limit.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     status:
-                                      description: instead of 429.
+                                      description: The HTTP status of the response, which should be 400 or higher. By default,
+                                        429.
                                       type: integer
                                     headers:
-                                      description: Headers of probes.
+                                      description: The headers to add to the response.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         set:
+                                          description: Headers to set, replacing any existing values.
                                           type: array
                                           items:
-                                            description: A header to send. Several values are separated by commas.
+                                            description: An HTTP header with its value.
                                             type: object
                                             x-kubernetes-preserve-unknown-fields: true
                                             properties:
                                               name:
-                                                description: of the header.
+                                                description: The header's name, in lower case.
                                                 type: string
                                               value:
-                                                description: of the header.
+                                                description: The header's value. Separate several values with commas.
                                                 type: string
                                         add:
+                                          description: Headers to add, keeping any existing values.
                                           type: array
                                           items:
-                                            description: A header to send. Several values are separated by commas.
+                                            description: An HTTP header with its value.
                                             type: object
                                             x-kubernetes-preserve-unknown-fields: true
                                             properties:
                                               name:
-                                                description: of the header.
+                                                description: The header's name, in lower case.
                                                 type: string
                                               value:
-                                                description: of the header.
+                                                description: The header's value. Separate several values with commas.
                                                 type: string
                             tcp:
-                              description: Limit of connections.
+                              description: The limit for new TCP connections.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 disabled:
-                                  description: no limit.
+                                  description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
                                 connectionRate:
-                                  description: A number per interval.
+                                  description: The maximum rate of new connections.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     num:
-                                      description: how many each proxy allows.
+                                      description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
                                     interval:
-                                      description: in which time.
+                                      description: The length of the interval, which must be more than 50ms.
                                       type: string
               to:
                 type: array
                 items:
-                  description: Limits at a gateway.
+                  description: The limits for traffic that passes through a builtin gateway.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'Must be `kind: Mesh`, which stands for all traffic through the gateway.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Rate limits.
+                      description: The rate limits to enforce.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         local:
-                          description: Limits that each proxy applies on its own.
+                          description: The limits that each proxy enforces on its own. At least one of `http` and `tcp` must
+                            be set.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             http:
-                              description: Limit of HTTP requests.
+                              description: The limit for HTTP and gRPC requests.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 disabled:
-                                  description: no limit.
+                                  description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
                                 requestRate:
-                                  description: A number per interval.
+                                  description: The maximum rate of requests.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     num:
-                                      description: how many each proxy allows.
+                                      description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
                                     interval:
-                                      description: in which time.
+                                      description: The length of the interval, which must be more than 50ms.
                                       type: string
                                 onRateLimit:
-                                  description: The response to requests over the limit.
+                                  description: The response to requests that exceed the limit.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     status:
-                                      description: instead of 429.
+                                      description: The HTTP status of the response, which should be 400 or higher. By default,
+                                        429.
                                       type: integer
                                     headers:
-                                      description: Headers of probes.
+                                      description: The headers to add to the response.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         set:
+                                          description: Headers to set, replacing any existing values.
                                           type: array
                                           items:
-                                            description: A header to send. Several values are separated by commas.
+                                            description: An HTTP header with its value.
                                             type: object
                                             x-kubernetes-preserve-unknown-fields: true
                                             properties:
                                               name:
-                                                description: of the header.
+                                                description: The header's name, in lower case.
                                                 type: string
                                               value:
-                                                description: of the header.
+                                                description: The header's value. Separate several values with commas.
                                                 type: string
                                         add:
+                                          description: Headers to add, keeping any existing values.
                                           type: array
                                           items:
-                                            description: A header to send. Several values are separated by commas.
+                                            description: An HTTP header with its value.
                                             type: object
                                             x-kubernetes-preserve-unknown-fields: true
                                             properties:
                                               name:
-                                                description: of the header.
+                                                description: The header's name, in lower case.
                                                 type: string
                                               value:
-                                                description: of the header.
+                                                description: The header's value. Separate several values with commas.
                                                 type: string
                             tcp:
-                              description: Limit of connections.
+                              description: The limit for new TCP connections.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 disabled:
-                                  description: no limit.
+                                  description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
                                 connectionRate:
-                                  description: A number per interval.
+                                  description: The maximum rate of new connections.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     num:
-                                      description: how many each proxy allows.
+                                      description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
                                     interval:
-                                      description: in which time.
+                                      description: The length of the interval, which must be more than 50ms.
                                       type: string
               rules:
                 type: array
                 items:
-                  description: Limits of inbound traffic from some clients or from all.
+                  description: The limits for inbound traffic. A rule that matches on `spiffeID` cannot have a `tcp` limit.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     matches:
+                      description: The clients that the rule applies to; one of the entries must match. By default, all clients.
                       type: array
                       items:
-                        description: The requests to which an inbound rule applies; all given conditions must hold.
+                        description: A condition on inbound traffic. If both fields are set, both must match.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           spiffeID:
-                            description: Matches the identity of the client.
+                            description: A condition on the SPIFFE ID in the client's certificate.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'how it is compared. One of: Exact, Prefix.'
+                                description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
                               value:
-                                description: such as `spiffe://default/web`.
+                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
                                 type: string
                           sni:
-                            description: Matches the server name that the client requested.
+                            description: A condition on the server name (SNI) in the client's TLS handshake.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'how it is compared. One of: Exact.'
+                                description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                 type: string
                               value:
-                                description: the name.
+                                description: The server name.
                                 type: string
                     default:
-                      description: Rate limits.
+                      description: The rate limits to enforce.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         local:
-                          description: Limits that each proxy applies on its own.
+                          description: The limits that each proxy enforces on its own. At least one of `http` and `tcp` must
+                            be set.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             http:
-                              description: Limit of HTTP requests.
+                              description: The limit for HTTP and gRPC requests.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 disabled:
-                                  description: no limit.
+                                  description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
                                 requestRate:
-                                  description: A number per interval.
+                                  description: The maximum rate of requests.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     num:
-                                      description: how many each proxy allows.
+                                      description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
                                     interval:
-                                      description: in which time.
+                                      description: The length of the interval, which must be more than 50ms.
                                       type: string
                                 onRateLimit:
-                                  description: The response to requests over the limit.
+                                  description: The response to requests that exceed the limit.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     status:
-                                      description: instead of 429.
+                                      description: The HTTP status of the response, which should be 400 or higher. By default,
+                                        429.
                                       type: integer
                                     headers:
-                                      description: Headers of probes.
+                                      description: The headers to add to the response.
                                       type: object
                                       x-kubernetes-preserve-unknown-fields: true
                                       properties:
                                         set:
+                                          description: Headers to set, replacing any existing values.
                                           type: array
                                           items:
-                                            description: A header to send. Several values are separated by commas.
+                                            description: An HTTP header with its value.
                                             type: object
                                             x-kubernetes-preserve-unknown-fields: true
                                             properties:
                                               name:
-                                                description: of the header.
+                                                description: The header's name, in lower case.
                                                 type: string
                                               value:
-                                                description: of the header.
+                                                description: The header's value. Separate several values with commas.
                                                 type: string
                                         add:
+                                          description: Headers to add, keeping any existing values.
                                           type: array
                                           items:
-                                            description: A header to send. Several values are separated by commas.
+                                            description: An HTTP header with its value.
                                             type: object
                                             x-kubernetes-preserve-unknown-fields: true
                                             properties:
                                               name:
-                                                description: of the header.
+                                                description: The header's name, in lower case.
                                                 type: string
                                               value:
-                                                description: of the header.
+                                                description: The header's value. Separate several values with commas.
                                                 type: string
                             tcp:
-                              description: Limit of connections.
+                              description: The limit for new TCP connections.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 disabled:
-                                  description: no limit.
+                                  description: Whether to turn the limit off, for example to override a less specific policy.
                                   type: boolean
                                 connectionRate:
-                                  description: A number per interval.
+                                  description: The maximum rate of new connections.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     num:
-                                      description: how many each proxy allows.
+                                      description: The number of requests or connections that the proxy accepts in each interval.
                                       type: integer
                                     interval:
-                                      description: in which time.
+                                      description: The length of the interval, which must be more than 50ms.
                                       type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -7067,250 +7653,280 @@ spec:
           metadata:
             type: object
           spec:
-            description: Retries of the selected proxies.
+            description: The retries of the traffic that the selected proxies send.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               to:
                 type: array
                 items:
-                  description: Retries for one destination.
+                  description: The retries of outbound traffic to a destination.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'The destination that the entry applies to, or `kind: Mesh` for all destinations.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Retries by protocol.
+                      description: The retry settings for each protocol. At least one must be set.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         tcp:
-                          description: Connections.
+                          description: The retries of failed connection attempts to TCP destinations.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             maxConnectAttempt:
-                              description: how often the proxy tries to connect.
+                              description: The maximum number of connection attempts, including the first. By default, 1.
                               type: integer
                         http:
-                          description: HTTP requests.
+                          description: The retries of HTTP requests.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             numRetries:
-                              description: attempts after the first.
+                              description: The maximum number of retries after the first attempt; 0 disables retries. By default,
+                                1.
                               type: integer
                             perTryTimeout:
-                              description: of one attempt.
+                              description: The timeout of each attempt. By default, only the request timeout applies.
                               type: string
                             backOff:
-                              description: The pause between attempts; it doubles up to the maximum.
+                              description: The exponential back-off between attempts. Each delay is random, below a bound
+                                that grows with each retry.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 baseInterval:
-                                  description: at first.
+                                  description: The bound for the delay before the first retry. By default, 25ms.
                                   type: string
                                 maxInterval:
-                                  description: the maximum.
+                                  description: The longest delay between two attempts. By default, ten times `baseInterval`.
                                   type: string
                             rateLimitedBackOff:
-                              description: The pause after the server has signalled a rate limit.
+                              description: The back-off that replaces `backOff` if a response header says when the client
+                                may retry.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 resetHeaders:
+                                  description: The headers to look for, in order. At least one is required.
                                   type: array
                                   items:
-                                    description: A response header that contains the time until the next attempt.
+                                    description: A response header that says when the client may retry, such as `retry-after`.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       name:
-                                        description: of the header.
+                                        description: The header's name, in lower case.
                                         type: string
                                       format:
-                                        description: 'of its value. One of: Seconds, UnixTimestamp.'
+                                        description: 'Whether the value is a delay in `Seconds` or a `UnixTimestamp`. One
+                                          of: Seconds, UnixTimestamp.'
                                         type: string
                                 maxInterval:
-                                  description: the longest that is accepted.
+                                  description: The longest delay that a header may ask for. By default, 5m.
                                   type: string
                             retryOn:
-                              description: conditions such as `GatewayError`, or statuses.
+                              description: 'The failures to retry: the conditions `5xx`, `GatewayError`, `Reset`, `Retriable4xx`,
+                                `ConnectFailure`, `EnvoyRatelimited`, `RefusedStream` and `Http3PostConnectFailure`, and statuses
+                                such as `"503"`. If no condition is listed, `GatewayError`, `ConnectFailure` and `RefusedStream`
+                                apply. Entries such as `HttpMethodGet` limit retries to these methods.'
                               type: array
                               items:
                                 type: string
                             retriableResponseHeaders:
+                              description: Conditions on response headers. A response that matches any of them is retried.
                               type: array
                               items:
-                                description: A condition on a header.
+                                description: A condition on an HTTP header.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   type:
-                                    description: 'how it is compared. One of: Absent, Exact, Prefix, Present, RegularExpression.
-                                      Default: ''Exact''.'
+                                    description: 'How the header is matched. `Present` and `Absent` take no `value`. One of:
+                                      Absent, Exact, Prefix, Present, RegularExpression. Default: ''Exact''.'
                                     type: string
                                   name:
-                                    description: of the header.
+                                    description: The header's name, in lower case.
                                     type: string
                                   value:
-                                    description: of the header.
+                                    description: The exact value, prefix or RE2 regular expression to match.
                                     type: string
                             retriableRequestHeaders:
+                              description: Conditions on request headers. Only a request that matches one of them, or one
+                                of the methods in `retryOn`, is retried.
                               type: array
                               items:
-                                description: A condition on a header.
+                                description: A condition on an HTTP header.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   type:
-                                    description: 'how it is compared. One of: Absent, Exact, Prefix, Present, RegularExpression.
-                                      Default: ''Exact''.'
+                                    description: 'How the header is matched. `Present` and `Absent` take no `value`. One of:
+                                      Absent, Exact, Prefix, Present, RegularExpression. Default: ''Exact''.'
                                     type: string
                                   name:
-                                    description: of the header.
+                                    description: The header's name, in lower case.
                                     type: string
                                   value:
-                                    description: of the header.
+                                    description: The exact value, prefix or RE2 regular expression to match.
                                     type: string
                             hostSelection:
                               type: array
                               items:
-                                description: The endpoints that the next attempt avoids.
+                                description: A rule for the endpoints that a retry avoids.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   predicate:
-                                    description: 'which ones. One of: OmitHostsWithTags, OmitPreviousHosts, OmitPreviousPriorities.'
+                                    description: 'Whether to avoid the endpoints that were already tried (`OmitPreviousHosts`),
+                                      those with `tags` (`OmitHostsWithTags`), or the priority levels that were already tried
+                                      (`OmitPreviousPriorities`). One of: OmitHostsWithTags, OmitPreviousHosts, OmitPreviousPriorities.'
                                     type: string
                                   tags:
-                                    description: for `OmitHostsWithTags`.
+                                    description: The tags of the endpoints to avoid, for `OmitHostsWithTags`.
                                     type: object
                                     additionalProperties:
                                       type: string
                                   updateFrequency:
-                                    description: 'for `OmitPreviousPriorities`, attempts per priority. Default: 2.'
+                                    description: 'The number of attempts before the tried priority levels are excluded, for
+                                      `OmitPreviousPriorities`. Default: 2.'
                                     type: integer
                             hostSelectionMaxAttempts:
-                              description: how often another endpoint is drawn.
+                              description: How many times another endpoint is chosen if `hostSelection` rejects one, before
+                                the last choice is used anyway. By default, 1.
                               type: integer
                         grpc:
-                          description: gRPC calls.
+                          description: The retries of gRPC calls.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             numRetries:
-                              description: attempts after the first.
+                              description: The maximum number of retries after the first attempt; 0 disables retries. By default,
+                                1.
                               type: integer
                             perTryTimeout:
-                              description: of one attempt.
+                              description: The timeout of each attempt. By default, only the request timeout applies.
                               type: string
                             backOff:
-                              description: The pause between attempts; it doubles up to the maximum.
+                              description: The exponential back-off between attempts. Each delay is random, below a bound
+                                that grows with each retry.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 baseInterval:
-                                  description: at first.
+                                  description: The bound for the delay before the first retry. By default, 25ms.
                                   type: string
                                 maxInterval:
-                                  description: the maximum.
+                                  description: The longest delay between two attempts. By default, ten times `baseInterval`.
                                   type: string
                             rateLimitedBackOff:
-                              description: The pause after the server has signalled a rate limit.
+                              description: The back-off that replaces `backOff` if a response header says when the client
+                                may retry.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 resetHeaders:
+                                  description: The headers to look for, in order. At least one is required.
                                   type: array
                                   items:
-                                    description: A response header that contains the time until the next attempt.
+                                    description: A response header that says when the client may retry, such as `retry-after`.
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
                                     properties:
                                       name:
-                                        description: of the header.
+                                        description: The header's name, in lower case.
                                         type: string
                                       format:
-                                        description: 'of its value. One of: Seconds, UnixTimestamp.'
+                                        description: 'Whether the value is a delay in `Seconds` or a `UnixTimestamp`. One
+                                          of: Seconds, UnixTimestamp.'
                                         type: string
                                 maxInterval:
-                                  description: the longest that is accepted.
+                                  description: The longest delay that a header may ask for. By default, 5m.
                                   type: string
                             retryOn:
-                              description: statuses such as `Unavailable`.
+                              description: The gRPC statuses to retry. By default, `Canceled`, `ResourceExhausted` and `Unavailable`,
+                                as well as connection failures, resets, refused streams and gateway errors.
                               type: array
                               items:
                                 description: 'One of: Canceled, DeadlineExceeded, Internal, ResourceExhausted, Unavailable.'
@@ -7377,17 +7993,18 @@ spec:
           metadata:
             type: object
           spec:
-            description: The normal behaviour of the service that has this resource's name. It does not change any proxy.
+            description: The normal behaviour of the service with the same name, which diagnostics and guards take into account.
+              It does not change the configuration of any proxy.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               expectedStatuses:
-                description: HTTP statuses that count as successes if the application sends them.
+                description: The HTTP statuses that count as successes if the application sends them. At most 32.
                 type: array
                 items:
                   type: integer
               expectedGrpcStatuses:
-                description: the same for gRPC.
+                description: The gRPC statuses that count as successes if the application sends them. At most 32.
                 type: array
                 items:
                   description: 'One of: ABORTED, ALREADY_EXISTS, CANCELLED, DATA_LOSS, DEADLINE_EXCEEDED, FAILED_PRECONDITION,
@@ -7395,10 +8012,12 @@ spec:
                     UNAVAILABLE, UNIMPLEMENTED, UNKNOWN.'
                   type: string
               errorPercentage:
-                description: up to this share of the calls may fail, for any reason; at most 50.
+                description: The percentage of calls that may fail, for any reason, without being a problem. From 0, the default,
+                  to 50.
                 type: number
               latencyP95:
-                description: the service is not slow while 95% of its requests take at most this long.
+                description: The acceptable 95th percentile of the latency. The service is not reported as slow while 95%
+                  of its requests take at most this long.
                 type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -7465,72 +8084,75 @@ spec:
           metadata:
             type: object
           spec:
-            description: 'A destination: ports served by the proxies that it selects.'
+            description: 'A service in one zone: a set of proxies, and the ports at which clients call them.'
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               state:
-                description: 'whether it has a healthy proxy. One of: Available, Unavailable. Default: ''Unavailable''.'
+                description: 'Whether at least one proxy is ready on all ports of the service. The control plane maintains
+                  it. One of: Available, Unavailable. Default: ''Unavailable''.'
                 type: string
               selector:
-                description: 'The proxies behind the service: by name, by labels, or by the tags of their inbounds.'
+                description: The proxies that serve the service. Set at most one of the fields.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   dataplaneTags:
-                    description: that inbounds must have.
+                    description: Selects the Dataplanes that have an inbound with all of these tags.
                     type: object
                     additionalProperties:
                       type: string
                   dataplaneRef:
+                    description: A reference to a single Dataplane.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       name:
-                        description: of a Dataplane.
+                        description: The name of the Dataplane.
                         type: string
                   dataplaneLabels:
-                    description: Selects resources that have all of the labels; an empty mapping selects everything.
+                    description: Selects the Dataplanes that have all of these labels. An empty selector selects none.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       matchLabels:
-                        description: their names and values.
+                        description: The labels that a resource must all have, with these values.
                         type: object
                         additionalProperties:
                           type: string
               ports:
                 type: array
                 items:
-                  description: A port of the service. `targetPort` is a port or the name of an inbound; absent, it is `port`.
-                    An `appProtocol` that the proxies do not know, such as "https" or "kubernetes.io/ws", is proxied as TCP.
+                  description: A port of the service.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     name:
-                      description: for `sectionName`.
+                      description: The name by which a policy's `sectionName` refers to the port.
                       type: string
                     port:
-                      description: what callers use.
+                      description: The port number that clients call.
                       type: integer
                     targetPort:
-                      description: the number or name of the inbound.
+                      description: The port number or the name of the inbound that receives the traffic. By default, `port`.
                       x-kubernetes-preserve-unknown-fields: true
                     appProtocol:
-                      description: 'what callers use. Default: ''tcp''.'
+                      description: 'The application protocol: `tcp`, `http`, `http2`, `grpc` or `kafka`. Any other, such as
+                        `https` or `kubernetes.io/ws`, is proxied as TCP. Default: ''tcp''.'
                       type: string
               identities:
+                description: The identities that clients accept from the service's proxies. The control plane maintains them.
                 type: array
                 items:
-                  description: What callers expect in its certificates.
+                  description: An identity that clients accept in the certificates of the service's proxies.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     type:
-                      description: 'how `value` is read. One of: ServiceTag, SpiffeID.'
+                      description: 'Whether `value` is a `kuma.io/service` tag or a SPIFFE ID. One of: ServiceTag, SpiffeID.'
                       type: string
                     value:
-                      description: a service, or a SPIFFE ID.
+                      description: The service tag or the SPIFFE ID.
                       type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -7540,70 +8162,92 @@ spec:
               addresses:
                 type: array
                 items:
+                  description: A hostname under which applications can call the service.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     hostname:
+                      description: The DNS name.
                       x-kubernetes-preserve-unknown-fields: true
                     origin:
+                      description: The source of the name, such as `HostnameGenerator`.
                       x-kubernetes-preserve-unknown-fields: true
                     hostnameGeneratorRef:
+                      description: The HostnameGenerator that produced the name.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         coreName:
+                          description: The name of the HostnameGenerator.
                           x-kubernetes-preserve-unknown-fields: true
               vips:
                 type: array
                 items:
+                  description: A virtual IP address of the service, which applications call through transparent proxying.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     ip:
+                      description: The IP address.
                       x-kubernetes-preserve-unknown-fields: true
               tls:
+                description: The service's readiness for mTLS.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   status:
-                    description: 'One of: NotReady, Ready.'
+                    description: '`Ready` once all of the service''s proxies have had certificates, so that clients can use
+                      mTLS. It then stays `Ready` while the mesh has mTLS. One of: NotReady, Ready.'
                     x-kubernetes-preserve-unknown-fields: true
               hostnameGenerators:
                 type: array
                 items:
+                  description: The outcome of a HostnameGenerator that selects the service.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     hostnameGeneratorRef:
+                      description: A reference to a HostnameGenerator.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         coreName:
+                          description: The name of the HostnameGenerator.
                           x-kubernetes-preserve-unknown-fields: true
                     conditions:
+                      description: The condition `Generated`, which is false if the template fails or another service has
+                        the hostname.
                       type: array
                       items:
+                        description: An observation about the resource, in the form of a Kubernetes condition.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           type:
+                            description: The aspect that the condition reports on.
                             x-kubernetes-preserve-unknown-fields: true
                           status:
-                            description: 'One of: False, True, Unknown.'
+                            description: 'Whether the condition holds. One of: False, True, Unknown.'
                             x-kubernetes-preserve-unknown-fields: true
                           reason:
+                            description: A machine-readable word that explains the status.
                             x-kubernetes-preserve-unknown-fields: true
                           message:
+                            description: A human-readable explanation of the status.
                             x-kubernetes-preserve-unknown-fields: true
               dataplaneProxies:
+                description: The numbers of proxies that serve the service.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   connected:
+                    description: The number of proxies that are connected to the control plane.
                     x-kubernetes-preserve-unknown-fields: true
                   healthy:
+                    description: The number of proxies that are ready on all ports of the service, and not known to be disconnected.
                     x-kubernetes-preserve-unknown-fields: true
                   total:
+                    description: The number of selected proxies.
                     x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
@@ -7674,144 +8318,160 @@ spec:
           metadata:
             type: object
           spec:
-            description: Routes of connections that the selected proxies open.
+            description: The routes for the TCP connections that the selected proxies open.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               to:
                 type: array
                 items:
-                  description: Routes of connections to one destination.
+                  description: The route for the connections to a destination.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'The service whose connections are routed. For routes of a MeshGateway, it must be `kind:
+                        Mesh`.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     rules:
                       type: array
                       items:
-                        description: The only rule of a destination.
+                        description: A routing rule, which applies to all connections to the destination.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           default:
-                            description: The destinations, with their weights.
+                            description: The destinations of the connections.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               backendRefs:
+                                description: The destinations among which new connections are split by weight. At least one
+                                  is required.
                                 type: array
                                 items:
-                                  description: A destination of a route, with its weight.
+                                  description: A destination to which a route sends traffic.
                                   type: object
                                   x-kubernetes-preserve-unknown-fields: true
                                   properties:
                                     kind:
-                                      description: 'as in a targetRef. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                                        MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                                      description: 'The kind of the destination: `MeshService`, `MeshServiceSubset`, `MeshExternalService`
+                                        or `MeshMultiZoneService`. A mirror supports only the first two. One of: Dataplane,
+                                        Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService, MeshService,
+                                        MeshServiceSubset, MeshSubset.'
                                       type: string
                                     name:
-                                      description: as in a targetRef.
+                                      description: The name of the service.
                                       type: string
                                     tags:
-                                      description: as in a targetRef.
+                                      description: The tags that the service's instances must have. Only for `MeshServiceSubset`.
                                       type: object
                                       additionalProperties:
                                         type: string
                                     mesh:
-                                      description: as in a targetRef.
+                                      description: Must not be set. The destination is always in the route's own mesh.
                                       type: string
                                     proxyTypes:
-                                      description: as in a targetRef.
+                                      description: Must not be set for a destination.
                                       type: array
                                       items:
                                         type: string
                                     namespace:
-                                      description: as in a targetRef.
+                                      description: The Kubernetes namespace of the service in `name`.
                                       type: string
                                     labels:
-                                      description: as in a targetRef.
+                                      description: Selects the service by its labels. It cannot be combined with `name` or
+                                        `namespace`.
                                       type: object
                                       additionalProperties:
                                         type: string
                                     sectionName:
-                                      description: as in a targetRef.
+                                      description: The name of the service's port.
                                       type: string
                                     weight:
-                                      description: 'its share, relative to the sum of all weights. Default: 1.'
+                                      description: 'The destination''s share of the traffic, relative to the sum of all weights
+                                        in the rule. Default: 1.'
                                       type: integer
                                     port:
-                                      description: of the service.
+                                      description: The number of the service's port. A MeshMultiZoneService requires it.
                                       type: integer
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -7886,260 +8546,303 @@ spec:
           metadata:
             type: object
           spec:
-            description: Timeouts of the selected proxies.
+            description: The timeouts of the selected proxies.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               to:
                 type: array
                 items:
-                  description: Timeouts for one destination.
+                  description: The timeouts for outbound traffic to a destination.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'The destination that the entry applies to, or `kind: Mesh` for all destinations.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Timeouts of connections and of HTTP.
+                      description: The timeouts of connections and of HTTP requests. The defaults are for fields that none
+                        of the applicable MeshTimeouts sets. The mesh's default policies may set other values.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         connectionTimeout:
-                          description: to open a connection.
+                          description: The time in which a connection must be established. By default, 5s.
                           type: string
                         idleTimeout:
-                          description: of a connection without traffic.
+                          description: The time after which a connection without traffic is closed; `0s` disables it. By default,
+                            1h, or 5m at the listeners of a builtin gateway.
                           type: string
                         http:
-                          description: Timeouts of HTTP requests, streams and their connections. Zero disables one.
+                          description: The timeouts of HTTP requests and connections. `0s` disables a timeout. The defaults
+                            are for fields that none of the applicable MeshTimeouts sets. The mesh's default policies may
+                            set other values.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             requestTimeout:
-                              description: from the end of a request to the end of its response, with retries.
+                              description: The time allowed from the end of a request to the end of its response, including
+                                all retries. By default, 15s.
                               type: string
                             streamIdleTimeout:
-                              description: of a request without activity.
+                              description: The time for which a request and its response may have no activity. By default,
+                                30m, or 5s at the listeners of a builtin gateway.
                               type: string
                             maxStreamDuration:
-                              description: of a request in all.
+                              description: The maximum total duration of a request and its response. By default, there is
+                                no limit. Proxies do not apply it to the protocol `grpc`.
                               type: string
                             maxConnectionDuration:
-                              description: after which a connection is drained.
+                              description: The age at which a connection is drained and closed. By default, there is no limit.
+                                It does not apply to the protocol `grpc`.
                               type: string
                             requestHeadersTimeout:
-                              description: to receive the headers.
+                              description: The time in which all headers of a request must arrive. By default, there is no
+                                limit, or 500ms at the listeners of a builtin gateway.
                               type: string
               from:
                 type: array
                 items:
-                  description: Timeouts for inbound traffic.
+                  description: The timeouts for inbound traffic, in the deprecated form that `rules` replaces.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'Must be `kind: Mesh`, which stands for all clients.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Timeouts of connections and of HTTP.
+                      description: The timeouts of connections and of HTTP requests. The defaults are for fields that none
+                        of the applicable MeshTimeouts sets. The mesh's default policies may set other values.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         connectionTimeout:
-                          description: to open a connection.
+                          description: The time in which a connection must be established. By default, 5s.
                           type: string
                         idleTimeout:
-                          description: of a connection without traffic.
+                          description: The time after which a connection without traffic is closed; `0s` disables it. By default,
+                            1h, or 5m at the listeners of a builtin gateway.
                           type: string
                         http:
-                          description: Timeouts of HTTP requests, streams and their connections. Zero disables one.
+                          description: The timeouts of HTTP requests and connections. `0s` disables a timeout. The defaults
+                            are for fields that none of the applicable MeshTimeouts sets. The mesh's default policies may
+                            set other values.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             requestTimeout:
-                              description: from the end of a request to the end of its response, with retries.
+                              description: The time allowed from the end of a request to the end of its response, including
+                                all retries. By default, 15s.
                               type: string
                             streamIdleTimeout:
-                              description: of a request without activity.
+                              description: The time for which a request and its response may have no activity. By default,
+                                30m, or 5s at the listeners of a builtin gateway.
                               type: string
                             maxStreamDuration:
-                              description: of a request in all.
+                              description: The maximum total duration of a request and its response. By default, there is
+                                no limit. Proxies do not apply it to the protocol `grpc`.
                               type: string
                             maxConnectionDuration:
-                              description: after which a connection is drained.
+                              description: The age at which a connection is drained and closed. By default, there is no limit.
+                                It does not apply to the protocol `grpc`.
                               type: string
                             requestHeadersTimeout:
-                              description: to receive the headers.
+                              description: The time in which all headers of a request must arrive. By default, there is no
+                                limit, or 500ms at the listeners of a builtin gateway.
                               type: string
               rules:
                 type: array
                 items:
-                  description: Timeouts for inbound traffic from some clients or from all.
+                  description: The timeouts for inbound traffic. A rule that matches on `spiffeID` can only set `http.requestTimeout`
+                    and `http.streamIdleTimeout`.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     matches:
+                      description: The clients that the rule applies to; one of the entries must match. By default, all clients.
                       type: array
                       items:
-                        description: The requests to which an inbound rule applies; all given conditions must hold.
+                        description: A condition on inbound traffic. If both fields are set, both must match.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           spiffeID:
-                            description: Matches the identity of the client.
+                            description: A condition on the SPIFFE ID in the client's certificate.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'how it is compared. One of: Exact, Prefix.'
+                                description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                 type: string
                               value:
-                                description: such as `spiffe://default/web`.
+                                description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
                                 type: string
                           sni:
-                            description: Matches the server name that the client requested.
+                            description: A condition on the server name (SNI) in the client's TLS handshake.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               type:
-                                description: 'how it is compared. One of: Exact.'
+                                description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                 type: string
                               value:
-                                description: the name.
+                                description: The server name.
                                 type: string
                     default:
-                      description: Timeouts of connections and of HTTP.
+                      description: The timeouts of connections and of HTTP requests. The defaults are for fields that none
+                        of the applicable MeshTimeouts sets. The mesh's default policies may set other values.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         connectionTimeout:
-                          description: to open a connection.
+                          description: The time in which a connection must be established. By default, 5s.
                           type: string
                         idleTimeout:
-                          description: of a connection without traffic.
+                          description: The time after which a connection without traffic is closed; `0s` disables it. By default,
+                            1h, or 5m at the listeners of a builtin gateway.
                           type: string
                         http:
-                          description: Timeouts of HTTP requests, streams and their connections. Zero disables one.
+                          description: The timeouts of HTTP requests and connections. `0s` disables a timeout. The defaults
+                            are for fields that none of the applicable MeshTimeouts sets. The mesh's default policies may
+                            set other values.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             requestTimeout:
-                              description: from the end of a request to the end of its response, with retries.
+                              description: The time allowed from the end of a request to the end of its response, including
+                                all retries. By default, 15s.
                               type: string
                             streamIdleTimeout:
-                              description: of a request without activity.
+                              description: The time for which a request and its response may have no activity. By default,
+                                30m, or 5s at the listeners of a builtin gateway.
                               type: string
                             maxStreamDuration:
-                              description: of a request in all.
+                              description: The maximum total duration of a request and its response. By default, there is
+                                no limit. Proxies do not apply it to the protocol `grpc`.
                               type: string
                             maxConnectionDuration:
-                              description: after which a connection is drained.
+                              description: The age at which a connection is drained and closed. By default, there is no limit.
+                                It does not apply to the protocol `grpc`.
                               type: string
                             requestHeadersTimeout:
-                              description: to receive the headers.
+                              description: The time in which all headers of a request must arrive. By default, there is no
+                                limit, or 500ms at the listeners of a builtin gateway.
                               type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -8214,143 +8917,164 @@ spec:
           metadata:
             type: object
           spec:
-            description: TLS of the selected proxies.
+            description: The TLS settings of the selected proxies.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               from:
                 type: array
                 items:
-                  description: TLS of inbound traffic.
+                  description: The TLS settings for inbound traffic, in the deprecated form that `rules` replaces.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'Must be `kind: Mesh`, which stands for all clients.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: Mode, versions and ciphers.
+                      description: The mTLS mode of inbounds, and the TLS versions and ciphers that a proxy uses in both directions.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         tlsVersion:
-                          description: The minimum and maximum protocol version.
+                          description: The range of TLS versions between proxies. It requires a top-level `targetRef` of the
+                            kind `Mesh`.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             min:
-                              description: 'the oldest. One of: TLS10, TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
+                              description: 'The oldest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10,
+                                TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                               type: string
                             max:
-                              description: 'the newest. One of: TLS10, TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
+                              description: 'The newest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10,
+                                TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                               type: string
                         tlsCiphers:
-                          description: for TLS 1.2.
+                          description: The allowed cipher suites for TLS 1.2, such as `ECDHE-RSA-AES128-GCM-SHA256`. They
+                            require a top-level `targetRef` of the kind `Mesh`.
                           type: array
                           items:
                             type: string
                         mode:
-                          description: '`Permissive` also accepts clients without TLS. One of: Permissive, Strict.'
+                          description: 'Whether inbounds require mTLS (`Strict`) or also accept plaintext (`Permissive`).
+                            By default, the `mode` of the Mesh''s enabled CA backend, or else `Strict`. One of: Permissive,
+                            Strict.'
                           type: string
               rules:
                 type: array
                 items:
-                  description: TLS of inbound traffic.
+                  description: The TLS settings for inbound traffic.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     default:
-                      description: Mode, versions and ciphers.
+                      description: The mTLS mode of inbounds, and the TLS versions and ciphers that a proxy uses in both directions.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         tlsVersion:
-                          description: The minimum and maximum protocol version.
+                          description: The range of TLS versions between proxies. It requires a top-level `targetRef` of the
+                            kind `Mesh`.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             min:
-                              description: 'the oldest. One of: TLS10, TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
+                              description: 'The oldest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10,
+                                TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                               type: string
                             max:
-                              description: 'the newest. One of: TLS10, TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
+                              description: 'The newest allowed version. `TLSAuto` uses the proxy''s default. One of: TLS10,
+                                TLS11, TLS12, TLS13, TLSAuto. Default: ''TLSAuto''.'
                               type: string
                         tlsCiphers:
-                          description: for TLS 1.2.
+                          description: The allowed cipher suites for TLS 1.2, such as `ECDHE-RSA-AES128-GCM-SHA256`. They
+                            require a top-level `targetRef` of the kind `Mesh`.
                           type: array
                           items:
                             type: string
                         mode:
-                          description: '`Permissive` also accepts clients without TLS. One of: Permissive, Strict.'
+                          description: 'Whether inbounds require mTLS (`Strict`) or also accept plaintext (`Permissive`).
+                            By default, the `mode` of the Mesh''s enabled CA backend, or else `Strict`. One of: Permissive,
+                            Strict.'
                           type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -8425,60 +9149,66 @@ spec:
           metadata:
             type: object
           spec:
-            description: Tracing of the selected proxies.
+            description: Distributed tracing for the selected proxies.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               default:
-                description: The backend (at most one), sampling, and tags.
+                description: The tracing settings.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   backends:
+                    description: The collector to which spans are sent; at most one. An empty list disables tracing.
                     type: array
                     items:
-                      description: The destination of spans; `type` determines which field is used.
+                      description: A collector to which spans are sent.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         type:
-                          description: 'the field that applies. One of: Datadog, OpenTelemetry, Zipkin.'
+                          description: 'The type of collector. The field of the same name holds its settings. One of: Datadog,
+                            OpenTelemetry, Zipkin.'
                           type: string
                         zipkin:
                           description: A Zipkin collector.
@@ -8486,16 +9216,17 @@ spec:
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             url:
-                              description: to which spans are sent.
+                              description: The URL to which spans are sent, such as `http://zipkin:9411/api/v2/spans`.
                               type: string
                             traceId128bit:
-                              description: instead of 64 bits.
+                              description: Whether new trace IDs have 128 bits instead of 64. By default, false.
                               type: boolean
                             apiVersion:
-                              description: 'the encoding. One of: httpJson, httpProto. Default: ''httpJson''.'
+                              description: 'The encoding of spans: JSON or Protobuf. One of: httpJson, httpProto. Default:
+                                ''httpJson''.'
                               type: string
                             sharedSpanContext:
-                              description: 'client and server use the same span id. Default: True.'
+                              description: 'Whether the client and server spans of a request share one span ID. Default: True.'
                               type: boolean
                         datadog:
                           description: A Datadog agent.
@@ -8503,70 +9234,75 @@ spec:
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             url:
-                              description: to which spans are sent.
+                              description: The agent's URL, as `http://host:port`.
                               type: string
                             splitService:
-                              description: 'a service name for each direction and destination. Default: False.'
+                              description: 'Whether the Datadog service name includes the direction and the destination, as
+                                in `web_INBOUND` and `web_OUTBOUND_backend`. Default: False.'
                               type: boolean
                         openTelemetry:
-                          description: 'An OpenTelemetry collector: an address, or a backend resource.'
+                          description: An OpenTelemetry collector. Set exactly one of the fields.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             endpoint:
-                              description: 'the address. Default: ''''.'
+                              description: 'The collector''s OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
+                                Default: ''''.'
                               type: string
                             backendRef:
-                              description: Names a MeshOpenTelemetryBackend by its labels.
+                              description: A reference to a MeshOpenTelemetryBackend in the same mesh.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
                                 kind:
-                                  description: 'of the resource. One of: MeshOpenTelemetryBackend.'
+                                  description: 'The kind of the referenced resource. One of: MeshOpenTelemetryBackend.'
                                   type: string
                                 labels:
-                                  description: of the resource.
+                                  description: The labels that the resource must have. If several resources match, the first
+                                    by name is used.
                                   type: object
                                   additionalProperties:
                                     type: string
                   sampling:
-                    description: 'Percentages of traced requests: overall, client-sampled, and random. A caller''s own decision
-                      stands.'
+                    description: The percentages of requests to trace. Each is an integer or a decimal string, from 0 to 100.
+                      A sampling decision that the caller has already made is kept.
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       overall:
-                        description: a limit after the other two.
+                        description: The upper limit on the percentage of traced requests, applied after `client` and `random`.
+                          By default, 100.
                         x-kubernetes-preserve-unknown-fields: true
                       client:
-                        description: of those with `x-client-trace-id`.
+                        description: The percentage to trace of the requests that have the header `x-client-trace-id`. By
+                          default, 100.
                         x-kubernetes-preserve-unknown-fields: true
                       random:
-                        description: of all others.
+                        description: The percentage to trace of all other requests. By default, 100.
                         x-kubernetes-preserve-unknown-fields: true
                   tags:
                     type: array
                     items:
-                      description: A tag that is added to spans.
+                      description: A custom tag to add to each span. Set either `literal` or `header`.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         name:
-                          description: of the tag.
+                          description: The tag's name.
                           type: string
                         literal:
-                          description: a fixed value.
+                          description: A fixed value for the tag.
                           type: string
                         header:
-                          description: A tag whose value comes from a header.
+                          description: A request header that supplies the tag's value.
                           type: object
                           x-kubernetes-preserve-unknown-fields: true
                           properties:
                             name:
-                              description: of the header.
+                              description: The header's name.
                               type: string
                             default:
-                              description: if it is absent.
+                              description: The value to use if the request does not have the header.
                               type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -8576,18 +9312,21 @@ spec:
               conditions:
                 type: array
                 items:
-                  description: Whether the telemetry backends that a policy names exist.
+                  description: A condition that reports whether the policy's references to MeshOpenTelemetryBackends resolve.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     type:
+                      description: The name of the condition, `BackendRefsResolved`.
                       x-kubernetes-preserve-unknown-fields: true
                     status:
-                      description: 'One of: False, True, Unknown.'
+                      description: 'Whether all references resolve. One of: False, True, Unknown.'
                       x-kubernetes-preserve-unknown-fields: true
                     reason:
+                      description: A machine-readable word that explains the status, such as `UnresolvedBackendRefs`.
                       x-kubernetes-preserve-unknown-fields: true
                     message:
+                      description: A human-readable explanation of the status.
                       x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
@@ -8658,196 +9397,211 @@ spec:
           metadata:
             type: object
           spec:
-            description: Permissions at the selected proxies.
+            description: The clients that may connect to the selected proxies. It requires mTLS.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               targetRef:
-                description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                description: The proxies that the policy configures. By default, all proxies of the mesh.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kind:
-                    description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                      MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                    description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some of the
+                      kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                      MeshService, MeshServiceSubset, MeshSubset.'
                     type: string
                   name:
-                    description: of one resource or service.
+                    description: The name of the resource or service to select.
                     type: string
                   tags:
-                    description: that inbounds or listeners must have.
+                    description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                      and `MeshGateway`.
                     type: object
                     additionalProperties:
                       type: string
                   mesh:
-                    description: of the target.
+                    description: Must not be set. The target is always in the policy's own mesh.
                     type: string
                   proxyTypes:
-                    description: only `Sidecar`, or only `Gateway`.
+                    description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh` and
+                      `MeshSubset`.
                     type: array
                     items:
                       type: string
                   namespace:
-                    description: on Kubernetes.
+                    description: The Kubernetes namespace of the resource in `name`.
                     type: string
                   labels:
-                    description: selects all that have them, instead of `name`.
+                    description: Selects all resources that have these labels. It cannot be combined with `name` or `namespace`.
                     type: object
                     additionalProperties:
                       type: string
                   sectionName:
-                    description: only the port or inbound with this name.
+                    description: Selects a single service port or Dataplane inbound by its name, or by its number if it has
+                      no name.
                     type: string
               from:
                 type: array
                 items:
-                  description: Clients, and the action for their traffic.
+                  description: A permission for clients that are selected by tags, in the deprecated form that `rules` replaces.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     targetRef:
-                      description: Selects proxies (top level), destinations (`to`) or sources (`from`).
+                      description: 'The clients that the entry applies to, selected by service or tags; `kind: Mesh` for all
+                        clients.'
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         kind:
-                          description: 'what is selected; `Mesh` for all. One of: Dataplane, Mesh, MeshExternalService, MeshGateway,
-                            MeshHTTPRoute, MeshMultiZoneService, MeshService, MeshServiceSubset, MeshSubset.'
+                          description: 'The kind of the target. `Mesh` selects everything. Each policy supports only some
+                            of the kinds. One of: Dataplane, Mesh, MeshExternalService, MeshGateway, MeshHTTPRoute, MeshMultiZoneService,
+                            MeshService, MeshServiceSubset, MeshSubset.'
                           type: string
                         name:
-                          description: of one resource or service.
+                          description: The name of the resource or service to select.
                           type: string
                         tags:
-                          description: that inbounds or listeners must have.
+                          description: The tags that an inbound or gateway listener must have. Only for `MeshSubset`, `MeshServiceSubset`
+                            and `MeshGateway`.
                           type: object
                           additionalProperties:
                             type: string
                         mesh:
-                          description: of the target.
+                          description: Must not be set. The target is always in the policy's own mesh.
                           type: string
                         proxyTypes:
-                          description: only `Sidecar`, or only `Gateway`.
+                          description: The proxy types to select, `Sidecar` or `Gateway`; by default, both. Only for `Mesh`
+                            and `MeshSubset`.
                           type: array
                           items:
                             type: string
                         namespace:
-                          description: on Kubernetes.
+                          description: The Kubernetes namespace of the resource in `name`.
                           type: string
                         labels:
-                          description: selects all that have them, instead of `name`.
+                          description: Selects all resources that have these labels. It cannot be combined with `name` or
+                            `namespace`.
                           type: object
                           additionalProperties:
                             type: string
                         sectionName:
-                          description: only the port or inbound with this name.
+                          description: Selects a single service port or Dataplane inbound by its name, or by its number if
+                            it has no name.
                           type: string
                     default:
-                      description: The action for the traffic of some clients.
+                      description: The decision about the selected clients' traffic.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         action:
-                          description: '`AllowWithShadowDeny` allows, and counts what `Deny` would deny. One of: Allow, AllowWithShadowDeny,
+                          description: 'Whether to allow or deny the traffic. `AllowWithShadowDeny` allows it, but counts
+                            it in the statistics as traffic that `Deny` would reject. One of: Allow, AllowWithShadowDeny,
                             Deny.'
                           type: string
               rules:
                 type: array
                 items:
-                  description: Lists of clients.
+                  description: A permission for clients that are selected by identity. The rules of all policies add up.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     default:
-                      description: 'Clients by identity: `deny` applies first, then `allow`; clients in no list are denied.'
+                      description: The clients to deny and to allow, by identity. A client that no policy lists is denied.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         deny:
+                          description: The clients to deny, even if this or another policy allows them.
                           type: array
                           items:
-                            description: The requests to which an inbound rule applies; all given conditions must hold.
+                            description: A condition on inbound traffic. If both fields are set, both must match.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               spiffeID:
-                                description: Matches the identity of the client.
+                                description: A condition on the SPIFFE ID in the client's certificate.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   type:
-                                    description: 'how it is compared. One of: Exact, Prefix.'
+                                    description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                     type: string
                                   value:
-                                    description: such as `spiffe://default/web`.
+                                    description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
                                     type: string
                               sni:
-                                description: Matches the server name that the client requested.
+                                description: A condition on the server name (SNI) in the client's TLS handshake.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   type:
-                                    description: 'how it is compared. One of: Exact.'
+                                    description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                     type: string
                                   value:
-                                    description: the name.
+                                    description: The server name.
                                     type: string
                         allowWithShadowDeny:
+                          description: The clients to allow, but to count in the statistics as if they were denied. Use it
+                            to try out a denial.
                           type: array
                           items:
-                            description: The requests to which an inbound rule applies; all given conditions must hold.
+                            description: A condition on inbound traffic. If both fields are set, both must match.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               spiffeID:
-                                description: Matches the identity of the client.
+                                description: A condition on the SPIFFE ID in the client's certificate.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   type:
-                                    description: 'how it is compared. One of: Exact, Prefix.'
+                                    description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                     type: string
                                   value:
-                                    description: such as `spiffe://default/web`.
+                                    description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
                                     type: string
                               sni:
-                                description: Matches the server name that the client requested.
+                                description: A condition on the server name (SNI) in the client's TLS handshake.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   type:
-                                    description: 'how it is compared. One of: Exact.'
+                                    description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                     type: string
                                   value:
-                                    description: the name.
+                                    description: The server name.
                                     type: string
                         allow:
+                          description: The clients to allow, unless a `deny` list matches them.
                           type: array
                           items:
-                            description: The requests to which an inbound rule applies; all given conditions must hold.
+                            description: A condition on inbound traffic. If both fields are set, both must match.
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                             properties:
                               spiffeID:
-                                description: Matches the identity of the client.
+                                description: A condition on the SPIFFE ID in the client's certificate.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   type:
-                                    description: 'how it is compared. One of: Exact, Prefix.'
+                                    description: 'Whether the ID must equal `value` or begin with it. One of: Exact, Prefix.'
                                     type: string
                                   value:
-                                    description: such as `spiffe://default/web`.
+                                    description: A SPIFFE ID or a prefix of one, such as `spiffe://default/web`.
                                     type: string
                               sni:
-                                description: Matches the server name that the client requested.
+                                description: A condition on the server name (SNI) in the client's TLS handshake.
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
                                 properties:
                                   type:
-                                    description: 'how it is compared. One of: Exact.'
+                                    description: 'How the name is matched. Only exact matches are supported. One of: Exact.'
                                     type: string
                                   value:
-                                    description: the name.
+                                    description: The server name.
                                     type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -8911,36 +9665,38 @@ spec:
           metadata:
             type: object
           spec:
-            description: Certificates of the trusted CAs of one trust domain.
+            description: The CA certificates that the mesh's proxies trust for one SPIFFE trust domain.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               origin:
-                description: The resource from which this one was generated.
+                description: The MeshIdentity for which the MeshTrust was generated.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kri:
-                    description: its identifier.
+                    description: The KRI (Kuma resource identifier) of the MeshIdentity.
                     type: string
               trustDomain:
-                description: the part of SPIFFE IDs after `spiffe://`.
+                description: 'The trust domain: the part of a SPIFFE ID between `spiffe://` and the path.'
                 type: string
               caBundles:
                 type: array
                 items:
+                  description: A set of trusted CA certificates.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     type:
-                      description: 'the field that applies. One of: Pem.'
+                      description: 'The format of the certificates. Only `Pem` is supported. One of: Pem.'
                       type: string
                     pem:
+                      description: CA certificates in PEM format.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                       properties:
                         value:
-                          description: the certificates.
+                          description: One or more PEM-encoded certificates.
                           type: string
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -8948,12 +9704,12 @@ spec:
             x-kubernetes-preserve-unknown-fields: true
             properties:
               origin:
-                description: The resource from which this one was generated.
+                description: The MeshIdentity for which the MeshTrust was generated.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   kri:
-                    description: its identifier.
+                    description: The KRI (Kuma resource identifier) of the MeshIdentity.
                     x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
@@ -9013,15 +9769,15 @@ spec:
           metadata:
             type: object
           spec:
-            description: The address at which other zones reach this zone's services of the mesh.
+            description: The public address of a zone's ingress for one mesh, at which other zones reach the zone's services.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               address:
-                description: as other zones see them.
+                description: The IP address or DNS name that other zones connect to.
                 type: string
               port:
-                description: as other zones see them.
+                description: The port that other zones connect to.
                 type: integer
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.
@@ -9085,7 +9841,8 @@ spec:
           metadata:
             type: object
           spec:
-            description: The spec of a kind that only has a status.
+            description: 'A workload: the Dataplanes that share a `kuma.io/workload` label. Its spec is empty; it only has
+              a status.'
             type: object
             x-kubernetes-preserve-unknown-fields: true
           status:
@@ -9094,17 +9851,19 @@ spec:
             x-kubernetes-preserve-unknown-fields: true
             properties:
               dataplaneProxies:
+                description: The numbers of the workload's proxies.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:
                   connected:
-                    description: 'Default: 0.'
+                    description: 'The number of proxies that are connected to the control plane. Default: 0.'
                     x-kubernetes-preserve-unknown-fields: true
                   healthy:
-                    description: 'Default: 0.'
+                    description: 'The number of proxies that are ready for traffic, and not known to be disconnected. Default:
+                      0.'
                     x-kubernetes-preserve-unknown-fields: true
                   total:
-                    description: 'Default: 0.'
+                    description: 'The number of all proxies of the workload. Default: 0.'
                     x-kubernetes-preserve-unknown-fields: true
             default:
               observedGeneration: -1
@@ -9161,12 +9920,12 @@ spec:
           metadata:
             type: object
           spec:
-            description: A zone. While it is disabled, other zones do not receive its services.
+            description: A zone of a multi-zone deployment, as registered on the global control plane.
             type: object
             x-kubernetes-preserve-unknown-fields: true
             properties:
               enabled:
-                description: whether it is offered to them.
+                description: Whether the zone's services are offered to the other zones. By default, true.
                 x-kubernetes-preserve-unknown-fields: true
           status:
             description: What the control plane has observed. The condition Accepted says whether the resource is in effect.

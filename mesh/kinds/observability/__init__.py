@@ -1,1 +1,1 @@
-"""Kinds of observability: access logs, metrics, traces, and insights."""
+"""The observability kinds: access logs, metrics, traces, insights, service profiles and silences."""

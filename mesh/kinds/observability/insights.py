@@ -1,4 +1,4 @@
-"""Insights: what the control plane observed, such as connections and versions of proxies, and counts of resources."""
+"""Insights: read-only resources with the observed state of proxies, meshes and services."""
 
 from __future__ import annotations
 
@@ -10,14 +10,20 @@ from msgspec import field
 
 from mesh.kinds.base import Kds, Kind, Model, StringInt, UInt32
 
-# A duplicate that has not tried to connect for this long is taken to be gone.
+# A duplicate proxy that has not tried to connect for this long is considered gone.
 DUPLICATE_VALID_S = 180.0
 
 # --- proxies -----------------------------------------------------------------------------
 
 
 class DiscoveryServiceStats(Model):
-    """Counters of one xDS type on one stream."""
+    """Counters of the xDS responses on one stream. Each is a decimal number in a string.
+
+    Attributes:
+        responses_sent: The number of responses that were sent to the proxy.
+        responses_acknowledged: The number of responses that the proxy accepted (ACK).
+        responses_rejected: The number of responses that the proxy rejected (NACK).
+    """
 
     responses_sent: StringInt = ""
     responses_acknowledged: StringInt = ""
@@ -25,7 +31,14 @@ class DiscoveryServiceStats(Model):
 
 
 class RejectedResource(Model):
-    """An Envoy resource that a proxy currently rejects: type URL, name, version, and Envoy's message."""
+    """An Envoy resource that the proxy currently rejects.
+
+    Attributes:
+        type: The resource's xDS type URL.
+        name: The resource's name.
+        version: The rejected version.
+        message: Envoy's error message.
+    """
 
     type: str = ""
     name: str = ""
@@ -34,11 +47,17 @@ class RejectedResource(Model):
 
 
 class HeldChanges(Model):
-    """Changes that a proxy is not sent, because the control plane may know less than it does (cp/restore/).
+    """The xDS updates that are withheld from a proxy after a restore.
 
-    reason: `differs` (its configuration), `endpoints` (only those differ), or `waits` (it has none yet).
-    token: identifies the changes when an operator confirms them. changes: the first few, in words. count: of all.
-    renews: whether the proxy still gets certificates.
+    The proxy's configuration may be newer than the backup from which the control plane was restored.
+
+    Attributes:
+        reason: Why updates are withheld: the proxy's configuration `differs`, only its `endpoints` differ, or it has no
+            configuration yet and `waits`.
+        token: The ID with which an operator confirms these changes.
+        changes: Descriptions of the first few changes.
+        count: The total number of changes.
+        renews: Whether the proxy's certificates are still renewed.
     """
 
     reason: str = ""
@@ -49,10 +68,16 @@ class HeldChanges(Model):
 
 
 class DiscoverySubscriptionStatus(Model):
-    """Statistics of one stream by xDS type, and the currently rejected resources.
+    """The statistics of an xDS stream, and the updates that the proxy has rejected or not received.
 
-    applied_steps: tokens of the steps of rollouts that the proxy has applied (mesh/kinds/security/rollout.py).
-    held: the changes that it is not sent after a restore.
+    Attributes:
+        last_update_time: When the status was last updated, in RFC 3339 format.
+        total: The counters for all xDS types together.
+        cds: The counters for clusters.
+        eds: The counters for endpoints.
+        lds: The counters for listeners.
+        rds: The counters for routes.
+        applied_steps: The tokens of the steps that the proxy has applied in a CA rotation or an identity migration.
     """
 
     last_update_time: str | None = None
@@ -62,11 +87,21 @@ class DiscoverySubscriptionStatus(Model):
     lds: DiscoveryServiceStats | None = None
     rds: DiscoveryServiceStats | None = None
     rejections: tuple[RejectedResource, ...] = ()
-    applied_steps: tuple[str, ...] = ()
-    held: HeldChanges | None = None
+    applied_steps: tuple[str, ...] = ()  # see mesh/kinds/security/rollout.py
+    held: HeldChanges | None = None  # see cp/restore/
 
 
 class KumaDpVersion(Model):
+    """The build of the proxy's runner: kuma-dp or `raftmesh dp run`.
+
+    Attributes:
+        version: The release version.
+        git_tag: The Git tag of the build.
+        git_commit: The Git commit of the build.
+        build_date: The date of the build.
+        kuma_cp_compatible: Whether the version is reported as compatible with the control plane.
+    """
+
     version: str = ""
     git_tag: str = ""
     git_commit: str = ""
@@ -75,22 +110,38 @@ class KumaDpVersion(Model):
 
 
 class EnvoyVersion(Model):
+    """The build of Envoy.
+
+    Attributes:
+        version: The release version.
+        build: Envoy's build identifier.
+        kuma_dp_compatible: Whether the version is reported as compatible with the runner.
+    """
+
     version: str = ""
     build: str = ""
     kuma_dp_compatible: bool = False
 
 
 class Version(Model):
+    """The software versions that the proxy reported.
+
+    Attributes:
+        dependencies: The versions of further components, by name.
+    """
+
     kuma_dp: KumaDpVersion | None = None
     envoy: EnvoyVersion | None = None
     dependencies: dict[str, str] | None = None
 
 
 class DuplicateProxy(Model):
-    """Another machine that connects under the name of a connected proxy.
+    """Another machine that tries to connect under the name of the connected proxy.
 
-    address: the address of that machine. time: a recent attempt to connect.
-    refused: the connected proxy has answered a ping, so it keeps its place.
+    Attributes:
+        address: The address of the other machine.
+        time: The time of a recent connection attempt, in RFC 3339 format.
+        refused: Whether the other machine was refused, because the connected proxy still answered a ping.
     """
 
     address: str = ""
@@ -106,25 +157,41 @@ class DuplicateProxy(Model):
 
 
 class DisplacedRun(Model):
-    """The address and run id of a proxy that another machine replaced while it was unreachable."""
+    """An earlier proxy of the same name, which this one replaced while it was unreachable.
+
+    It gets its place back if it reconnects.
+
+    Attributes:
+        address: The address of the earlier proxy.
+        run_id: The ID of its Envoy process.
+    """
 
     address: str = ""
     run_id: str = ""
 
 
 class DiscoverySubscription(Model):
-    """One connection of a proxy to one instance of the control plane.
+    """An xDS connection between a proxy and a control plane replica.
 
-    silent: the proxy is unreachable. It did not reconnect in time, but may still run (mesh/proxies/unreachable.py).
-    interrupted: unused; builds of cluster version 2 set it together with `silent`.
-    state: why the proxy takes no traffic; refusedPorts: those at which Envoy does not listen, because it rejected their
-    configuration (mesh/proxies/serving.py). runId: identifies one Envoy process of `raftmesh dp run`. cacheError: why
-    that runner cannot write its cache or token. redirectionError: why redirected traffic of its host fails.
-    unknownName: a name of the mesh that its application keeps looking up, and that does not exist.
-    opaError: why its OPA does not decide as the policies say.
-    omittedSni: by zone, a server name that its gRPC library does not send to endpoints there.
-    sourceAddress: the IP address from which it connected. duplicate: another machine that claims its name.
-    displaced: the run on another machine that gets its place back if it returns.
+    Attributes:
+        id: The unique ID of the connection.
+        control_plane_instance_id: The ID of the replica that serves the connection.
+        connect_time: When the connection was opened, in RFC 3339 format.
+        disconnect_time: When the connection was closed, in RFC 3339 format. It is absent while the connection is open.
+        generation: A counter that Kuma control planes maintain. raftmesh does not increase it.
+        silent: Whether the proxy is unreachable: it did not reconnect in time, but may still be running.
+        interrupted: Unused. Builds of cluster version 2 set it together with `silent`.
+        state: Why the proxy receives no traffic: it is `starting`, it is `draining`, or it has deregistered or been
+            revoked (`goodbye`). It is absent otherwise.
+        refused_ports: The ports on which Envoy does not listen, because it rejected their configuration.
+        run_id: The ID of the Envoy process, if `raftmesh dp run` started it.
+        cache_error: The error that keeps the runner from writing its cache or token.
+        redirection_error: The reason why transparent proxying fails on the proxy's host.
+        unknown_name: A mesh hostname that does not exist, but that the application keeps looking up.
+        opa_error: The reason why the proxy's Open Policy Agent does not decide as the MeshOPAs specify.
+        omitted_sni: For each affected zone, a server name (SNI) that a proxyless gRPC client fails to send to the
+            endpoints there.
+        source_address: The IP address from which the proxy connected.
     """
 
     id: str = ""
@@ -134,9 +201,9 @@ class DiscoverySubscription(Model):
     status: DiscoverySubscriptionStatus | None = None
     version: Version | None = None
     generation: UInt32 = 0
-    silent: bool = False
+    silent: bool = False  # see mesh/proxies/unreachable.py
     interrupted: bool = False
-    state: Literal["starting", "draining", "goodbye"] | None = None
+    state: Literal["starting", "draining", "goodbye"] | None = None  # see mesh/proxies/serving.py
     refused_ports: tuple[UInt32, ...] = ()
     run_id: str = ""
     cache_error: str = ""
@@ -150,7 +217,16 @@ class DiscoverySubscription(Model):
 
 
 class MtlsInsight(Model):
-    """The current certificate of a proxy. issuerExpirationTime: when the first of its intermediate CAs expires."""
+    """The state of the proxy's current mTLS certificate.
+
+    Attributes:
+        certificate_expiration_time: When the certificate expires, in RFC 3339 format.
+        last_certificate_regeneration: When the certificate was issued, in RFC 3339 format.
+        certificate_regenerations: The number of certificates that have been issued to the proxy.
+        issued_backend: The CA backend or MeshIdentity that issued the certificate.
+        supported_backends: The CA backend and the MeshTrusts that the proxy trusts.
+        issuer_expiration_time: When the first of the certificate's intermediate CAs expires, in RFC 3339 format.
+    """
 
     certificate_expiration_time: str | None = None
     last_certificate_regeneration: str | None = None
@@ -161,21 +237,25 @@ class MtlsInsight(Model):
 
 
 class DataplaneInsight(Model):
-    """The connections of one Dataplane.
+    """The observed state of the Dataplane with the same name: its xDS connections and its certificate.
 
-    registered_version: version of the Dataplane if its proxy registered it; it is then deleted with the proxy
-    (cp/proxies/lifecycle/presence.py).
+    Attributes:
+        subscriptions: The proxy's current and recent xDS connections, with the newest last.
+        metadata: Metadata that the proxy reported when it connected.
+        open_telemetry: The OpenTelemetry status that a Kuma control plane records. raftmesh does not write it.
+        registered_version: The version of the Dataplane, if the proxy registered it itself. Such a Dataplane is deleted
+            when its proxy leaves.
     """
 
     subscriptions: tuple[DiscoverySubscription, ...] = ()
     mtls: MtlsInsight | None = field(default=None, name="mTLS")
     metadata: dict[str, Any] | None = None
     open_telemetry: dict[str, Any] | None = None
-    registered_version: int | None = None
+    registered_version: int | None = None  # see cp/proxies/lifecycle/presence.py
 
     @property
     def is_online(self) -> bool:
-        """Whether a subscription is open."""
+        """Whether the proxy has an open xDS connection."""
         return any(s.connect_time and not s.disconnect_time for s in self.subscriptions)
 
     def is_closed_at(self, port: int) -> bool:
@@ -189,7 +269,14 @@ class DataplaneInsight(Model):
 
 
 class ZoneProxyInsight(Model):
-    """The connections of one zone proxy; registered_version as in DataplaneInsight."""
+    """The observed state of the ZoneIngress or ZoneEgress with the same name: its xDS connections.
+
+    Attributes:
+        subscriptions: The proxy's current and recent xDS connections, with the newest last.
+        metadata: Metadata that the proxy reported when it connected.
+        registered_version: The version of the ZoneIngress or ZoneEgress, if the proxy registered it itself. Such a
+            resource is deleted when its proxy leaves.
+    """
 
     subscriptions: tuple[DiscoverySubscription, ...] = ()
     metadata: dict[str, Any] | None = None
@@ -197,6 +284,7 @@ class ZoneProxyInsight(Model):
 
     @property
     def is_online(self) -> bool:
+        """Whether the proxy has an open xDS connection."""
         return any(s.connect_time and not s.disconnect_time for s in self.subscriptions)
 
     @property
@@ -209,6 +297,15 @@ class ZoneProxyInsight(Model):
 
 
 class DataplaneStat(Model):
+    """The numbers of Dataplanes by status.
+
+    Attributes:
+        total: The number of Dataplanes in any status.
+        online: The number that are connected, with all inbounds ready.
+        offline: The number that are disconnected, or have no ready inbound.
+        partially_degraded: The number that are connected, with only some inbounds ready.
+    """
+
     total: UInt32 = 0
     online: UInt32 = 0
     offline: UInt32 = 0
@@ -216,6 +313,15 @@ class DataplaneStat(Model):
 
 
 class DataplanesByType(Model):
+    """The numbers of Dataplanes by proxy type.
+
+    Attributes:
+        standard: The Dataplanes that are not gateways.
+        gateway: The builtin and delegated gateways together.
+        gateway_builtin: The builtin gateways.
+        gateway_delegated: The delegated gateways.
+    """
+
     standard: DataplaneStat | None = None
     gateway: DataplaneStat | None = None
     gateway_builtin: DataplaneStat | None = None
@@ -223,27 +329,63 @@ class DataplanesByType(Model):
 
 
 class Stat(Model):
+    """The number of resources of one kind.
+
+    Attributes:
+        total: The number of resources.
+    """
+
     total: UInt32 = 0
 
 
 class DpVersions(Model):
+    """The numbers of Dataplanes by software version.
+
+    Attributes:
+        kuma_dp: The Dataplanes by the version of their runner, or `unknown`.
+        envoy: The Dataplanes by the version of their Envoy, or `unknown`.
+    """
+
     kuma_dp: dict[str, DataplaneStat] | None = None
     envoy: dict[str, DataplaneStat] | None = None
 
 
 class MeshMtls(Model):
+    """The numbers of Dataplanes by certificate issuer.
+
+    Attributes:
+        issued_backends: The Dataplanes by the issuer of their certificate.
+        supported_backends: The Dataplanes by each CA backend or MeshTrust that they trust.
+    """
+
     issued_backends: dict[str, DataplaneStat] | None = None
     supported_backends: dict[str, DataplaneStat] | None = None
 
 
 class ServiceStat(Model):
+    """The numbers of services that `kuma.io/service` tags define.
+
+    It is absent if the mesh's `meshServices.mode` is `Exclusive`.
+
+    Attributes:
+        total: The number of all services.
+        internal: The number of services inside the mesh, including gateways.
+        external: The number of external services.
+    """
+
     total: UInt32 = 0
     internal: UInt32 = 0
     external: UInt32 = 0
 
 
 class MeshInsight(Model):
-    """Counts of the contents of one mesh; has the name of the mesh."""
+    """Statistics about the proxies, services and policies of the mesh with the same name.
+
+    Attributes:
+        policies: The number of policies, by kind.
+        last_sync: A time of computation that raftmesh does not set, because it computes the insight for each request.
+        resources: The number of resources, including policies, by kind.
+    """
 
     dataplanes: DataplaneStat | None = None
     policies: dict[str, Stat] | None = None
@@ -256,6 +398,14 @@ class MeshInsight(Model):
 
 
 class ServiceDataplanes(Model):
+    """The numbers of the service's Dataplanes.
+
+    Attributes:
+        total: The number of all Dataplanes of the service.
+        online: The number that are connected and ready to serve the service.
+        offline: The number that are not online.
+    """
+
     total: UInt32 = 0
     online: UInt32 = 0
     offline: UInt32 = 0
@@ -266,7 +416,16 @@ ServiceType = Literal["internal", "external", "gateway_delegated", "gateway_buil
 
 
 class Service(Model):
-    """One service of a mesh. `not_available` and `internal` are the zero values, so they are not written."""
+    """The state of a service that a `kuma.io/service` tag defines.
+
+    Attributes:
+        status: Whether all (`online`), some (`partially_degraded`) or none (`offline`) of its Dataplanes are online. An
+            absent field means `not_available`.
+        issued_backends: The number of its Dataplanes by the issuer of their certificate.
+        service_type: The type of the service. An absent field means `internal`.
+        address_port: The service's hostname and port, as Kuma records them. raftmesh does not set it.
+        zones: The zones in which the service has Dataplanes.
+    """
 
     status: ServiceStatus = "not_available"
     dataplanes: ServiceDataplanes | None = None
@@ -277,7 +436,12 @@ class Service(Model):
 
 
 class ServiceInsight(Model):
-    """All services of one mesh, by name; the resource is named `all-services-<mesh>`."""
+    """The state of all services that `kuma.io/service` tags define in a mesh. It is named `all-services-<mesh>`.
+
+    Attributes:
+        services: The state of each service, by its name.
+        last_sync: A time of computation that raftmesh does not set, because it computes the insight for each request.
+    """
 
     services: dict[str, Service] | None = None
     last_sync: str | None = None

@@ -1,4 +1,4 @@
-"""MeshAccessLog: where proxies log connections and requests."""
+"""MeshAccessLog: configures the access logs of connections and requests."""
 
 from __future__ import annotations
 
@@ -28,17 +28,26 @@ NonEmpty = Annotated[str, Meta(min_length=1)]
 
 
 class JsonValue(Model):
-    """One field of a JSON log line. key: its name. value: text with variables such as `%START_TIME%`."""
+    """A field of a JSON log line.
+
+    Attributes:
+        key: The field's name.
+        value: The field's value, which may contain Envoy command operators such as `%START_TIME%`.
+    """
 
     key: str
     value: str
 
 
 class Format(Model):
-    """The format of a log line; `type` determines which field is used.
+    """The format of a log line. Without it, a default text format for HTTP or TCP is used.
 
-    type: text or JSON. plain: text with variables such as `%START_TIME%`. omitEmptyValues: instead of writing `-`
-    or null.
+    Attributes:
+        type: Whether lines are text, as given in `plain`, or JSON objects, as given in `json`.
+        plain: The format string, with Envoy command operators such as `%START_TIME%` and placeholders such as
+            `%KUMA_MESH%`.
+        json: The fields of each JSON object.
+        omit_empty_values: Whether to omit values that are not available, instead of writing `-` or null.
     """
 
     type: Literal["Plain", "Json"]
@@ -48,28 +57,47 @@ class Format(Model):
 
 
 class FileBackend(Model, kw_only=True):
-    """A file on the proxy's machine. path: such as `/dev/stdout`."""
+    """A log file on the proxy's machine.
+
+    Attributes:
+        path: The file's absolute path, such as `/dev/stdout`.
+    """
 
     format: Format | None = None
     path: NonEmpty
 
 
 class TcpBackend(Model, kw_only=True):
-    """A log collector that is reached over TCP. address: `HOST:PORT`."""
+    """A collector that receives log lines over TCP.
+
+    Attributes:
+        address: The collector's address, as `host:port`.
+    """
 
     format: Format | None = None
     address: NonEmpty
 
 
 class Attribute(Model):
-    """An attribute of log records. key: its name. value: text with variables such as `%START_TIME%`."""
+    """An attribute to add to each log record.
+
+    Attributes:
+        key: The attribute's name.
+        value: The attribute's value, which may contain Envoy command operators such as `%START_TIME%`.
+    """
 
     key: Annotated[str, Meta(pattern=r"^[a-z]([a-z0-9]|[._][a-z0-9])*$")]
     value: str
 
 
 class OpenTelemetryBackend(Model):
-    """An OpenTelemetry collector. body: of each record. endpoint: its address, instead of `backendRef`."""
+    """An OpenTelemetry collector that receives log records. Set either `endpoint` or `backendRef`.
+
+    Attributes:
+        body: The body of each record: a format string, or a structured OpenTelemetry value. By default, the default
+            text format.
+        endpoint: The collector's OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
+    """
 
     attributes: tuple[Attribute, ...] | None = None
     body: Any = None
@@ -78,7 +106,11 @@ class OpenTelemetryBackend(Model):
 
 
 class Backend(Model):
-    """One destination of logs; `type` determines which field is used. type: the field that applies."""
+    """A destination for access logs.
+
+    Attributes:
+        type: The type of destination. The field of the same name holds its settings.
+    """
 
     type: Literal["Tcp", "File", "OpenTelemetry"]
     tcp: TcpBackend | None = None
@@ -87,34 +119,54 @@ class Backend(Model):
 
 
 class PolicyConfig(Model):
-    """The destinations of logs; an empty list disables logging."""
+    """The access log settings.
+
+    Attributes:
+        backends: The destinations that each receive the log. An empty list disables logging.
+    """
 
     backends: tuple[Backend, ...] | None = None
 
 
 class To(Model):
-    """Logs of traffic to one destination."""
+    """The access log for outbound traffic to a destination.
+
+    Attributes:
+        target_ref: The destination that the entry applies to, or `kind: Mesh` for all destinations.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig
 
 
 class From(Model):
-    """Logs of inbound traffic."""
+    """The access log for inbound traffic, in the deprecated form that `rules` replaces.
+
+    Attributes:
+        target_ref: Must be `kind: Mesh`, which stands for all clients.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig
 
 
 class Rule(Model, kw_only=True):
-    """Logs of inbound traffic from some clients or from all."""
+    """The access log for inbound traffic.
+
+    Attributes:
+        matches: The clients that the rule applies to; one of the entries must match. By default, all clients.
+    """
 
     matches: tuple[Match, ...] | None = None
     default: PolicyConfig
 
 
 class MeshAccessLog(Model):
-    """Access logs of the selected proxies."""
+    """The access logs of the selected proxies.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     to: tuple[To, ...] = ()
@@ -201,6 +253,7 @@ def _json_field(field: JsonValue, path: str) -> Errors:
 
 
 def _log_files(config: PolicyConfig) -> Iterator[str]:
+    """Yield the path of each file backend in a config."""
     return (each.file.path for each in config.backends or () if each.type == "File" and each.file)
 
 

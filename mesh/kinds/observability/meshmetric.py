@@ -1,4 +1,4 @@
-"""MeshMetric: which metrics proxies publish, of themselves and of the applications behind them."""
+"""MeshMetric: configures how proxies publish Envoy's metrics and those of their applications."""
 
 from __future__ import annotations
 
@@ -24,9 +24,11 @@ from mesh.resource import Resource
 
 
 class Selector(Model):
-    """Selects metrics by their name.
+    """A selector of metrics by name.
 
-    type: how it is compared. match: a name, a part of it, or an expression.
+    Attributes:
+        type: How a metric's name is compared with `match`.
+        match: The prefix, regular expression, exact name or substring to look for.
     """
 
     type: Literal["Prefix", "Regex", "Exact", "Contains"]
@@ -34,13 +36,23 @@ class Selector(Model):
 
 
 class Profile(Model):
-    """A predefined selection of Envoy's metrics. name: which one."""
+    """A predefined set of Envoy metrics.
+
+    Attributes:
+        name: The name of the set: `All` metrics, a `Basic` selection, or `None`.
+    """
 
     name: Literal["All", "Basic", "None"]
 
 
 class Profiles(Model):
-    """Which of Envoy's metrics are published."""
+    """The selection of Envoy metrics to publish.
+
+    Attributes:
+        append_profiles: The predefined sets to start from. The largest one applies; by default, `Basic`.
+        exclude: The metrics to remove from the set.
+        include: The metrics to publish in any case, even if they are not in the set or are excluded.
+    """
 
     append_profiles: tuple[Profile, ...] | None = None
     exclude: tuple[Selector, ...] | None = None
@@ -48,16 +60,24 @@ class Profiles(Model):
 
 
 class Sidecar(Model):
-    """Metrics of Envoy. includeUnused: also those that have never changed."""
+    """The settings for Envoy's own metrics.
+
+    Attributes:
+        include_unused: Whether to also publish the metrics that Envoy has never updated. By default, false.
+    """
 
     profiles: Profiles | None = None
     include_unused: bool | None = None
 
 
 class Application(Model, kw_only=True):
-    """Metrics of an application.
+    """An application endpoint whose Prometheus metrics the proxy scrapes and publishes with its own.
 
-    name: of the application. path, address, port: where the runner scrapes it.
+    Attributes:
+        name: A name that identifies the application.
+        path: The HTTP path of the application's metrics.
+        address: The address on which the application serves its metrics. By default, the proxy's address.
+        port: The port on which the application serves its metrics.
     """
 
     name: str | None = None
@@ -67,15 +87,25 @@ class Application(Model, kw_only=True):
 
 
 class Tls(Model):
-    """How the metrics endpoint is protected. mode: whose certificate it has, if any."""
+    """The TLS settings of the metrics endpoint.
+
+    Attributes:
+        mode: Whether the endpoint uses plain HTTP (`Disabled`), a certificate given to the proxy's runner
+            (`ProvidedTLS`), or the mesh's mTLS (`ActiveMTLSBackend`). The last needs a mesh with `compatibility` 3.0,
+            and otherwise results in plain HTTP.
+    """
 
     mode: Literal["Disabled", "ProvidedTLS", "ActiveMTLSBackend"] = default("Disabled")
 
 
 class Prometheus(Model):
-    """An endpoint that Prometheus scrapes.
+    """An endpoint on each proxy that Prometheus scrapes.
 
-    clientId: only the Prometheus with this id discovers it. port, path: where the proxy publishes.
+    Attributes:
+        client_id: The client ID of the only Prometheus that discovers this endpoint. Without it, every Prometheus whose
+            ID no MeshMetric names does.
+        port: The port on which the proxy serves the metrics.
+        path: The HTTP path at which the proxy serves the metrics.
     """
 
     client_id: str | None = None
@@ -85,9 +115,11 @@ class Prometheus(Model):
 
 
 class OpenTelemetryBackend(Model):
-    """A collector to which metrics are pushed.
+    """An OpenTelemetry collector to which the proxy pushes metrics. Set either `endpoint` or `backendRef`.
 
-    endpoint: its address, instead of `backendRef`. refreshInterval: between two pushes.
+    Attributes:
+        endpoint: The collector's OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
+        refresh_interval: The time between two pushes. By default, 1m.
     """
 
     endpoint: str = default("")
@@ -96,7 +128,11 @@ class OpenTelemetryBackend(Model):
 
 
 class Backend(Model):
-    """One destination of metrics; `type` determines which field is used. type: the field that applies."""
+    """A destination for metrics.
+
+    Attributes:
+        type: The type of destination. The field of the same name holds its settings.
+    """
 
     type: Literal["Prometheus", "OpenTelemetry"]
     prometheus: Prometheus | None = None
@@ -104,7 +140,7 @@ class Backend(Model):
 
 
 class PolicyConfig(Model):
-    """The published metrics and their destinations."""
+    """The metrics to publish, and their destinations."""
 
     sidecar: Sidecar | None = None
     applications: tuple[Application, ...] | None = None
@@ -112,7 +148,11 @@ class PolicyConfig(Model):
 
 
 class MeshMetric(Model):
-    """Metrics of the selected proxies."""
+    """The metrics of the selected proxies and their applications.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
@@ -134,7 +174,7 @@ def validate(resource: Resource[MeshMetric], reader: Reader) -> Errors:
 
 
 def patterns(spec: MeshMetric) -> Iterator[tuple[str, str]]:
-    """Yield the field and the regular expression of each selector that has one."""
+    """Yield the field path and the regular expression of each `Regex` selector."""
     profiles = spec.default.sidecar.profiles if spec.default.sidecar is not None else None
     for side in ("exclude", "include") if profiles is not None else ():
         for index, selector in enumerate(getattr(profiles, side) or ()):
@@ -143,6 +183,7 @@ def patterns(spec: MeshMetric) -> Iterator[tuple[str, str]]:
 
 
 def _patterns(spec: MeshMetric) -> Errors:
+    """Check that each regular expression is valid, and that all together stay within the work limit."""
     left = REGEX_WORK_MAX
     for path, pattern in patterns(spec):
         checked = regexes.check(pattern)
@@ -170,7 +211,10 @@ def _backend(backend: Backend, path: str) -> Errors:
 
 
 def _pattern_warnings(resource: Resource[MeshMetric]) -> Iterator[str]:
-    """Validation refuses these, but an earlier release may have stored them."""
+    """Yield a warning for each unusable regular expression.
+
+    Validation refuses these, but an earlier release may have stored them.
+    """
     for path, pattern in patterns(resource.spec):
         if pattern:
             yield from policy_checks.unusable_pattern(path, pattern, "so it selects no metric")

@@ -20,16 +20,22 @@ GrpcStatus = Literal[
 ]  # fmt: skip
 HttpStatus = Annotated[int, Meta(ge=300, le=599)]
 STATUSES_MAX = 32
-# No profile can declare that most calls fail.
+# A profile must not be able to declare it normal that most calls fail.
 ERROR_PERCENTAGE_MAX = 50
 
 
 class MeshServiceProfile(Model):
-    """The normal behaviour of the service that has this resource's name. It does not change any proxy.
+    """The normal behaviour of the service with the same name, which diagnostics and guards take into account.
 
-    expectedStatuses: HTTP statuses that count as successes if the application sends them.
-    expectedGrpcStatuses: the same for gRPC. errorPercentage: up to this share of the calls may fail, for any reason;
-    at most 50. latencyP95: the service is not slow while 95% of its requests take at most this long.
+    It does not change the configuration of any proxy.
+
+    Attributes:
+        expected_statuses: The HTTP statuses that count as successes if the application sends them. At most 32.
+        expected_grpc_statuses: The gRPC statuses that count as successes if the application sends them. At most 32.
+        error_percentage: The percentage of calls that may fail, for any reason, without being a problem. From 0, the
+            default, to 50.
+        latency_p95: The acceptable 95th percentile of the latency. The service is not reported as slow while 95% of its
+            requests take at most this long.
     """
 
     expected_statuses: tuple[HttpStatus, ...] = ()

@@ -1,4 +1,4 @@
-"""MeshTrace: where proxies report the spans of requests."""
+"""MeshTrace: configures the distributed tracing of HTTP requests."""
 
 from __future__ import annotations
 
@@ -20,8 +20,11 @@ from mesh.resource import Resource
 class Zipkin(Model):
     """A Zipkin collector.
 
-    url: to which spans are sent. traceId128bit: instead of 64 bits. apiVersion: the encoding. sharedSpanContext:
-    client and server use the same span id.
+    Attributes:
+        url: The URL to which spans are sent, such as `http://zipkin:9411/api/v2/spans`.
+        trace_id128bit: Whether new trace IDs have 128 bits instead of 64. By default, false.
+        api_version: The encoding of spans: JSON or Protobuf.
+        shared_span_context: Whether the client and server spans of a request share one span ID.
     """
 
     url: str
@@ -33,7 +36,10 @@ class Zipkin(Model):
 class Datadog(Model):
     """A Datadog agent.
 
-    url: to which spans are sent. splitService: a service name for each direction and destination.
+    Attributes:
+        url: The agent's URL, as `http://host:port`.
+        split_service: Whether the Datadog service name includes the direction and the destination, as in `web_INBOUND`
+            and `web_OUTBOUND_backend`.
     """
 
     url: str
@@ -41,7 +47,11 @@ class Datadog(Model):
 
 
 class Backend(Model):
-    """The destination of spans; `type` determines which field is used. type: the field that applies."""
+    """A collector to which spans are sent.
+
+    Attributes:
+        type: The type of collector. The field of the same name holds its settings.
+    """
 
     type: Literal["Zipkin", "Datadog", "OpenTelemetry"]
     zipkin: Zipkin | None = None
@@ -50,9 +60,15 @@ class Backend(Model):
 
 
 class Sampling(Model):
-    """Percentages of traced requests: overall, client-sampled, and random. A caller's own decision stands.
+    """The percentages of requests to trace.
 
-    overall: a limit after the other two. client: of those with `x-client-trace-id`. random: of all others.
+    Each is an integer or a decimal string, from 0 to 100. A sampling decision that the caller has already made is kept.
+
+    Attributes:
+        overall: The upper limit on the percentage of traced requests, applied after `client` and `random`. By default,
+            100.
+        client: The percentage to trace of the requests that have the header `x-client-trace-id`. By default, 100.
+        random: The percentage to trace of all other requests. By default, 100.
     """
 
     overall: IntOrString | None = None
@@ -61,14 +77,24 @@ class Sampling(Model):
 
 
 class HeaderTag(Model):
-    """A tag whose value comes from a header. name: of the header. default: if it is absent."""
+    """A request header that supplies the tag's value.
+
+    Attributes:
+        name: The header's name.
+        default: The value to use if the request does not have the header.
+    """
 
     name: str
     default: str | None = None
 
 
 class Tag(Model):
-    """A tag that is added to spans. name: of the tag. literal: a fixed value."""
+    """A custom tag to add to each span. Set either `literal` or `header`.
+
+    Attributes:
+        name: The tag's name.
+        literal: A fixed value for the tag.
+    """
 
     name: str
     literal: str | None = None
@@ -76,7 +102,11 @@ class Tag(Model):
 
 
 class PolicyConfig(Model):
-    """The backend (at most one), sampling, and tags."""
+    """The tracing settings.
+
+    Attributes:
+        backends: The collector to which spans are sent; at most one. An empty list disables tracing.
+    """
 
     backends: Annotated[tuple[Backend, ...], Meta(max_length=1)] | None = None
     sampling: Sampling | None = None
@@ -84,7 +114,11 @@ class PolicyConfig(Model):
 
 
 class MeshTrace(Model):
-    """Tracing of the selected proxies."""
+    """Distributed tracing for the selected proxies.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
@@ -128,6 +162,7 @@ def _backend(backend: Backend, path: str) -> Errors:
 
 
 def _agent(url: str, path: str) -> Errors:
+    """Check that the URL of a Datadog agent has the form `http://host:port`."""
     if not url:
         yield FieldError(path, policy_checks.NOT_EMPTY)
         return
@@ -157,6 +192,7 @@ def _tag(tag: Tag, path: str) -> Errors:
 
 
 def _share(value: int | str | None, path: str) -> Errors:
+    """Check that a sampling percentage is a number between 0 and 100."""
     if value is None:
         return
     number = policy_checks.number_of(value)

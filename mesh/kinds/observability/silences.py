@@ -1,4 +1,4 @@
-"""The stored form of silences (ADR 216). They are kinds so that zone links copy them; only `/silences` writes them."""
+"""The stored form of silences (ADR 216). They are kinds so that KDS syncs them; only `/silences` writes them."""
 
 from __future__ import annotations
 
@@ -8,17 +8,29 @@ from msgspec import Meta
 
 from mesh.kinds.base import Kds, Kind, Model
 
-# A copy from another cluster must not have a time that cannot be formatted.
+# The upper bound keeps a copy from another cluster from having a time that cannot be formatted.
 UnixSeconds = Annotated[int, Meta(ge=0, le=2**35)]
 
 
 class SilenceSpec(Model):
-    """A muted problem, as it was when it was silenced.
+    """A silenced problem, with its extent at the time when it was silenced.
 
-    code, type, subject, subjectZone: identify the problem. service: to which it belongs, if any.
-    severity, instances, callers: its extent; a problem that exceeds it is not muted.
-    detail: of a denial, which names the refused identity.
-    createdBy, comment: the author and the reason. startsAt, endsAt: in Unix seconds.
+    The silence does not cover the problem once it exceeds the recorded severity, instances or callers.
+
+    Attributes:
+        code: The problem's code.
+        type: The type of the problem's subject.
+        subject: The name of the problem's subject.
+        subject_zone: The zone of the problem's subject.
+        service: The service to which the problem belongs, if any.
+        severity: The problem's severity.
+        instances: The affected instances.
+        callers: The affected callers.
+        detail: For denied traffic, the text that names the refused identity.
+        created_by: The user who created the silence.
+        comment: The reason that the user gave.
+        starts_at: When the silence starts, in Unix seconds.
+        ends_at: When the silence ends, in Unix seconds.
     """
 
     code: str = ""

@@ -1,4 +1,4 @@
-"""Recognizes the addresses that lead a client to its own machine or link, in any notation."""
+"""Recognize the addresses that lead a client to its own machine or network link, in any notation."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ _LOOPBACK_ALIAS = re.compile(
 
 
 def is_local(address: str) -> bool:
-    """Whether it is a loopback, link-local, unspecified, multicast or broadcast address, `localhost`, or a number in a
-    notation that could hide one."""
+    """Return whether an address or hostname may lead to the client's own machine or network link.
+
+    This holds for loopback, link-local, unspecified, multicast and broadcast addresses, for `localhost` and its
+    aliases, and for numeric notations that could hide such an address.
+    """
     ip = _parsed(address)
     if ip is None:
         is_loopback_name = is_localhost(address) or bool(_LOOPBACK_ALIAS.fullmatch(address))
@@ -28,13 +31,13 @@ def is_local(address: str) -> bool:
 
 
 def is_loopback(address: str) -> bool:
-    """Return whether it is a loopback IP address, in any notation."""
+    """Return whether the text is a loopback IP address, including an IPv4 one that is embedded in IPv6."""
     ip = _parsed(address)
     return ip is not None and (ip.is_loopback or address == "::1")
 
 
 def is_localhost(name: str) -> bool:
-    """Return whether it is `localhost` or a name below it (RFC 6761)."""
+    """Return whether a hostname is `localhost` or one of its subdomains (RFC 6761)."""
     return _last_label(name) == "localhost"
 
 
@@ -43,6 +46,7 @@ def _last_label(name: str) -> str:
 
 
 def _parsed(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    """Parse an IP address, and unwrap an IPv4 address that is embedded in IPv6. Return None for other text."""
     try:
         ip = ipaddress.ip_address(address)
     except ValueError:

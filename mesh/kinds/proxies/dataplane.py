@@ -20,7 +20,13 @@ _ANY = "*"
 
 
 class MetricsBackend(Model):
-    """Overrides the metrics of the Mesh for this proxy. name, type: of the backend. conf: its settings."""
+    """This proxy's overrides for the `metrics` of the Mesh.
+
+    Attributes:
+        name: The name of a metrics backend.
+        type: The type of backend, which must be `prometheus`.
+        conf: Settings, such as `port` and `path`, that are merged over the `conf` of the Mesh's enabled backend.
+    """
 
     name: str = ""
     type: str = ""
@@ -28,7 +34,13 @@ class MetricsBackend(Model):
 
 
 class ProbeEndpoint(Model):
-    """One probe. inboundPort, inboundPath: where the application serves it. path: where the proxy offers it."""
+    """An HTTP health endpoint of the application that the proxy exposes.
+
+    Attributes:
+        inbound_port: The port on which the application serves the endpoint.
+        inbound_path: The path at which the application serves the endpoint.
+        path: The path at which the proxy exposes the endpoint.
+    """
 
     inbound_port: UInt32 = 0
     inbound_path: str = ""
@@ -36,14 +48,18 @@ class ProbeEndpoint(Model):
 
 
 class Probes(Model):
-    """Health checks of the application that need no mTLS. port: where the proxy offers them."""
+    """A plaintext listener through which clients without mTLS, such as the kubelet, can probe the application.
+
+    Attributes:
+        port: The port on which the proxy accepts the probes.
+    """
 
     port: UInt32 = 0
     endpoints: tuple[ProbeEndpoint, ...] = ()
 
 
 class Dataplane(Model):
-    """One proxy of a mesh."""
+    """A data plane proxy of a mesh: its address, the services that it serves, and the ones that it calls."""
 
     networking: Networking | None = None
     metrics: MetricsBackend | None = None
@@ -71,7 +87,7 @@ class Dataplane(Model):
 
     @property
     def services(self) -> tuple[str, ...]:
-        """Names of the services that the proxy serves, sorted and unique."""
+        """The sorted, distinct `kuma.io/service` tags of the proxy's inbounds or gateway."""
         return tuple(sorted({tags[SERVICE_TAG] for tags in self.tag_sets if tags.get(SERVICE_TAG)}))
 
 
@@ -81,7 +97,7 @@ def validate(resource: Resource[Dataplane], reader: Reader) -> Errors:
     if networking is None:
         yield FieldError("networking", "must be defined")
         return
-    if "." in resource.mesh:  # which separates mesh and name in the ID of a proxy
+    if "." in resource.mesh:  # a dot separates the mesh from the name in a proxy's ID
         yield FieldError(
             "mesh", "a mesh with a dot in its name cannot have proxies; use a mesh with another name"
         )
@@ -98,7 +114,7 @@ def validate(resource: Resource[Dataplane], reader: Reader) -> Errors:
 
 
 def _needing_envoy(dataplane: Dataplane, networking: Networking) -> Errors:
-    """Report the fields that a proxyless workload cannot have."""
+    """Yield an error for each field that is set but needs Envoy, which a proxyless workload does not have."""
     proxying = networking.transparent_proxying
     present: dict[str, object] = {
         "networking.gateway": networking.gateway,
@@ -156,7 +172,7 @@ def _membership_tags(resource: Resource[Dataplane], networking: Networking) -> I
 
 
 def _membership(mesh_name: str, mesh: Mesh, tag_sets: Iterable[Tags]) -> Iterator[FieldError]:
-    """Return the validation errors of a Dataplane that joins a mesh; the mesh must accept each of its tag sets.
+    """Check that the mesh's constraints accept each tag set of a Dataplane.
 
     A set is accepted if it matches a requirement, or there are none, and matches no restriction.
     """

@@ -20,14 +20,19 @@ InboundState = Literal["Ready", "NotReady", "Ignored"]
 
 
 class Tcp(Model):
-    """A probe that only opens a connection."""
+    """A TCP check, which passes if a connection can be opened. It has no settings."""
 
 
 class ServiceProbe(Model):
-    """How Envoy probes the application behind an inbound.
+    """A health check of the application behind an inbound, which Envoy runs to decide the inbound's readiness.
 
-    interval: between two probes. timeout: of one. unhealthyThreshold: failures in a row that make it not ready.
-    healthyThreshold: successes in a row that make it ready.
+    The defaults come from the control plane's settings in `dpServer.hds.checkDefaults`.
+
+    Attributes:
+        interval: The time between two checks. By default, 1s.
+        timeout: The timeout of one check. By default, 2s.
+        unhealthy_threshold: The number of consecutive failures that make the inbound not ready. By default, 1.
+        healthy_threshold: The number of consecutive successes that make the inbound ready. By default, 1.
     """
 
     interval: Duration | None = None
@@ -38,17 +43,30 @@ class ServiceProbe(Model):
 
 
 class Health(Model):
-    """Old form of an inbound's state. ready: whether it gets traffic."""
+    """The older form of an inbound's `state`.
+
+    Attributes:
+        ready: Whether the inbound may receive traffic.
+    """
 
     ready: bool = False
 
 
 class Inbound(Model):
-    """A port on which the proxy receives traffic for the application.
+    """A port on which the proxy receives traffic for its application.
 
-    port: at which other proxies reach it. servicePort: of the application, if it is another. serviceAddress: of the
-    application. address: instead of that of the proxy. tags: `kuma.io/service` names the service. state: only
-    `Ready` gets traffic. name: for `sectionName` and `targetPort`. protocol: of the application.
+    Attributes:
+        port: The port on which the proxy listens, and which other proxies connect to.
+        service_port: The port on which the application listens. By default, `port`.
+        service_address: The IP address on which the application listens. By default, the inbound's address, or
+            127.0.0.1 if both use the same port without transparent proxying.
+        address: The IP address on which the proxy listens. By default, `networking.address`.
+        tags: The tags by which services and policies select the inbound. `kuma.io/service` names its service.
+        state: The inbound's readiness. Only a `Ready` inbound, the default, receives traffic. An `Ignored` one does not
+            count as part of its service.
+        name: The name by which a policy's `sectionName` or a MeshService's `targetPort` refers to the inbound.
+        protocol: The application protocol, such as `tcp`, `http`, `http2`, `grpc` or `kafka`. By default, the tag
+            `kuma.io/protocol`, or else `tcp`.
     """
 
     port: UInt32 = 0
@@ -64,31 +82,39 @@ class Inbound(Model):
 
     @property
     def is_ready(self) -> bool:
-        """Whether the inbound may receive traffic; the old `health` counts unless `state` is NotReady."""
+        """Whether the inbound may receive traffic: `state` is Ready, and the older `health` does not contradict it."""
         return self.state == "Ready" and (self.health is None or self.health.ready)
 
     @property
     def service(self) -> str:
+        """The `kuma.io/service` tag; "" if there is none."""
         return (self.tags or {}).get(SERVICE_TAG, "")
 
     @property
     def app_protocol(self) -> str:
-        """The protocol of the application: that of the field, else of the tag, else tcp."""
+        """The application protocol: the field `protocol`, or else the tag `kuma.io/protocol`, or else "tcp"."""
         return self.protocol or (self.tags or {}).get(PROTOCOL_TAG) or "tcp"
 
     @property
     def target_port(self) -> int:
-        """The number by which a MeshService refers to it: the tag `raftmesh.io/target-port`, or else the port."""
+        """The number that a MeshService's `targetPort` must have: the tag `raftmesh.io/target-port`, or `port`."""
         return target_port_of(self.tags or {}, self.port)
 
     @property
     def section(self) -> str:
-        """The value by which `sectionName` refers to it: the name, or else the port."""
+        """The value by which `sectionName` refers to this inbound: its name, or else its port."""
         return section_of(self.name, self.port)
 
 
 class BackendRef(Model):
-    """The destination. kind, name: of its resource. port: one of its ports. labels: instead of `name`."""
+    """The service to which an outbound leads.
+
+    Attributes:
+        kind: The kind of the service: `MeshService`, `MeshExternalService` or `MeshMultiZoneService`.
+        name: The name of the service. Write `NAME.NAMESPACE` for a Kubernetes Service in the same zone.
+        port: The port of the service. Only a MeshExternalService does not require it.
+        labels: Selects the service by its labels, instead of by `name`.
+    """
 
     kind: str = ""
     name: str = ""
@@ -97,9 +123,13 @@ class BackendRef(Model):
 
 
 class Outbound(Model):
-    """A local port that leads to a service, for proxies without transparent proxying.
+    """A local port through which the application calls a service, for proxies without transparent proxying.
 
-    address, port: where the proxy listens for the application. tags: of the destination, instead of `backendRef`.
+    Attributes:
+        address: The IP address on which the proxy listens for the application. By default, 127.0.0.1.
+        port: The port on which the proxy listens for the application.
+        tags: The tags that select the destination, including `kuma.io/service`. They cannot be combined with
+            `backendRef`.
     """
 
     address: str = ""
@@ -109,13 +139,17 @@ class Outbound(Model):
 
     @property
     def service(self) -> str:
+        """The destination's `kuma.io/service` tag; "" if there is none."""
         return (self.tags or {}).get(SERVICE_TAG, "")
 
 
 class Gateway(Model):
-    """Makes the proxy a gateway of the mesh: `DELEGATED` to another product, or `BUILTIN`.
+    """The settings that make the proxy a gateway, through which outside traffic enters the mesh.
 
-    tags: by which it is selected; `kuma.io/service` is its name. type: whether Envoy itself accepts the clients.
+    Attributes:
+        tags: The tags by which MeshGateways and policies select the gateway. `kuma.io/service` names its service.
+        type: Whether another product accepts the clients and calls the mesh through this proxy (`DELEGATED`, the
+            default), or Envoy accepts them itself, as a MeshGateway configures it (`BUILTIN`).
     """
 
     tags: Tags | None = None
@@ -127,8 +161,15 @@ class Gateway(Model):
 
 
 class ReachableRef(Model):
-    """A destination that the proxy can call. kind, name, namespace: of its resource. port: only this one. labels:
-    instead of `name`."""
+    """A reference to one or more services that the application can call.
+
+    Attributes:
+        kind: The kind of the service: `MeshService`, `MeshExternalService` or `MeshMultiZoneService`.
+        name: The name of the service.
+        namespace: The Kubernetes namespace of the service in `name`.
+        port: The only port of the service that is reachable. By default, all ports are.
+        labels: Selects all services that have these labels. It cannot be combined with `name`.
+    """
 
     kind: str = ""
     name: str = ""
@@ -138,14 +179,25 @@ class ReachableRef(Model):
 
 
 class ReachableBackends(Model):
+    """The services that the application can call. Listing them keeps the proxy's configuration small."""
+
     refs: tuple[ReachableRef, ...] = ()
 
 
 class TransparentProxying(Model):
-    """For a host whose traffic is redirected. redirectPortInbound: gets incoming connections. redirectPortOutbound:
-    gets outgoing ones. directAccessServices: those whose instances are called by their own addresses.
-    reachableServices: configure only these, by `kuma.io/service`. ipFamilyMode: which versions of IP are
-    redirected. loading: overrides `networking.outbound.loading` of the Mesh."""
+    """The settings for a host whose firewall rules redirect its traffic to the proxy.
+
+    Attributes:
+        redirect_port_inbound: The proxy's port to which incoming connections are redirected.
+        redirect_port_outbound: The proxy's port to which outgoing connections are redirected.
+        direct_access_services: The services whose instances the application can call at their own IP addresses, or `*`
+            for all.
+        reachable_services: The `kuma.io/service` tags of the services that the application can call. If the list has
+            entries, the proxy is not configured for other tags.
+        ip_family_mode: The IP versions that are redirected. `IPv4` excludes IPv6; all other values include both.
+        loading: Whether the proxy is configured with `All` destinations, or loads each one `OnDemand`. By default, the
+            Mesh's `networking.outbound.loading`.
+    """
 
     redirect_port_inbound: UInt32 = 0
     redirect_port_outbound: UInt32 = 0
@@ -157,10 +209,15 @@ class TransparentProxying(Model):
 
 
 class Listener(Model):
-    """Makes the proxy a zone proxy of its mesh: an ingress or an egress at this address.
+    """A listener that makes the proxy a zone ingress or zone egress for its own mesh.
 
-    type: which of the two. address, port: where it listens. name: for `sectionName`. state: only `Ready` gets
-    traffic.
+    Attributes:
+        type: Whether the listener accepts traffic that enters the zone (`ZoneIngress`) or leaves it (`ZoneEgress`).
+        address: The address on which the proxy listens.
+        port: The port on which the proxy listens.
+        name: The name by which a policy's `sectionName` refers to the listener. It must be unique among the inbounds
+            and listeners.
+        state: The listener's readiness. Only a `Ready` listener, the default, receives traffic.
     """
 
     type: Literal["ZoneIngress", "ZoneEgress"] | None = None
@@ -171,13 +228,17 @@ class Listener(Model):
 
     @property
     def section(self) -> str:
-        """The value by which `sectionName` refers to it: the name, or else the port."""
+        """The value by which `sectionName` refers to this listener: its name, or else its port."""
         return section_of(self.name, self.port)
 
 
 class Networking(Model):
-    """Addresses and ports of the proxy. address: where it listens. advertisedAddress: where others reach it, if
-    that differs."""
+    """The proxy's addresses and ports.
+
+    Attributes:
+        address: The proxy's IP address or DNS name. Inbounds listen on it by default.
+        advertised_address: The address that other proxies connect to, if it differs from `address`, such as behind NAT.
+    """
 
     address: str = ""
     advertised_address: str = ""
@@ -204,7 +265,11 @@ _POSITIVE = "must have a positive value"
 
 
 def validate_networking(networking: Networking, *, probes: bool) -> Errors:
-    """Validate the networking. probes: the Dataplane has probes, which a builtin gateway must not have."""
+    """Yield the errors in a Dataplane's `networking`.
+
+    Args:
+        probes: Whether the Dataplane has `probes`, which a builtin gateway must not have.
+    """
     yield from _admin(networking)
     yield from checks.address("networking.address", networking.address)
     for position, inbound in enumerate(networking.inbound):
@@ -218,7 +283,7 @@ def validate_networking(networking: Networking, *, probes: bool) -> Errors:
     yield from _reachable_backends(networking)
 
 
-# --- the admin port must not be in use otherwise ------------------------------------------
+# --- conflicts with the admin port --------------------------------------------------------
 
 
 def _admin(networking: Networking) -> Errors:
@@ -232,12 +297,13 @@ def _admin(networking: Networking) -> Errors:
 
 
 def _addresses(inbound: Inbound, networking: Networking) -> Iterator[tuple[str, int]]:
-    """The addresses at which the proxy and the application listen for an inbound."""
+    """Yield the address and port on which the proxy listens for an inbound, and then those of the application."""
     yield inbound.address or networking.address, inbound.port
     yield inbound.service_address or _LOOPBACK, inbound.service_port or inbound.port
 
 
 def _overlaps(admin_port: int, pair: tuple[str, int]) -> bool:
+    """Return whether a listener at this address and port would collide with the admin interface on 127.0.0.1."""
     address, port = pair
     if port != admin_port:
         return False
@@ -272,9 +338,9 @@ def _gateway(networking: Networking, gateway: Gateway, probes: bool) -> Errors:
 
 
 def _has_own(tags: Tags) -> bool:
-    """Whether there are other tags than the zone, which the control plane sets.
+    """Return whether there are tags other than `kuma.io/zone`, which the control plane sets.
 
-    Without, only labels select the proxy, and it needs no service tag.
+    A proxy without such tags is only selected by its labels, and needs no service tag.
     """
     return bool(tags.keys() - {ZONE_TAG})
 
@@ -346,7 +412,7 @@ def _backend_ref(path: str, ref: BackendRef) -> Errors:
         yield FieldError(f"{path}.kind", _BAD_BACKEND_KIND)
     if not ref.name and not ref.labels:
         yield FieldError(path, "either 'name' or 'labels' should be specified")
-    if ref.kind != "MeshExternalService":  # it has one port only
+    if ref.kind != "MeshExternalService":  # an external service has only one port
         yield from checks.port(f"{path}.port", ref.port)
 
 
@@ -400,6 +466,7 @@ def _address_conflicts(
     addresses: dict[tuple[str, int], Listener],
     inbound_addresses: set[tuple[str, int]],
 ) -> Errors:
+    """Check that no inbound or earlier listener has the listener's address and port, and add it to `addresses`."""
     if not listener.address or not listener.port:
         return
     key = (listener.address, listener.port)

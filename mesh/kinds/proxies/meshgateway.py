@@ -19,17 +19,28 @@ from mesh.resource import EXTERNAL_SERVICE_TAG, PROTOCOL_TAG, SERVICE_TAG, ZONE_
 
 
 class Selector(Model):
-    """Selects gateway Dataplanes by tags. match: tags that the gateway must have."""
+    """A selector of builtin gateway Dataplanes.
+
+    Attributes:
+        match: The tags that a Dataplane's `networking.gateway` must have, including `kuma.io/service`.
+    """
 
     match: Tags | None = None
 
 
 class TlsOptions(Model):
-    """TLS options; there are none yet."""
+    """Further TLS options. None are defined."""
 
 
 class Tls(Model):
-    """TLS of clients. mode: whether the gateway decrypts it."""
+    """The handling of TLS connections from clients.
+
+    Attributes:
+        mode: Whether the gateway decrypts the traffic (`TERMINATE`) or forwards it encrypted (`PASSTHROUGH`). `HTTPS`
+            listeners must terminate TLS.
+        certificates: The server certificates for `TERMINATE`, each with its private key, in PEM. At most two are
+            allowed, for RSA and ECDSA.
+    """
 
     mode: Literal["NONE", "TERMINATE", "PASSTHROUGH"] = "NONE"
     certificates: tuple[DataSource, ...] = ()
@@ -37,16 +48,28 @@ class Tls(Model):
 
 
 class Resources(Model):
-    """connectionLimit: open connections of this port."""
+    """The resource limits of a listener.
+
+    Attributes:
+        connection_limit: The maximum number of open connections on the port. By default, there is no limit. Listeners
+            that share a port cannot set different limits.
+    """
 
     connection_limit: UInt32 = 0
 
 
 class Listener(Model):
-    """A port of the gateway, for one host name or for all.
+    """A port on which the gateway accepts clients, for one hostname or for all.
 
-    hostname: may begin with `*.`. port, protocol: that clients use. tags: by which policies select it. crossMesh:
-    accept only proxies of other meshes.
+    Attributes:
+        hostname: The hostname that the listener serves, which may begin with the wildcard `*.`. By default, all
+            hostnames.
+        port: The port on which the gateway listens. Listeners may share a port if they have the same protocol and
+            different hostnames.
+        protocol: The protocol that clients speak. It is required, and cannot be `NONE`.
+        tags: The tags by which a policy's `targetRef` can select this listener.
+        cross_mesh: Whether the listener serves the proxies of other meshes, over mTLS, instead of outside clients. It
+            requires the protocol `HTTP`.
     """
 
     hostname: str = ""
@@ -61,11 +84,17 @@ class Listener(Model):
 
 
 class Conf(Model):
+    """The configuration of the gateway."""
+
     listeners: tuple[Listener, ...] = ()
 
 
 class MeshGateway(Model):
-    """The listeners of the selected gateway Dataplanes. tags: of all listeners."""
+    """The listeners of a builtin gateway. MeshHTTPRoutes and MeshTCPRoutes route the traffic that they accept.
+
+    Attributes:
+        tags: Tags that all listeners get, in addition to their own.
+    """
 
     selectors: tuple[Selector, ...] = ()
     tags: Tags | None = None
@@ -74,9 +103,9 @@ class MeshGateway(Model):
 
 _EMPTY = "cannot be empty"
 _WILDCARD = "*"
-# RSA and ECDSA.
+# One RSA and one ECDSA certificate.
 _CERTIFICATES_MAX = 2
-# Properties of Dataplanes, which a gateway cannot change.
+# These tags describe the Dataplane, so a MeshGateway must not override them.
 _RESERVED_TAGS = (EXTERNAL_SERVICE_TAG, PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG)
 
 
@@ -122,7 +151,7 @@ def _listener(path: str, listener: Listener) -> Errors:
 
 
 def _cross_mesh(path: str, listener: Listener) -> Errors:
-    """Proxies of other meshes connect with the mutual TLS of their meshes."""
+    """Check that a cross-mesh listener uses HTTP and has no TLS settings, because its clients use mTLS."""
     if listener.protocol not in ("HTTP", "NONE"):
         yield FieldError(f"{path}.protocol", "protocol is not supported with crossMesh")
     if listener.tls is not None and (listener.tls.mode != "NONE" or listener.tls.certificates):

@@ -1,4 +1,4 @@
-"""MeshProxyPatch: changes of the generated Envoy configuration, applied after all policies."""
+"""MeshProxyPatch: modifies the generated Envoy configuration, after all other policies have been applied."""
 
 from __future__ import annotations
 
@@ -17,10 +17,13 @@ from mesh.resource import Resource
 
 
 class JsonPatch(Model):
-    """One RFC 6902 operation (without `test`).
+    """A JSON Patch operation (RFC 6902).
 
-    op: the operation. path: a JSON pointer to its target. value: to add or replace. from: a pointer to what is
-    moved or copied.
+    Attributes:
+        op: The operation to perform. `test` is not supported.
+        path: A JSON Pointer to the field to change.
+        value: The new value, for `add` and `replace`.
+        from_: A JSON Pointer to the source field, for `move` and `copy`.
     """
 
     op: Literal["add", "remove", "replace", "move", "copy"]
@@ -30,14 +33,26 @@ class JsonPatch(Model):
 
 
 class ClusterMatch(Model):
-    """Selects clusters. origin: what it was derived for, such as `inbound`. name: in Envoy."""
+    """The clusters to modify. All given fields must match.
+
+    Attributes:
+        origin: The purpose for which the cluster was generated, such as `inbound` or `outbound`.
+        name: The cluster's name in Envoy.
+    """
 
     origin: str | None = None
     name: str | None = None
 
 
 class ClusterMod(Model, kw_only=True):
-    """Adds, removes or changes clusters. operation: what is done. value: Envoy's Cluster, as YAML."""
+    """A modification that adds, removes or patches Envoy clusters.
+
+    Attributes:
+        match: The clusters to remove or patch. By default, all. It must be absent for `Add`.
+        operation: The change to make. `Patch` requires either `value` or `jsonPatches`.
+        value: An Envoy Cluster in YAML, to add or to merge into the matching clusters.
+        json_patches: JSON Patch operations to apply to each matching cluster.
+    """
 
     match: ClusterMatch | None = None
     operation: Literal["Add", "Remove", "Patch"]
@@ -46,9 +61,12 @@ class ClusterMod(Model, kw_only=True):
 
 
 class ListenerMatch(Model):
-    """Selects listeners.
+    """The listeners to modify. All given fields must match.
 
-    origin: what it was derived for, such as `inbound`. name: in Envoy. tags: in its metadata.
+    Attributes:
+        origin: The purpose for which the listener was generated, such as `inbound` or `outbound`.
+        name: The listener's name in Envoy.
+        tags: The tags that the listener must have in its `io.kuma.tags` metadata.
     """
 
     origin: str | None = None
@@ -57,7 +75,14 @@ class ListenerMatch(Model):
 
 
 class ListenerMod(Model, kw_only=True):
-    """Adds, removes or changes listeners. operation: what is done. value: Envoy's Listener, as YAML."""
+    """A modification that adds, removes or patches Envoy listeners.
+
+    Attributes:
+        match: The listeners to remove or patch. By default, all. It must be absent for `Add`.
+        operation: The change to make. `Patch` requires either `value` or `jsonPatches`.
+        value: An Envoy Listener in YAML, to add or to merge into the matching listeners.
+        json_patches: JSON Patch operations to apply to each matching listener.
+    """
 
     match: ListenerMatch | None = None
     operation: Literal["Add", "Remove", "Patch"]
@@ -66,9 +91,14 @@ class ListenerMod(Model, kw_only=True):
 
 
 class FilterMatch(Model):
-    """Selects filters, by their name and that of the listener.
+    """The filters to modify, and the listeners that contain them. All given fields must match.
 
-    origin, listenerName, listenerTags: select the listener. name: of the filter.
+    Attributes:
+        origin: The purpose for which the listener was generated, such as `inbound` or `outbound`.
+        name: The filter's name in Envoy. `Patch`, `AddBefore` and `AddAfter` require it; without it, `Remove` removes
+            all filters.
+        listener_name: The listener's name in Envoy.
+        listener_tags: The tags that the listener must have in its `io.kuma.tags` metadata.
     """
 
     origin: str | None = None
@@ -78,7 +108,14 @@ class FilterMatch(Model):
 
 
 class FilterMod(Model, kw_only=True):
-    """Adds, removes or changes filters. operation: what is done. value: Envoy's filter, as YAML."""
+    """A modification that adds, removes or patches Envoy filters.
+
+    Attributes:
+        operation: The change to make. `AddBefore` and `AddAfter` insert next to the filter in `match.name`. `Patch`
+            requires either `value` or `jsonPatches`.
+        value: An Envoy filter in YAML, to add or to merge into the matching filters.
+        json_patches: JSON Patch operations to apply to the `typedConfig` of each matching filter.
+    """
 
     match: FilterMatch | None = None
     operation: Literal["Remove", "Patch", "AddFirst", "AddBefore", "AddAfter", "AddLast"]
@@ -87,9 +124,12 @@ class FilterMod(Model, kw_only=True):
 
 
 class VirtualHostMatch(Model):
-    """Selects virtual hosts.
+    """The virtual hosts to modify. All given fields must match.
 
-    origin: what it was derived for, such as `inbound`. name, routeConfigurationName: in Envoy.
+    Attributes:
+        origin: The purpose for which the route configuration was generated, such as `inbound` or `outbound`.
+        name: The virtual host's name in Envoy. It must be absent for `Add`.
+        route_configuration_name: The name of the route configuration that contains the virtual host.
     """
 
     origin: str | None = None
@@ -98,9 +138,12 @@ class VirtualHostMatch(Model):
 
 
 class VirtualHostMod(Model):
-    """Adds, removes or changes virtual hosts.
+    """A modification that adds, removes or patches Envoy virtual hosts.
 
-    operation: what is done. value: Envoy's VirtualHost, as YAML.
+    Attributes:
+        operation: The change to make. `Patch` requires either `value` or `jsonPatches`.
+        value: An Envoy VirtualHost in YAML, to add or to merge into the matching virtual hosts.
+        json_patches: JSON Patch operations to apply to each matching virtual host.
     """
 
     match: VirtualHostMatch
@@ -110,7 +153,12 @@ class VirtualHostMod(Model):
 
 
 class Modification(Model):
-    """One change, of exactly one type of Envoy resource."""
+    """A change to one type of Envoy resource. Set exactly one of the fields.
+
+    Attributes:
+        network_filter: Adds, removes or patches the network filters in the filter chains of listeners.
+        http_filter: Adds, removes or patches the HTTP filters of HTTP connection managers.
+    """
 
     cluster: ClusterMod | None = None
     listener: ListenerMod | None = None
@@ -120,13 +168,22 @@ class Modification(Model):
 
 
 class PolicyConfig(Model):
-    """Changes, in the order in which they are applied."""
+    """The changes to a proxy's Envoy configuration.
+
+    Attributes:
+        append_modifications: The changes, in the order in which they are applied. The lists of all MeshProxyPatches
+            that select a proxy are concatenated.
+    """
 
     append_modifications: tuple[Modification, ...] | None = None
 
 
 class MeshProxyPatch(Model, kw_only=True):
-    """Changes of the configuration of the selected proxies."""
+    """Direct changes to the Envoy configuration of the selected proxies.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     default: PolicyConfig
@@ -143,7 +200,10 @@ _SORTS = {
 
 
 def validate(resource: Resource[MeshProxyPatch], reader: Reader) -> Errors:
-    """Check the modifications. Their values are checked where Envoy's messages are known (proxypatch_values in xds)."""
+    """Yield the errors in the targetRef and in the structure of the modifications.
+
+    Their YAML values are checked by xds/envoy/policies/proxypatch_values.py, which knows Envoy's message types.
+    """
     spec = resource.spec
     supported = policy_checks.top_kinds(resource)
     yield from policy_checks.top_ref(spec, supported, gateway_tags=False)
@@ -220,7 +280,10 @@ _MATCHERS = frozenset({"safeRegex", "safe_regex", "safeRegexMatch", "safe_regex_
 
 
 def _pattern_warnings(resource: Resource[MeshProxyPatch]) -> Iterator[str]:
-    """The types in a JSON patch are only known when it is applied, so patterns are recognized by their field names."""
+    """Yield a warning for each regular expression in a JSON patch that Envoy cannot use.
+
+    The types in a JSON patch are only known when it is applied, so patterns are recognized by their field names.
+    """
     for index, change in enumerate(resource.spec.default.append_modifications or ()):
         for attribute, name in zip(change.__struct_fields__, change.__struct_encode_fields__, strict=True):
             mod = getattr(change, attribute)
@@ -234,6 +297,7 @@ def _pattern_warnings(resource: Resource[MeshProxyPatch]) -> Iterator[str]:
 
 
 def _patterns_in(parent: str, field: str, value: Any) -> Iterator[str]:
+    """Yield the regular expressions anywhere in a JSON value, which is that of `field` in the object `parent`."""
     if isinstance(value, str) and field == "regex" and parent in _MATCHERS:
         yield value
     elif isinstance(value, Mapping):

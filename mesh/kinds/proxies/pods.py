@@ -1,7 +1,7 @@
-"""What tells the proxies and services of Kubernetes from others in the same zone (ADR 112, ADR 113).
+"""The labels and tags that distinguish Kubernetes proxies and services from others in a zone (ADR 112, ADR 113).
 
-A pod chooses its labels, and a virtual machine its Dataplane. What identifies a pod is set by the control plane alone:
-its namespace, its service account, and service names that contain the namespace.
+A pod chooses its own labels, and a virtual machine its own Dataplane. So only the control plane sets the values that
+identify a pod: its namespace, its service account, and the service names that contain the namespace.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from mesh.resource import (
 )
 
 POD_UID = "raftmesh.io/pod-uid"
-"""On the Dataplane, ZoneIngress or ZoneEgress of a pod: only a token of the pod with this UID admits its proxy."""
+"""The label with the pod's UID on its Dataplane, ZoneIngress or ZoneEgress. Only that pod's token admits the proxy."""
 EXCLUDED_PORT = "raftmesh.io/excluded-port-"
-"""With the number of an inbound's port, a label of a pod's Dataplane: connections to that port bypass its proxy."""
+"""The prefix of a label on a pod's Dataplane, followed by an inbound port whose connections bypass the proxy."""
 SERVICE_ACCOUNT = "k8s.kuma.io/service-account"
 SERVICE_NAME = "k8s.kuma.io/service-name"
 SERVICE_PORT = "k8s.kuma.io/service-port"
@@ -32,18 +32,18 @@ INSTANCE_TAG = "kuma.io/instance"
 KUBERNETES = "kubernetes"  # the value of the label ENV
 MANAGER = "k8s-controller"  # the value of the label MANAGED_BY
 RESERVED_PORT = 49151
-"""Of the inbound that only names a pod without a Service. Nothing listens there."""
+"""The port of the placeholder inbound that gives a service name to a pod without a Service. Nothing listens on it."""
 
 _SERVICE_TAG = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>[0-9]{1,5}))?")
 
 
 def is_pod(proxy: Resource) -> bool:
-    """Return whether a proxy is that of a pod, with which it comes and goes."""
+    """Return whether a proxy belongs to a pod, and so is created and deleted with it."""
     return POD_UID in proxy.labels
 
 
 def namespace_tag(labels: Mapping[str, str]) -> dict[str, str]:
-    """Return the tag that identifies a pod with these labels even if no inbound has it; nothing for a machine."""
+    """Return the namespace tag of a pod with these labels, even if no inbound has it; no tag for other proxies."""
     return {K8S_NAMESPACE: namespace_in(labels)} if POD_UID in labels else {}
 
 
@@ -56,27 +56,27 @@ def name_in_zone(proxy: Resource) -> str:
 
 
 def is_of_service(labels: Mapping[str, str]) -> bool:
-    """Return whether a MeshService with these labels stands for a Service of the local cluster, and has its IP."""
+    """Return whether a MeshService with these labels represents a local Kubernetes Service, and so has its IP."""
     return labels.get(MANAGED_BY) == MANAGER and labels.get(ORIGIN) == "zone"
 
 
 def is_of_headless(labels: Mapping[str, str]) -> bool:
-    """Return whether it stands for one pod of a headless Service, and so has the address of that pod."""
+    """Return whether a MeshService with these labels represents one pod of a headless Service, and so has its IP."""
     return labels.get(HEADLESS) == "true" and is_of_service(labels)
 
 
 def is_headless_inbound(tags: Mapping[str, str]) -> bool:
-    """Return whether a headless Service has given an inbound these tags."""
+    """Return whether an inbound with these tags was generated for a headless Service."""
     return INSTANCE_TAG in tags and SERVICE_NAME in tags
 
 
 def service_tag(name: str, namespace: str, port: int = 0) -> str:
-    """Return the `kuma.io/service` of a Service's port; without a port, of a workload that has no Service."""
+    """Return the `kuma.io/service` tag for a port of a Service; without a port, for a workload that has no Service."""
     return f"{name}_{namespace}_svc" + (f"_{port}" if port else "")
 
 
 def parse_service_tag(tag: str) -> tuple[str, str, int] | None:
-    """(name, namespace, port or 0) in the tag of a Kubernetes service, `<name>_<namespace>_svc_<port>`; else None."""
+    """Split a tag `<name>_<namespace>_svc[_<port>]` into name, namespace and port (0 if absent); None for others."""
     match = _SERVICE_TAG.fullmatch(tag)
     return None if match is None else (match["name"], match["namespace"], int(match["port"] or 0))
 
@@ -88,14 +88,14 @@ def workload_name(labels: Mapping[str, str]) -> str:
 
 
 def workload_service(labels: Mapping[str, str]) -> str:
-    """Return the service as which a Dataplane without service tags is certified; "" if there is none."""
+    """Return the service name in the certificate of a Dataplane without service tags; "" if it has no workload."""
     workload = labels.get(WORKLOAD, "")
     is_in_namespace = workload and POD_UID in labels
     return service_tag(workload, namespace_in(labels)) if is_in_namespace else workload
 
 
 def workload_of_service(service: str) -> str:
-    """Return the `workload_name` of the Dataplanes that have this `workload_service`."""
+    """Return the stored Workload name for a service name that `workload_service` returned."""
     parts = parse_service_tag(service)
     return service if parts is None or parts[2] else f"{parts[0]}.{parts[1]}"
 

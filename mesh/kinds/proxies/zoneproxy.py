@@ -18,9 +18,14 @@ from mesh.resource import SERVICE_TAG, Resource
 
 
 class IngressNetworking(Model):
-    """The address at which the ingress listens, and the one at which other zones reach it.
+    """The address on which the ingress listens, and the one at which other zones reach it.
 
-    address, port: where it listens. advertisedAddress, advertisedPort: where other zones reach it.
+    Attributes:
+        address: The IP address or DNS name on which the ingress listens.
+        advertised_address: The IP address or DNS name that other zones connect to, such as that of a load balancer.
+            Other zones only use an ingress that has it.
+        port: The port on which the ingress listens.
+        advertised_port: The port that other zones connect to. It must be set together with `advertisedAddress`.
     """
 
     address: str = ""
@@ -31,9 +36,13 @@ class IngressNetworking(Model):
 
 
 class AvailableService(Model):
-    """A set of tags that proxies of the zone have, with their number.
+    """A group of service instances with the same tags, which the zone offers to other zones.
 
-    tags, mesh: of the proxies. instances: their number.
+    Attributes:
+        tags: The tags of the instances, including `kuma.io/service`.
+        instances: The number of instances.
+        mesh: The mesh to which the instances belong.
+        external_service: Whether the entry stands for one of Kuma's legacy ExternalServices.
     """
 
     tags: Tags | None = None
@@ -43,22 +52,31 @@ class AvailableService(Model):
 
     @property
     def service(self) -> str:
+        """The `kuma.io/service` tag; "" if there is none."""
         return (self.tags or {}).get(SERVICE_TAG, "")
 
 
-# Of the services of one ZoneIngress. The log stores 1 MiB of a resource, and Kuma on Kubernetes 1.5 MiB of JSON.
+# The size limit for the available services of one ZoneIngress. The log stores resources of up to 1 MiB, and Kuma on
+# Kubernetes up to 1.5 MiB of JSON.
 OFFERS_BYTES_MAX = 900 << 10
 
 
 def offers_bytes(offers: Sequence[AvailableService]) -> int:
-    """Return the size of these services in a record, which is JSON."""
+    """Return the size in bytes of these services when they are stored as JSON."""
     return len(msgspec.json.encode(offers))
 
 
 def fitting_offers(
     meshes: Iterable[Sequence[AvailableService]], bytes_max: int
 ) -> tuple[AvailableService, ...]:
-    """The services of several meshes, sorted by mesh. If they exceed the size, only the largest meshes lose some."""
+    """Return as many available services as fit into `bytes_max` bytes of JSON, sorted by mesh.
+
+    The space is divided equally, and a mesh leaves its unused share to the larger ones. So only the largest meshes lose
+    services.
+
+    Args:
+        meshes: The available services of each mesh.
+    """
     sized = sorted(((offers_bytes(each), each) for each in meshes if each), key=lambda each: each[0])
     fitting: list[AvailableService] = []
     for number, (size, offers) in enumerate(sized):
@@ -72,7 +90,13 @@ def fitting_offers(
 
 
 class ZoneIngress(Model):
-    """Accepts traffic from other zones. An empty `zone` means the local one. zone: in which it runs."""
+    """A proxy that accepts traffic from other zones, and forwards it to the services of its own zone.
+
+    Attributes:
+        zone: The zone in which the ingress runs. Empty means the local zone.
+        available_services: The services, by their tags, that other zones can reach through the ingress. The control
+            plane maintains the list.
+    """
 
     zone: str = ""
     networking: IngressNetworking | None = None
@@ -80,22 +104,30 @@ class ZoneIngress(Model):
 
     @property
     def is_advertised(self) -> bool:
-        """Whether other zones can reach it: both public address and port are known."""
+        """Whether the ingress has an advertised address and port, without which other zones cannot reach it."""
         networking = self.networking
         return networking is not None and bool(networking.advertised_address and networking.advertised_port)
 
 
 class ZoneServices(Model):
-    """A part of the services that a zone offers in a mesh that has too many for its ZoneIngresses. The zone writes it.
+    """A part of a zone's available services in one mesh, which has too many to list them in the ZoneIngresses.
 
-    availableServices: as in a ZoneIngress; they are reached through all ingresses of the zone.
+    The zone's control plane writes it.
+
+    Attributes:
+        available_services: The services, in the same form as in a ZoneIngress. All ingresses of the zone lead to them.
     """
 
     available_services: tuple[AvailableService, ...] = ()
 
 
 class EgressNetworking(Model):
-    """address, port: where it listens."""
+    """The address on which the egress accepts traffic from the proxies of its zone.
+
+    Attributes:
+        address: The IP address or DNS name on which the egress listens.
+        port: The port on which the egress listens.
+    """
 
     address: str = ""
     port: UInt32 = 0
@@ -103,9 +135,10 @@ class EgressNetworking(Model):
 
 
 class ZoneEgress(Model):
-    """Forwards traffic to other zones and external services. An empty `zone` means the local one.
+    """A proxy that forwards a zone's traffic to other zones and to external services.
 
-    zone: in which it runs.
+    Attributes:
+        zone: The zone in which the egress runs. Empty means the local zone.
     """
 
     zone: str = ""
@@ -126,6 +159,7 @@ def validate_ingress(resource: Resource[ZoneIngress], reader: Reader) -> Errors:
 
 
 def _offers(resource: Resource, reader: Reader) -> Errors:
+    """Check the tags and the mesh of each available service in a ZoneIngress or ZoneServices."""
     for position, service in enumerate(resource.spec.available_services):
         # Kuma's field name is singular, and clients may rely on it.
         path = f"availableService[{position}].tags"
@@ -148,7 +182,7 @@ def _advertised(networking: IngressNetworking) -> Errors:
 
 
 def _address(address: str) -> Errors:
-    """Check the address of a zone proxy: it may be every address of its host, which is the default."""
+    """Check a zone proxy's listening address. Unlike a Dataplane's, it may be empty or a wildcard address."""
     if address and not checks.is_ip(address) and not checks.is_dns_name(address):
         yield FieldError("networking.address.address", checks.NOT_IP_OR_NAME)
 

@@ -1,1 +1,1 @@
-"""Kinds of security: identities, permissions, roles, and secrets."""
+"""The security kinds: identities, traffic permissions, end-user authorization, roles and secrets."""

@@ -1,7 +1,7 @@
-"""AccessRole and AccessRoleBinding: which users may write which resources, as in Kong Mesh's RBAC.
+"""AccessRole and AccessRoleBinding: role-based access control for the API, in the format of Kong Mesh.
 
-A role is a list of rules, and a binding gives roles to users and groups. Both are of global scope and are
-never copied between zones and Global: each control plane has its own (cp/auth/roles.py applies them).
+A role is a list of rules, and a binding grants roles to users and groups. Both have global scope and are never synced
+between zones and Global: each control plane has its own. cp/auth/roles.py enforces them.
 """
 
 from __future__ import annotations
@@ -35,15 +35,25 @@ AccessKind = Literal[
 
 
 class TagMatch(Model):
-    """Required tags; `*` in a value matches any text. match: their names and values."""
+    """A condition on the tags in a resource's selectors.
+
+    Attributes:
+        match: The tags that a selector must have. `*` in a value matches any text.
+    """
 
     match: Tags | None = None
 
 
 class RefMatch(Model):
-    """An allowed targetRef; absent fields match any value.
+    """A pattern for the targetRefs that the rule allows. A field that is absent matches any value.
 
-    kind, name, namespace, labels, sectionName, tags: what the targetRef must have in this field.
+    Attributes:
+        kind: The kind that the targetRef must have.
+        name: The name that the targetRef must have.
+        namespace: The namespace that the targetRef must have.
+        labels: The labels that the targetRef must have. It may have further ones.
+        section_name: The `sectionName` that the targetRef must have.
+        tags: The tags that the targetRef must have. It may have further ones.
     """
 
     kind: RefKind
@@ -55,26 +65,44 @@ class RefMatch(Model):
 
 
 class RefSection(Model):
-    """One entry of `to` or `from`."""
+    """A condition on the entries of a policy's `to` or `from` list."""
 
     target_ref: RefMatch | None = None
 
 
 class TokenTag(Model):
-    """A tag to which the token must be limited. name, value: of the tag."""
+    """A tag or label that the token must be limited to.
+
+    Attributes:
+        name: The name of the tag or label.
+        value: The allowed value, or `*` for any.
+    """
 
     name: str
     value: str
 
 
 class DpTokenMatch(Model):
-    """The proxy tokens that may be generated."""
+    """A condition on the proxy tokens that may be generated.
+
+    Attributes:
+        tags: The tags and labels of an allowed token. The list must cover all that the token has.
+    """
 
     tags: tuple[TokenTag, ...] = ()
 
 
 class Qualifier(Model):
-    """A condition on the contents of a resource. Absent fields match anything."""
+    """A condition on the contents of a resource or token. All fields that are set must match.
+
+    Attributes:
+        target_ref: The pattern for a policy's top-level `targetRef`.
+        to: The pattern for the entries of a policy's `to`, and for the backends and mirrors of a route.
+        from_: The pattern for the entries of a policy's `from`.
+        sources: Accepted for compatibility. It never matches, because no kind has `sources`.
+        destinations: Accepted for compatibility. It never matches, because no kind has `destinations`.
+        selectors: The pattern for the `selectors` of a MeshGateway.
+    """
 
     target_ref: RefMatch | None = None
     to: RefSection | None = None
@@ -86,11 +114,15 @@ class Qualifier(Model):
 
 
 class Rule(Model):
-    """Grants `access` to resources of `types` (empty: all) called `names` (empty: all), in `mesh`
-    (empty: anywhere, `*`: in any mesh), when one of the qualifiers is met.
+    """A permission to perform some operations on some resources.
 
-    access: the allowed operations. types: kinds of resources. names: only resources with these names. mesh: only
-    those of this mesh.
+    Attributes:
+        access: The operations that the rule allows.
+        types: The resource kinds that the rule covers. If it is empty, all kinds, including secrets and roles.
+        names: The resource names that the rule covers. If it is empty, all names.
+        mesh: The mesh that the rule covers, or `*` for any mesh. If it is empty, the rule also covers resources that
+            belong to no mesh.
+        when: Conditions on the contents, of which at least one must match. If it is empty, any contents are allowed.
     """
 
     access: tuple[AccessKind, ...]
@@ -101,20 +133,29 @@ class Rule(Model):
 
 
 class AccessRole(Model):
-    """A set of rights, which AccessRoleBindings give to users and groups."""
+    """A set of permissions, which AccessRoleBindings grant to users and groups."""
 
     rules: tuple[Rule, ...] = ()
 
 
 class Subject(Model):
-    """A user, or all members of a group. type: which of the two. name: as in tokens."""
+    """A user or a group that receives the roles.
+
+    Attributes:
+        type: Whether the subject is a single user or all members of a group.
+        name: The name of the user or group, as it appears in user tokens.
+    """
 
     type: Literal["User", "Group"]
     name: str
 
 
 class AccessRoleBinding(Model):
-    """Gives roles to users and groups. roles: names of AccessRoles."""
+    """A grant of AccessRoles to users and groups.
+
+    Attributes:
+        roles: The names of the AccessRoles to grant.
+    """
 
     subjects: tuple[Subject, ...] = ()
     roles: tuple[str, ...] = ()

@@ -1,6 +1,6 @@
-"""JSON Web Key Sets (RFC 7517), reduced to the public keys with which Envoy can verify signatures.
+"""Validate JSON Web Key Sets (RFC 7517), and reduce them to the public keys with which Envoy can verify signatures.
 
-Envoy refuses a whole listener for a key set that it cannot read, and would go on without the policy.
+Envoy rejects a whole listener if it cannot read a key set in it, and would keep running without the policy.
 """
 
 from __future__ import annotations
@@ -19,10 +19,11 @@ _MEMBERS = {"RSA": ("n", "e"), "EC": ("crv", "x", "y"), "OKP": ("crv", "x")}
 
 
 def signing_keys(text: str) -> str:
-    """Return a key set without its keys for encryption, and without members that verification does not need.
+    """Return a key set as JSON, without its encryption keys and the members that verification does not need.
 
     Raises:
-        ValueError: It has a secret key, an invalid one, or none for signatures. The message contains no key.
+        ValueError: The text is not a key set, or it has a secret key, an invalid key, or no signing key. The message
+            contains no key material.
     """
     try:
         document = json.loads(text)
@@ -46,6 +47,11 @@ def signing_keys(text: str) -> str:
 
 
 def _public_key(key: dict[str, Any]) -> dict[str, str]:
+    """Return the members of a key that verification needs.
+
+    Raises:
+        ValueError: The key is invalid or unsupported.
+    """
     if (members := _MEMBERS.get(str(key.get("kty")))) is None:
         raise ValueError("kty must be RSA, EC or OKP")
     names = ("kty", *members, *(name for name in ("kid", "alg") if name in key))
@@ -59,6 +65,11 @@ def _public_key(key: dict[str, Any]) -> dict[str, str]:
 
 
 def _check_rsa(key: dict[str, Any]) -> tuple[str, ...]:
+    """Return the algorithms that an RSA key supports.
+
+    Raises:
+        ValueError: Its modulus or exponent is not acceptable.
+    """
     modulus = int.from_bytes(_decode(key, "n"))
     if not RSA_BITS_MIN <= modulus.bit_length() <= RSA_BITS_MAX or modulus % 2 == 0:
         raise ValueError(f"n must be a modulus of {RSA_BITS_MIN} to {RSA_BITS_MAX} bits")
@@ -68,6 +79,11 @@ def _check_rsa(key: dict[str, Any]) -> tuple[str, ...]:
 
 
 def _check_curve(key: dict[str, Any]) -> tuple[str, ...]:
+    """Return the only algorithm that an elliptic-curve key supports.
+
+    Raises:
+        ValueError: Its curve is unsupported, or its coordinates are invalid.
+    """
     from cryptography.hazmat.primitives.asymmetric import ec  # most commands never need it
 
     if key["crv"] not in _CURVES or (key["crv"] == "Ed25519") != (key["kty"] == "OKP"):

@@ -30,43 +30,79 @@ from mesh.resource import Resource
 
 
 class IdentitySelector(Model):
+    """The proxies that get the identity.
+
+    If several MeshIdentities select a proxy, the one with the most labels takes precedence, and then the first by name.
+
+    Attributes:
+        dataplane: Selects Dataplanes by their labels. An empty selector selects all; without one, none is selected.
+    """
+
     dataplane: LabelSelector | None = None
 
 
 class SpiffeId(Model):
-    """Templates for the parts of the SPIFFE ID. trustDomain: the part after `spiffe://`. path: the rest."""
+    """Go templates for the two parts of the SPIFFE ID, `spiffe://<trustDomain><path>`.
+
+    Attributes:
+        trust_domain: The template for the trust domain, which can use `.Mesh` and `.Zone`. By default, `{{ .Mesh }}.{{
+            .Zone }}.mesh.local`.
+        path: The template for the path, which must begin with `/`. By default, `/ns/{{ .Namespace }}/sa/{{
+            .ServiceAccount }}` on Kubernetes, and `/workload/{{ .Workload }}` elsewhere.
+    """
 
     trust_domain: str | None = None
     path: str | None = None
 
 
 class EnvVar(Model):
-    """name: of a variable of the replicas."""
+    """An environment variable of the control plane replicas that holds the data.
+
+    Attributes:
+        name: The name of the variable.
+    """
 
     name: str
 
 
 class File(Model):
-    """path: on the machines of the replicas."""
+    """A file on the machines of the control plane replicas that holds the data.
+
+    Attributes:
+        path: The file's absolute path, without `..`.
+    """
 
     path: str
 
 
 class InsecureInline(Model):
-    """value: the data as text."""
+    """Data that is stored in the resource itself.
+
+    Attributes:
+        value: The data, as plain text.
+    """
 
     value: KeyMaterial
 
 
 class SecretRef(Model):
-    """kind, name: of the Secret."""
+    """A reference to a Secret in the same mesh.
+
+    Attributes:
+        kind: The kind of the referenced resource.
+        name: The name of the Secret.
+    """
 
     kind: Literal["Secret"]
     name: SecretName
 
 
 class SecureDataSource(Model):
-    """The source of a key or certificate. type: the field that applies."""
+    """The source of a certificate or private key in PEM.
+
+    Attributes:
+        type: The type of source, which selects the field `file`, `secretRef`, `envVar` or `insecureInline`.
+    """
 
     type: Literal["File", "Secret", "EnvVar", "InsecureInline"]
     file: File | None = None
@@ -76,27 +112,45 @@ class SecureDataSource(Model):
 
 
 class Ca(Model):
+    """A CA that you provide, instead of a generated one.
+
+    Attributes:
+        certificate: The source of the CA's certificate, in PEM.
+        private_key: The source of the CA's private key, in PEM.
+    """
+
     certificate: SecureDataSource | None = None
     private_key: SecureDataSource | None = None
 
 
 class Autogenerate(Model):
-    """enabled: the control plane creates the CA."""
+    """The generation of a CA by the control plane.
+
+    Attributes:
+        enabled: Whether the control plane generates a self-signed CA, and stores it in Secrets. `ca` must then be
+            absent.
+    """
 
     enabled: bool | None = None
 
 
 class CertificateParameters(Model):
-    """expiry: the lifetime of a certificate."""
+    """The settings for the certificates that are issued to proxies.
+
+    Attributes:
+        expiry: The lifetime of a proxy certificate. By default, 24h.
+    """
 
     expiry: Duration | None = None
 
 
 class Bundled(Model):
-    """The control plane itself issues certificates.
+    """The provider with which the control plane itself issues certificates, from a generated or provided CA.
 
-    meshTrustCreation: whether a MeshTrust for the CA is created. insecureAllowSelfSigned: accept a
-    self-signed CA.
+    Attributes:
+        mesh_trust_creation: Whether the control plane creates a MeshTrust for the CA, so that proxies trust it. By
+            default, `Enabled`.
+        insecure_allow_self_signed: Whether a self-signed CA, such as a generated one, is accepted. By default, false.
     """
 
     mesh_trust_creation: Literal["Enabled", "Disabled"] | None = None
@@ -107,26 +161,41 @@ class Bundled(Model):
 
 
 class SpireAgent(Model):
-    """timeout: for connections to the agent."""
+    """The connection from Envoy to the SPIRE agent.
+
+    Attributes:
+        timeout: The timeout for connecting to the agent. By default, 1s.
+    """
 
     timeout: Duration | None = None
 
 
 class Spire(Model):
-    """The SPIRE agent on the proxy's machine issues certificates."""
+    """The provider with which the SPIRE agent on each proxy's machine issues certificates."""
 
     agent: SpireAgent | None = None
 
 
 class ProviderExtension(Model):
-    """name: of the extension. config: its settings."""
+    """A provider that an extension of the control plane implements.
+
+    Attributes:
+        name: The name of the extension.
+        config: The extension's settings, in any form.
+    """
 
     name: str
     config: FreeForm = None
 
 
 class Provider(Model):
-    """The issuer of certificates. type: the field that applies."""
+    """The issuer of the certificates.
+
+    An identity without a provider issues none. It only announces its SPIFFE IDs to clients, ahead of a change.
+
+    Attributes:
+        type: The type of provider. The field of the same name holds its settings.
+    """
 
     type: Literal["Bundled", "Spire", "Extension"]
     bundled: Bundled | None = None
@@ -135,7 +204,7 @@ class Provider(Model):
 
 
 class MeshIdentity(Model):
-    """Gives the selected proxies a SPIFFE identity."""
+    """A SPIFFE identity for the selected proxies, and the issuer of their certificates."""
 
     selector: IdentitySelector | None = None
     spiffe_id: SpiffeId | None = field(default=None, name="spiffeID")
@@ -143,35 +212,54 @@ class MeshIdentity(Model):
 
 
 class MeshIdentityStatus(Model):
-    """trust_domain: as it was rendered when the identity first became ready; it does not change."""
+    """The state of the identity, as observed by the control plane.
+
+    Attributes:
+        conditions: The identity's conditions. `Ready` says whether its certificates can be issued.
+        trust_domain: The trust domain, as it was rendered when the identity first became ready. It does not change
+            afterwards.
+    """
 
     conditions: tuple[Condition, ...] = ()
     trust_domain: str | None = None
 
 
 class Pem(Model):
-    """value: the certificates."""
+    """CA certificates in PEM format.
+
+    Attributes:
+        value: One or more PEM-encoded certificates.
+    """
 
     value: FreeText
 
 
 class CaBundle(Model):
-    """type: the field that applies."""
+    """A set of trusted CA certificates.
+
+    Attributes:
+        type: The format of the certificates. Only `Pem` is supported.
+    """
 
     type: Literal["Pem"]
     pem: Pem | None = None
 
 
 class Origin(Model):
-    """The resource from which this one was generated. kri: its identifier."""
+    """The MeshIdentity for which the MeshTrust was generated.
+
+    Attributes:
+        kri: The KRI (Kuma resource identifier) of the MeshIdentity.
+    """
 
     kri: str | None = None
 
 
 class MeshTrust(Model, kw_only=True):
-    """Certificates of the trusted CAs of one trust domain.
+    """The CA certificates that the mesh's proxies trust for one SPIFFE trust domain.
 
-    trustDomain: the part of SPIFFE IDs after `spiffe://`.
+    Attributes:
+        trust_domain: The trust domain: the part of a SPIFFE ID between `spiffe://` and the path.
     """
 
     origin: Origin | None = None
@@ -180,15 +268,17 @@ class MeshTrust(Model, kw_only=True):
 
 
 class MeshTrustStatus(Model):
+    """The provenance of the MeshTrust, as recorded by the control plane."""
+
     origin: Origin | None = None
 
 
 MANAGER = "meshidentity"
-"""`kuma.io/managed-by` of the Secrets that were generated for an identity."""
+"""The value of the label `kuma.io/managed-by` on the Secrets that are generated for a MeshIdentity."""
 
 
 def bundled_of(identity: Resource) -> Bundled | None:
-    """Return the settings of the provider, if that is `Bundled`."""
+    """Return the settings of a MeshIdentity's `Bundled` provider; None if it has another provider, or none."""
     provider: Provider | None = identity.spec.provider
     return (provider.bundled or Bundled()) if provider is not None and provider.type == "Bundled" else None
 
@@ -200,12 +290,12 @@ def creates_trust(identity: Resource) -> bool:
 
 
 def generated_names(display_name: str) -> tuple[str, str]:
-    """Return the Secrets with the certificate and the key of an identity's generated CA, as Kuma names them."""
+    """Return the names of the Secrets for the certificate and the key of a generated CA, which are Kuma's."""
     return f"{display_name}-root-ca", f"{display_name}-private-key"
 
 
 def ca_secret_names(identity: Resource) -> tuple[str, str]:
-    """Return the Secrets with the certificate and the key of an identity's CA; "" for a part that is elsewhere."""
+    """Return the names of the Secrets with an identity's CA certificate and key; "" for one that is in no Secret."""
     bundled = bundled_of(identity)
     if bundled is None:
         return "", ""
@@ -223,7 +313,10 @@ def origin_of(trust: Resource[MeshTrust, MeshTrustStatus]) -> str:
 
 
 def origin_name(trust: Resource) -> str:
-    """The display name in `origin_of`. Unlike `parse_kri`, it accepts the underscores that labels may put in a KRI."""
+    """Return the display name of the MeshIdentity for which a MeshTrust was generated; "" if a user wrote it.
+
+    Unlike `parse_kri`, this accepts the underscores that labels may put into a KRI.
+    """
     return origin_of(trust).removesuffix("_").rpartition("_")[2]
 
 
@@ -238,7 +331,7 @@ _SAMPLE = {
     "TrustDomain": "domain",
     "ClusterDomain": "cluster",
 }
-# The document names of a source's settings and of the field in them that must not be empty, by type.
+# For each type of source: the field with its settings, and the field within those that must not be empty.
 _SOURCES = {
     "File": ("file", "path"),
     "Secret": ("secretRef", "name"),
@@ -251,7 +344,7 @@ _PEM = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----\s+([A-Za-z0-9+/=\s]*)-----END \
 
 
 def is_trust_domain(text: str) -> bool:
-    """Return whether it is a trust domain of SPIFFE (SPIFFE-ID.md, 2.1)."""
+    """Return whether the text is a valid SPIFFE trust domain (SPIFFE-ID.md, 2.1)."""
     return _TRUST_DOMAIN.fullmatch(text) is not None
 
 
@@ -264,6 +357,7 @@ def validate_identity(resource: Resource[MeshIdentity], reader: Reader) -> Error
 
 
 def _spiffe_id(path: str, spiffe_id: SpiffeId) -> Errors:
+    """Check that the templates parse, and render to a valid trust domain and path for a sample proxy."""
     for name, text in (("trustDomain", spiffe_id.trust_domain), ("path", spiffe_id.path)):
         if not text:
             continue
@@ -274,7 +368,7 @@ def _spiffe_id(path: str, spiffe_id: SpiffeId) -> Errors:
             continue
         try:
             rendered = template.render(_SAMPLE, _Labels())
-        except TemplateError:  # a warning, see warn_identity
+        except TemplateError:  # this is only a warning, which warn_identity reports
             continue
         if name == "path" and not rendered.startswith("/"):
             yield FieldError(f"{path}.path", "must start with /")
@@ -283,7 +377,7 @@ def _spiffe_id(path: str, spiffe_id: SpiffeId) -> Errors:
 
 
 def warn_identity(resource: Resource) -> Iterator[str]:
-    """Warn of templates that have no result: no proxy gets such an identity."""
+    """Yield a warning for each SPIFFE ID template that cannot be rendered, so that no proxy gets the identity."""
     spiffe_id: SpiffeId = resource.spec.spiffe_id or SpiffeId()
     for name, text in (("trustDomain", spiffe_id.trust_domain), ("path", spiffe_id.path)):
         try:
@@ -293,7 +387,7 @@ def warn_identity(resource: Resource) -> Iterator[str]:
 
 
 class _Labels(dict[str, str]):
-    """Labels of a proxy that has every label."""
+    """A stand-in for a proxy's labels that contains every key, so that any template can be test-rendered."""
 
     def __contains__(self, key: object) -> bool:
         return True

@@ -24,18 +24,20 @@ Text = Annotated[str, Meta(min_length=1, max_length=512)]
 Method = Literal["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"]
 
 AMBIGUOUS_IN_PATHS = ("/..", "%2e", "%2f", "%5c", "%25", "\\")
-"""An application may resolve a path with one of these to another one, so no condition on paths matches it."""
+"""Substrings with which an application may resolve a path to a different one. No path condition matches them."""
 
 _RESERVED_HEADERS = ("x-envoy-", "x-forwarded-", "x-kuma-", "x-request-id")
 _CACHE_NS_MIN, _CACHE_NS_MAX = 10**9, 24 * 3600 * 10**9
 
 
 class Jwks(Model):
-    """The public keys of an issuer, as a JSON Web Key Set.
+    """The issuer's public keys, as a JSON Web Key Set. Set either `inline` or `url`.
 
-    inline: the key set itself. url: where each proxy fetches it; `https`, or `http` on the loopback address.
-    caCert: the CA of that server in PEM, instead of the CAs of the proxy's host. cacheDuration: after how long the
-    keys are fetched again; by default 5m.
+    Attributes:
+        inline: The key set itself, as JSON text.
+        url: The URL from which each proxy fetches the key set. It must use `https`, or `http` on the loopback address.
+        ca_cert: The CA certificates, in PEM, that verify the server at `url`. By default, those of the proxy's host.
+        cache_duration: The time after which the keys are fetched again, from 1s to 24h. By default, 5m.
     """
 
     inline: Annotated[str, Meta(max_length=65_536)] | None = None
@@ -45,9 +47,11 @@ class Jwks(Model):
 
 
 class ClaimToHeader(Model):
-    """Passes a claim to the application.
+    """A claim that is passed to the application in a request header.
 
-    claim: its name; dots lead into objects. header: begins with `x-`. A value that the client has sent is removed.
+    Attributes:
+        claim: The claim's name. Dots separate the names of nested objects.
+        header: The header's name, which must begin with `x-`. A value that the client has sent in it is removed.
     """
 
     claim: Text
@@ -57,8 +61,10 @@ class ClaimToHeader(Model):
 class Provider(Model):
     """An issuer whose tokens are accepted.
 
-    issuer: the claim `iss`. audiences: the claim `aud` must have one of them. forwardToken: false removes the header
-    `Authorization` from the request.
+    Attributes:
+        issuer: The value that a token's `iss` claim must have.
+        audiences: The accepted audiences. A token's `aud` claim must contain at least one of them.
+        forward_token: Whether the `Authorization` header is passed on to the application. By default, true.
     """
 
     issuer: Text
@@ -69,10 +75,13 @@ class Provider(Model):
 
 
 class Claim(Model):
-    """A condition on a claim.
+    """A condition on a claim of the token.
 
-    name: of the claim. values: it must be one of these strings or Booleans, or a list with one of them; `scope` and
-    `scp` are lists of words. within: the names of the objects that contain it, outermost first.
+    Attributes:
+        name: The claim's name.
+        values: The accepted values. The claim must be one of these strings or Booleans, or a list that contains one.
+            The claims `scope` and `scp` are read as lists of words.
+        within: For a nested claim, the names of the objects that contain it, outermost first.
     """
 
     name: Text
@@ -81,16 +90,25 @@ class Claim(Model):
 
 
 class PathMatch(Model):
-    """A condition on the path, without the query. type: a prefix matches whole segments. value: begins with a slash."""
+    """A condition on the request path, without the query string.
+
+    Attributes:
+        value: The path or prefix to match, beginning with `/`.
+        type: How the path is matched. `PathPrefix` matches whole segments: `/v1` matches `/v1/users`, but not `/v10`.
+    """
 
     value: Annotated[str, Meta(max_length=1024, pattern=r"^/[!-~]*$")]
     type: Literal["Exact", "PathPrefix"] = default("PathPrefix")
 
 
 class Allow(Model):
-    """Requests that are allowed; all given conditions must hold.
+    """A set of allowed requests. All conditions that are set must hold.
 
-    methods: one of them. paths: one of them. claims: all of them. anonymous: true if the request needs no token.
+    Attributes:
+        methods: The HTTP methods, of which the request must have one.
+        paths: The path conditions, of which at least one must match.
+        claims: The claim conditions, all of which must match.
+        anonymous: Whether these requests are allowed without a token. It cannot be true together with `claims`.
     """
 
     methods: Annotated[tuple[Method, ...], Meta(min_length=1, max_length=9)] | None = None
@@ -100,10 +118,14 @@ class Allow(Model):
 
 
 class PolicyConfig(Model):
-    """Whose tokens are accepted, and for which requests. The lists of a more specific policy replace those of others.
+    """The accepted token issuers and the allowed requests.
 
-    allow: a request must match one entry; without the list, each request with a valid token is allowed. disabled: no
-    tokens are checked, whatever other policies say.
+    The lists of a more specific policy replace those of other policies.
+
+    Attributes:
+        allow: The allowed requests. A request must match at least one entry. Without the list, every request with a
+            valid token is allowed.
+        disabled: Whether to turn the verification of tokens off, whatever other policies say.
     """
 
     providers: Annotated[tuple[Provider, ...], Meta(max_length=8)] | None = None
@@ -112,20 +134,30 @@ class PolicyConfig(Model):
 
 
 class To(Model):
-    """Tokens at the listeners of a builtin gateway."""
+    """The token requirements for requests that arrive at a builtin gateway.
+
+    Attributes:
+        target_ref: Must be `kind: Mesh`, which stands for all traffic through the gateway.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class Rule(Model):
-    """Tokens at inbounds."""
+    """The token requirements for inbound requests."""
 
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class MeshJWT(Model):
-    """The tokens that the selected proxies require. A selected port without HTTP refuses all connections."""
+    """The JSON Web Tokens that the selected proxies require from end users.
+
+    A selected port that does not speak HTTP refuses all connections.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     to: Annotated[tuple[To, ...], Meta(max_length=1)] = ()
@@ -192,6 +224,7 @@ def _jwks(keys: Jwks, path: str) -> Errors:
 
 
 def _is_safe_url(url: str) -> bool:
+    """Return whether keys may be fetched from a URL: it has no credentials, and uses HTTPS or loopback."""
     return policy_checks.is_url(url) and "@" not in urlsplit(url).netloc and is_confidential(url)
 
 

@@ -1,4 +1,4 @@
-"""MeshOPA: Open Policy Agent decides about each request that a proxy receives (ADR 125)."""
+"""MeshOPA: lets Open Policy Agent (OPA) authorize each request that a proxy receives (ADR 125)."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from mesh.reader import Reader
 from mesh.resource import POLICY_ROLE, Resource
 
 AGENT_FEATURE = "feature-opa-agent"
-"""A runner announces it if it has found OPA."""
+"""The feature that a proxy's runner announces if it has found the OPA executable."""
 TRUSTED = "raftmesh.io/trusted"
 """The label that the control plane sets on the MeshOPAs of a trusted namespace."""
 
 # Each module costs the runner, and a replica that has OPA, up to two processes.
 MODULES_MAX = 16
-# Envoy holds this much of each request while it waits for the decision.
+# Envoy buffers up to this much of each request body while it waits for the decision.
 BODY_BYTES_MAX = 1 << 20
 TIMEOUT_NS_MIN, TIMEOUT_NS_MAX = 1_000_000, 60_000_000_000
 _TOP = ("Mesh", "MeshSubset", "Dataplane", "MeshGateway")
@@ -37,16 +37,26 @@ _PACKAGE = re.compile(r"^[ \t]*package\s", re.MULTILINE)
 
 
 class InlineText(Model):
-    """value: the text."""
+    """Text that is stored in the policy itself, where every reader of the policy can see it.
+
+    Attributes:
+        value: The text, without any encoding.
+    """
 
     value: FreeText
 
 
 class TextSource(Model):
-    """A text, in exactly one of the forms of Kong Mesh 2.14 and 3.0. Every reader of the policy sees inline text.
+    """Text that is given inline or in a Secret. Every reader of the policy can see inline text.
 
-    inlineString: the text. inline: the text in base64. secret: the name of a Secret of the mesh.
-    type: the form of 3.0, which names the field that applies.
+    Use either the form of Kong Mesh 2.14 (one of `inlineString`, `inline` and `secret`) or that of 3.0 (`type`, with
+    `insecureInline` or `secretRef`).
+
+    Attributes:
+        inline_string: The text itself.
+        inline: The text itself, base64-encoded.
+        secret: The name of a Secret in the same mesh that holds the text.
+        type: Selects `insecureInline` or `secretRef` as the source, in the form of Kong Mesh 3.0.
     """
 
     inline_string: FreeText | None = None
@@ -62,10 +72,13 @@ class TextSource(Model):
         return self.secret_ref.name if self.secret_ref else self.secret or ""
 
     def read(self, secret: Callable[[str], bytes]) -> str:
-        """Return the text. secret: returns the value of a Secret, or nothing.
+        """Return the text, decoded or read from its Secret.
+
+        Args:
+            secret: Returns the value of the Secret with a given name; b"" if there is none.
 
         Raises:
-            ValueError: There is no such text.
+            ValueError: The Secret is missing or empty, or the data is not valid base64 or UTF-8.
         """
         try:
             if self.secret_name:
@@ -80,9 +93,12 @@ class TextSource(Model):
 
 
 class RegoPolicy(Model):
-    """One module of Rego, in the syntax of OPA 0.x or 1.x.
+    """A Rego module, in the syntax of OPA 0.x or 1.x.
 
-    rego: its source. ignoreDecision: it is a library, whose `allow` and `deny` are no part of the decision.
+    Attributes:
+        rego: The module's source code.
+        ignore_decision: Whether the module is only a library, whose `allow` and `deny` rules do not take part in the
+            decision. By default, false.
     """
 
     rego: TextSource
@@ -90,10 +106,12 @@ class RegoPolicy(Model):
 
 
 class RequestBody(Model):
-    """What OPA gets of the body of a request.
+    """The part of the request body that is sent to OPA.
 
-    maxSize: bytes; a longer body is cut, and 0 (the default) sends none. sendRawBody: in base64 as `rawBody`, instead
-    of as text in `body`.
+    Attributes:
+        max_size: The maximum number of bytes to send. A longer body is truncated. The default, 0, sends no body.
+        send_raw_body: Whether OPA gets the body base64-encoded in `rawBody`, instead of as text in `body`. By default,
+            false.
     """
 
     max_size: Annotated[int, Meta(ge=0, le=BODY_BYTES_MAX)] | None = None
@@ -101,10 +119,13 @@ class RequestBody(Model):
 
 
 class AuthConfig(Model):
-    """How the proxy asks OPA.
+    """The settings for the proxy's authorization requests to OPA.
 
-    onAgentFailure: what happens to a request if OPA is absent, slow or fails; by default Deny.
-    statusOnError: the status of the response in that case; by default 403. timeout: of one decision; by default 1s.
+    Attributes:
+        on_agent_failure: Whether a request is allowed or denied if OPA is absent, times out or fails. By default,
+            `Deny`.
+        status_on_error: The HTTP status of a request that is denied because OPA failed. By default, 403.
+        timeout: The timeout of one decision, from 1ms to 1m. By default, 1s.
     """
 
     on_agent_failure: Literal["Allow", "Deny"] | None = None
@@ -114,11 +135,13 @@ class AuthConfig(Model):
 
 
 class PolicyConfig(Model):
-    """The decision about requests.
+    """The Rego modules that authorize requests, and the settings of OPA.
 
-    appendPolicies: joined with those of all other MeshOPAs of the proxy. In each package, `allow` must be true and
-    `deny` must not hold. agentConfig: OPA's own configuration in YAML, such as for decision logs and bundles; that of
-    the most specific policy applies.
+    Attributes:
+        append_policies: The Rego modules, which are combined with those of all other MeshOPAs that select the proxy. A
+            request is allowed if, in each package, `allow` is true and `deny` does not hold.
+        agent_config: OPA's own configuration in YAML, such as for decision logs and bundles. Only that of the most
+            specific policy applies.
     """
 
     append_policies: Annotated[tuple[RegoPolicy, ...], Meta(max_length=MODULES_MAX)] | None = None
@@ -127,7 +150,11 @@ class PolicyConfig(Model):
 
 
 class MeshOPA(Model):
-    """The authorization of the HTTP requests to the selected proxies."""
+    """The authorization by Open Policy Agent of the HTTP requests that the selected proxies receive.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
@@ -139,7 +166,7 @@ def is_sandboxed(policy: Resource) -> bool:
 
 
 def sources_of(config: PolicyConfig) -> Iterator[tuple[str, TextSource]]:
-    """Yield each source of a policy, with the path of its field."""
+    """Yield the field path and the source of each Rego module, and of the agent configuration."""
     for index, module in enumerate(config.append_policies or ()):
         yield f"spec.default.appendPolicies[{index}].rego", module.rego
     if config.agent_config is not None:
@@ -147,7 +174,12 @@ def sources_of(config: PolicyConfig) -> Iterator[tuple[str, TextSource]]:
 
 
 def check_agent_config(text: str) -> None:
-    """Raise ValueError unless OPA can be started with a text. The message has nothing of the text."""
+    """Check that a text can serve as OPA's configuration.
+
+    Raises:
+        ValueError: It is not a YAML mapping, or it configures the Envoy plugin. The message quotes none of the text,
+            which may be secret.
+    """
     try:
         config = load(text)
     except YamlError:
@@ -159,7 +191,7 @@ def check_agent_config(text: str) -> None:
         raise ValueError("must not configure the Envoy plugin, which is not used; remove it from `plugins`")
 
 
-# Envoy has no name for the others, and would refuse the listener.
+# The error statuses in Envoy's StatusCode enum. With any other, Envoy would reject the listener.
 _STATUSES = frozenset((*range(400, 418), 421, 422, 423, 424, 426, 428, 429, 431, *range(500, 509), 510, 511))
 
 
@@ -179,6 +211,11 @@ def validate(resource: Resource[MeshOPA], reader: Reader) -> Errors:
 
 
 def _check_source(source: TextSource, *, is_rego: bool) -> None:
+    """Check the form of a source and, if it is inline, its text.
+
+    Raises:
+        ValueError: The source is invalid.
+    """
     forms = (source.inline_string, source.inline, source.secret, source.insecure_inline, source.secret_ref)
     if sum(form is not None for form in forms) != 1:
         raise ValueError(

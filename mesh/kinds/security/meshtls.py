@@ -1,4 +1,4 @@
-"""MeshTLS: whether a proxy accepts plaintext traffic, and its TLS versions and ciphers."""
+"""MeshTLS: configures whether proxies accept plaintext traffic, and their TLS versions and ciphers."""
 
 from __future__ import annotations
 
@@ -24,20 +24,29 @@ CIPHERS = (
     "ECDHE-RSA-AES256-GCM-SHA384",
     "ECDHE-RSA-CHACHA20-POLY1305",
 )
-"""Allowed cipher suites (of TLS 1.2; those of 1.3 are fixed)."""
+"""The cipher suites that a policy may choose for TLS 1.2. Those of TLS 1.3 are not configurable."""
 
 
 class TlsVersion(Model):
-    """The minimum and maximum protocol version. min: the oldest. max: the newest."""
+    """The range of TLS versions between proxies. It requires a top-level `targetRef` of the kind `Mesh`.
+
+    Attributes:
+        min: The oldest allowed version. `TLSAuto` uses the proxy's default.
+        max: The newest allowed version. `TLSAuto` uses the proxy's default.
+    """
 
     min: Version = default("TLSAuto")
     max: Version = default("TLSAuto")
 
 
 class PolicyConfig(Model):
-    """Mode, versions and ciphers.
+    """The mTLS mode of inbounds, and the TLS versions and ciphers that a proxy uses in both directions.
 
-    tlsCiphers: for TLS 1.2. mode: `Permissive` also accepts clients without TLS.
+    Attributes:
+        tls_ciphers: The allowed cipher suites for TLS 1.2, such as `ECDHE-RSA-AES128-GCM-SHA256`. They require a
+            top-level `targetRef` of the kind `Mesh`.
+        mode: Whether inbounds require mTLS (`Strict`) or also accept plaintext (`Permissive`). By default, the `mode`
+            of the Mesh's enabled CA backend, or else `Strict`.
     """
 
     tls_version: TlsVersion | None = None
@@ -46,20 +55,28 @@ class PolicyConfig(Model):
 
 
 class From(Model):
-    """TLS of inbound traffic."""
+    """The TLS settings for inbound traffic, in the deprecated form that `rules` replaces.
+
+    Attributes:
+        target_ref: Must be `kind: Mesh`, which stands for all clients.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class Rule(Model):
-    """TLS of inbound traffic."""
+    """The TLS settings for inbound traffic."""
 
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class MeshTLS(Model):
-    """TLS of the selected proxies."""
+    """The TLS settings of the selected proxies.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     from_: tuple[From, ...] = msgspec.field(default=(), name="from")

@@ -1,4 +1,4 @@
-"""MeshTrafficPermission: which clients may send traffic to which proxies."""
+"""MeshTrafficPermission: controls which clients may connect to which proxies."""
 
 from __future__ import annotations
 
@@ -19,23 +19,36 @@ Action = Literal["Allow", "Deny", "AllowWithShadowDeny"]
 
 
 class PolicyConfig(Model):
-    """The action for the traffic of some clients.
+    """The decision about the selected clients' traffic.
 
-    action: `AllowWithShadowDeny` allows, and counts what `Deny` would deny.
+    Attributes:
+        action: Whether to allow or deny the traffic. `AllowWithShadowDeny` allows it, but counts it in the statistics
+            as traffic that `Deny` would reject.
     """
 
     action: Action | None = None
 
 
 class From(Model):
-    """Clients, and the action for their traffic."""
+    """A permission for clients that are selected by tags, in the deprecated form that `rules` replaces.
+
+    Attributes:
+        target_ref: The clients that the entry applies to, selected by service or tags; `kind: Mesh` for all clients.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class RuleConfig(Model):
-    """Clients by identity: `deny` applies first, then `allow`; clients in no list are denied."""
+    """The clients to deny and to allow, by identity. A client that no policy lists is denied.
+
+    Attributes:
+        deny: The clients to deny, even if this or another policy allows them.
+        allow_with_shadow_deny: The clients to allow, but to count in the statistics as if they were denied. Use it to
+            try out a denial.
+        allow: The clients to allow, unless a `deny` list matches them.
+    """
 
     deny: tuple[Match, ...] | None = None
     allow_with_shadow_deny: tuple[Match, ...] | None = None
@@ -43,13 +56,17 @@ class RuleConfig(Model):
 
 
 class Rule(Model):
-    """Lists of clients."""
+    """A permission for clients that are selected by identity. The rules of all policies add up."""
 
     default: RuleConfig
 
 
 class MeshTrafficPermission(Model):
-    """Permissions at the selected proxies."""
+    """The clients that may connect to the selected proxies. It requires mTLS.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     from_: tuple[From, ...] = msgspec.field(default=(), name="from")

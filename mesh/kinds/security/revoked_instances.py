@@ -1,11 +1,10 @@
-"""The instance ID in each certificate, and the instances that are revoked (ADR 167).
+"""The instance ID in each proxy certificate, and the list of revoked instances (ADR 167).
 
 A revoked instance is an entry in the token revocation list of its mesh (cp/auth/revocations.py), so it reaches other
-zones like a revoked token. Kuma takes it for an unknown token ID. Its parts are percent-encoded:
+zones like a revoked token. Kuma treats it as an unknown token ID.
 
-    instance:ZONE:NAME:POD_UID:close     or, if open connections are kept, ...:keep
-
-It ends with `:owner` if a user who is no administrator wrote it (ADR 183).
+An entry is `instance:ZONE:NAME:POD_UID:close`, or ends in `:keep` if open connections are kept. Its parts are
+percent-encoded. `:owner` is appended if its author is not an administrator (ADR 183).
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from mesh.reader import Reader
 from mesh.resource import ENV
 
 INSTANCE_ID = re.compile(r"instance-[0-9a-f]{32}")
-# Every inbound of the mesh has the whole list.
+# The list is limited, because the configuration of every inbound in the mesh contains all of it.
 REVOKED_INSTANCES_MAX = 100
 _ENTRY = re.compile(r"instance:([^:,\s]*):([^:,\s]+):([^:,\s]*):(close|keep)(:owner)?")
 
@@ -43,7 +42,7 @@ class Instance(NamedTuple):
 
     @property
     def id(self) -> str:
-        """The name that all its certificates have, whichever replica and CA issued them."""
+        """The instance ID, which all of its certificates contain, whichever replica and CA issued them."""
         # A pod that replaces another under the same name, as in a StatefulSet, is another instance.
         own = f"pod/{self.pod_uid}" if self.pod_uid else self.name
         digest = hashlib.sha256(f"{self.mesh}\n{self.zone}\n{own}".encode()).hexdigest()
@@ -51,11 +50,12 @@ class Instance(NamedTuple):
 
 
 class RevokedInstance(NamedTuple):
-    """An entry of the revocation list.
+    """An entry of the revocation list that revokes an instance.
 
     Attributes:
-        keeps_connections: Servers refuse its new connections and requests, but drain nothing.
-        is_by_owner: Its author is no administrator, so the mesh owner may take it back.
+        keeps_connections: Whether its open connections are kept. Servers then only refuse its new connections and
+            requests.
+        is_by_owner: Whether its author is not an administrator, so that the mesh owner may remove it.
     """
 
     instance: Instance
@@ -63,7 +63,7 @@ class RevokedInstance(NamedTuple):
     is_by_owner: bool = False
 
     def encode(self) -> str:
-        """Return the text of the entry."""
+        """Return the entry as it is written in the revocation list."""
         parts = (self.instance.zone, self.instance.name, self.instance.pod_uid)
         quoted = ":".join(quote(part, safe="") for part in parts)
         connections = "keep" if self.keeps_connections else "close"
@@ -91,7 +91,7 @@ def revoked_instances(reader: Reader, mesh: str) -> Mapping[str, RevokedInstance
 
 @lru_cache(maxsize=32)
 def parse_instances(mesh: str, value: bytes) -> Mapping[str, RevokedInstance]:
-    """Return the instances in the value of a revocation list by their IDs."""
+    """Parse the contents of a revocation list, and return its revoked instances by their IDs."""
     revoked: dict[str, RevokedInstance] = {}
     for *parts, connections, author in sorted(_ENTRY.findall(value.decode(errors="replace"))):
         instance = Instance(mesh, *map(unquote, parts))

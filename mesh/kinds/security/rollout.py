@@ -1,4 +1,4 @@
-"""The record of a rollout: the proxies of a mesh move from one issuer of certificates to another (docs/adr/0039).
+"""The record of a rollout: the proxies of a mesh move from one issuer of certificates to another (ADR 39).
 
     step       certificates come from    proxies trust
     prepare    the old issuer            the old one; zones create the CA of the new one
@@ -65,23 +65,23 @@ class Rollout(msgspec.Struct, frozen=True, rename="camel"):
 
     @property
     def steps(self) -> tuple[Step, ...]:
-        """All its steps. The first and the last wait for what zones write for a MeshIdentity."""
+        """The steps of this rollout. Rotating the CA of `Mesh.mtls` skips the two that wait for MeshIdentities."""
         return STEPS[1:-1] if self.roots else STEPS
 
     @property
     def has_dropped(self) -> bool:
-        """Whether the old issuer is gone."""
+        """Whether the rollout has reached the step that removes the old issuer."""
         return self.step in ("drop", "verify")
 
 
 def rollout_of(reader: Reader, mesh: str) -> Rollout | None:
-    """Return the rollout that is under way in a mesh."""
+    """Return the rollout that is in progress in a mesh, or None."""
     record = reader.get("Secret", mesh, RECORD)
     return None if record is None else parse_rollout(record.spec.value())
 
 
 def parse_rollout(value: bytes) -> Rollout | None:
-    """Return the rollout in the value of a Secret; None for anything else."""
+    """Decode a rollout from the value of its Secret; return None if the value is not a rollout."""
     try:
         return msgspec.json.decode(value, type=Rollout)
     except (ValueError, RecursionError, msgspec.DecodeError):
@@ -89,7 +89,11 @@ def parse_rollout(value: bytes) -> Rollout | None:
 
 
 def with_backend(mesh: dict[str, Any], backend: dict[str, Any] | None) -> dict[str, Any]:
-    """Return a Mesh document with this backend enabled. For None, the former one stays listed, for migrating back."""
+    """Return a copy of a Mesh document in which this CA backend is the enabled one.
+
+    Args:
+        backend: The backend; None to disable `Mesh.mtls`. The former backend then stays listed, for migrating back.
+    """
     enabled: dict[str, Any] = {"enabledBackend": ""}
     if backend:
         enabled = {"enabledBackend": backend.get("name"), "backends": [backend]}
@@ -97,13 +101,13 @@ def with_backend(mesh: dict[str, Any], backend: dict[str, Any] | None) -> dict[s
 
 
 def rotating_roots(reader: Reader, mesh: str) -> bytes:
-    """Return the CAs (PEM) that proxies trust while that of `Mesh.mtls` is being replaced; b"" otherwise."""
+    """Return the old and the new CA certificates (PEM) while the CA of `Mesh.mtls` is rotated; b"" otherwise."""
     rollout = rollout_of(reader, mesh)
     return rollout.roots.encode() if rollout is not None and not rollout.has_dropped else b""
 
 
 def is_trusted(reader: Reader, mesh: str, backend: str) -> bool:
-    """Return whether a rotation has sent proxies the CA of a backend, so that the Mesh may change to it."""
+    """Return whether a rotation is distributing the named backend's CA to proxies, so that the Mesh may enable it."""
     rollout = rollout_of(reader, mesh)
     if rollout is None or not rollout.roots or rollout.step not in ("trust", "issue"):
         return False

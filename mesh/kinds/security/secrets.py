@@ -1,4 +1,4 @@
-"""Secret, GlobalSecret and Config: data that only administrators can read."""
+"""Secret and GlobalSecret, which hold confidential data, and Config, which holds the control plane's own state."""
 
 from __future__ import annotations
 
@@ -16,12 +16,16 @@ from mesh.resource import Resource
 
 
 class SecretSpec(Model):
-    """Opaque bytes, base64-encoded. data: the value."""
+    """Confidential data, such as a private key, a certificate or a password.
+
+    Attributes:
+        data: The secret value, base64-encoded.
+    """
 
     data: KeyBytes = ""
 
     def value(self) -> bytes:
-        """Return the bytes; b"" if `data` is not base64 (validation refuses such a document)."""
+        """Return the decoded data; b"" if it is not base64, which validation refuses."""
         try:
             return base64.b64decode(self.data)
         except (binascii.Error, ValueError):
@@ -29,12 +33,17 @@ class SecretSpec(Model):
 
 
 class ConfigSpec(Model):
-    """Internal state of the control plane."""
+    """A piece of the control plane's internal state.
+
+    Attributes:
+        config: The state, as text in a format that depends on the resource's name.
+    """
 
     config: KeyMaterial = ""
 
 
 def validate(resource: Resource, reader: Reader) -> Errors:
+    """Check that the data is base64, and that the Secret reserved for rollouts contains a rollout."""
     if not checks.is_base64(resource.spec.data):
         yield FieldError("data", "has to be base64-encoded bytes")
     elif (resource.kind, resource.name) == ("Secret", RECORD) and parse_rollout(
@@ -46,7 +55,7 @@ def validate(resource: Resource, reader: Reader) -> Errors:
 
 
 def in_use(secret: Resource, reader: Reader) -> Errors:
-    """Return the validation errors of deleting a Secret that holds a certificate authority of its mesh."""
+    """Yield an error if a Secret must not be deleted, because it holds a CA that its mesh uses."""
     for identity in reader.list("MeshIdentity", secret.mesh):
         if secret.name in ca_secret_names(identity):
             yield FieldError(
@@ -65,6 +74,7 @@ def in_use(secret: Resource, reader: Reader) -> Errors:
 
 
 def _secrets_of(mesh: str, backend: object) -> set[str]:
+    """Return the names of the Secrets that hold the certificate and the key of a CA backend."""
     name, conf = getattr(backend, "name", ""), getattr(backend, "conf", None) or {}
     if getattr(backend, "type", "") == "builtin":
         return {f"{mesh}.ca-builtin-cert-{name}", f"{mesh}.ca-builtin-key-{name}"}

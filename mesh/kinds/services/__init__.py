@@ -1,1 +1,1 @@
-"""Kinds of destinations, and related ones: services, host names, workloads."""
+"""The service kinds, and related kinds such as HostnameGenerator and Workload."""

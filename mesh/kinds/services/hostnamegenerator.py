@@ -13,7 +13,13 @@ from mesh.resource import Resource
 
 
 class Selector(Model):
-    """The kind of destination that the generator selects; exactly one must be set."""
+    """The services that get a hostname. Set exactly one of the fields.
+
+    Attributes:
+        mesh_service: Selects MeshServices by their labels. An empty selector selects all.
+        mesh_external_service: Selects MeshExternalServices by their labels. An empty selector selects all.
+        mesh_multi_zone_service: Selects MeshMultiZoneServices by their labels. An empty selector selects all.
+    """
 
     mesh_service: LabelSelector | None = None
     mesh_external_service: LabelSelector | None = None
@@ -21,9 +27,11 @@ class Selector(Model):
 
 
 class HostnameGenerator(Model, kw_only=True):
-    """Gives each selected destination the host name that results from its template.
+    """A template that gives each selected service a DNS hostname.
 
-    template: such as `{{ .DisplayName }}.svc.mesh.local`.
+    Attributes:
+        template: A Go template for the hostname, such as `{{ .DisplayName }}.svc.mesh.local`. It can use `.Name`,
+            `.DisplayName`, `.Namespace`, `.Mesh`, `.Zone` and `label "KEY"`.
     """
 
     selector: Selector | None = None
@@ -43,7 +51,7 @@ _TEMPLATE = "spec.template"
 
 
 class _AnyLabel(dict[str, str]):
-    """Labels of a destination that has every label."""
+    """A stand-in for a service's labels that contains every key, so that any template can be test-rendered."""
 
     def __contains__(self, key: object) -> bool:
         return True
@@ -69,6 +77,7 @@ def validate(resource: Resource[HostnameGenerator], reader: Reader) -> Errors:
 
 
 def _template(text: str) -> Errors:
+    """Check that a template parses, and renders to a valid DNS name for a sample service."""
     if not text:
         yield FieldError(_TEMPLATE, "must not be empty")
         return

@@ -21,9 +21,12 @@ TlsVersionName = Literal["TLSAuto", "TLS10", "TLS11", "TLS12", "TLS13"]
 
 
 class Match(Model, kw_only=True):
-    """The port and protocol under which the mesh reaches the service.
+    """The port and protocol that applications in the mesh use to call the service.
 
-    type: how it gets its host name. port, protocol: what callers use.
+    Attributes:
+        type: The source of the service's hostname. Only HostnameGenerators are supported.
+        port: The port that applications call. It may differ from the ports of the endpoints.
+        protocol: The protocol that applications speak.
     """
 
     type: Literal["HostnameGenerator"] = default("HostnameGenerator")
@@ -32,9 +35,12 @@ class Match(Model, kw_only=True):
 
 
 class Endpoint(Model):
-    """One address of the service: an IP or a DNS name. Lower priorities are used first.
+    """A server of the external service.
 
-    address, port: where it listens. priority: lower numbers are used first.
+    Attributes:
+        address: The server's IP address or DNS name.
+        port: The port on which the server listens.
+        priority: The failover priority. Endpoints with lower numbers are used first. By default, 0.
     """
 
     address: Annotated[str, Meta(min_length=1)]
@@ -43,39 +49,62 @@ class Endpoint(Model):
 
 
 class TlsVersion(Model):
-    """min: the oldest version of TLS. max: the newest."""
+    """The range of TLS versions that the proxy offers.
+
+    Attributes:
+        min: The oldest allowed version. `TLSAuto` uses the proxy's default.
+        max: The newest allowed version. `TLSAuto` uses the proxy's default.
+    """
 
     min: TlsVersionName = default("TLSAuto")
     max: TlsVersionName = default("TLSAuto")
 
 
 class SubjectAltName(Model, kw_only=True):
-    """A name that the certificate must have. type: how it is compared. value: the name."""
+    """A subject alternative name (SAN) that is accepted in the server's certificate.
+
+    Attributes:
+        type: Whether the SAN must equal `value` or begin with it.
+        value: A DNS name, URI or IP address, or a prefix of one.
+    """
 
     type: Literal["Exact", "Prefix"] = default("Exact")
     value: str
 
 
 class InsecureInline(Model):
-    """value: the data as text."""
+    """Data that is stored in the resource itself.
+
+    Attributes:
+        value: The data, as plain text.
+    """
 
     value: KeyMaterial
 
 
 class SecretRef(Model):
-    """name, kind: of the Secret."""
+    """A reference to a Secret in the same mesh.
+
+    Attributes:
+        name: The name of the Secret.
+        kind: The kind of the referenced resource.
+    """
 
     name: SecretName
     kind: Literal["Secret"] = default("Secret")
 
 
 class DataSource(Model):
-    """The source of data: a Secret of the mesh, base64 or text.
+    """A certificate or key in PEM, from a Secret or inline.
 
-    `type`, `insecureInline` and `secretRef` are the form of Kuma 3.0, the others that of 2.14.
+    Use either the form of Kuma 2.14 (one of `secret`, `inline` and `inlineString`) or that of Kuma 3.0 (`type`, with
+    `insecureInline` or `secretRef`).
 
-    secret: its name. inline: the data in base64. inlineString: the data as text. type: the field that applies, in
-    the form of Kuma 3.0.
+    Attributes:
+        secret: The name of a Secret in the same mesh.
+        inline: The data itself, base64-encoded.
+        inline_string: The data itself, as plain text.
+        type: Selects `insecureInline` or `secretRef` as the source, in the form of Kuma 3.0.
     """
 
     secret: SecretName | None = None
@@ -87,17 +116,28 @@ class DataSource(Model):
 
     @property
     def secret_name(self) -> str | None:
+        """The name of the Secret, in either form; None if the data is inline."""
         return self.secret_ref.name if self.secret_ref is not None else self.secret
 
     @property
     def text(self) -> str | None:
+        """The inline plain text, in either form; None if the data is base64-encoded or in a Secret."""
         return self.insecure_inline.value if self.insecure_inline is not None else self.inline_string
 
 
 class Verification(Model):
-    """How the server's certificate is verified, and the client certificate that the proxy presents.
+    """The verification of the server's certificate, and the client certificate that the proxy presents.
 
-    mode: which checks are skipped; `Secured` for none. serverName: sent as SNI.
+    Attributes:
+        mode: The checks to perform. `Secured` verifies the CA and the subject alternative names, and `SkipSAN` only the
+            CA. `SkipCA` and `SkipAll` both verify nothing.
+        server_name: The server name to send as SNI. By default, the address of the first endpoint, unless it is an IP
+            address.
+        subject_alt_names: The accepted names, of which the certificate must have one. By default, `serverName`, or else
+            the address of the first endpoint.
+        ca_cert: The CA certificates to trust, in PEM. By default, those of the proxy's host.
+        client_cert: The client certificate for mutual TLS, in PEM. It requires `clientKey`.
+        client_key: The private key of the client certificate, in PEM. It requires `clientCert`.
     """
 
     mode: Literal["SkipSAN", "SkipCA", "Secured", "SkipAll"] = default("Secured")
@@ -109,9 +149,11 @@ class Verification(Model):
 
 
 class Tls(Model):
-    """TLS that the proxy originates.
+    """TLS origination: the proxy encrypts the connections to the endpoints.
 
-    enabled: whether it does. allowRenegotiation: if the server asks for it.
+    Attributes:
+        enabled: Whether the proxy connects with TLS.
+        allow_renegotiation: Whether the server may renegotiate the TLS session.
     """
 
     enabled: bool = default(False)
@@ -121,9 +163,12 @@ class Tls(Model):
 
 
 class MeshExternalService(Model):
-    """A destination outside the mesh, reached through the zone's egress. With the label `raftmesh.io/direct: "true"`
-    all proxies connect to it themselves, and get its client key; with `direct.raftmesh.io/SERVICE: "true"` those of one
-    service. With `raftmesh.io/service: TAG` it is the destination of outbounds with that `kuma.io/service` tag."""
+    """A destination outside the mesh, which proxies reach through the zone's egress.
+
+    With the label `raftmesh.io/direct: "true"`, all proxies connect to it directly, and so receive its client key. With
+    `direct.raftmesh.io/SERVICE: "true"`, only the proxies of that service do. With `raftmesh.io/service: TAG`, it is
+    the destination of the outbounds that have this `kuma.io/service` tag.
+    """
 
     match: Match
     extension: Extension | None = None
@@ -132,6 +177,8 @@ class MeshExternalService(Model):
 
 
 class MeshExternalServiceStatus(Model):
+    """The virtual IP address and the hostnames that the control plane has assigned to the service."""
+
     vip: Vip = msgspec.field(default_factory=Vip)
     addresses: tuple[Address, ...] = ()
     hostname_generators: tuple[HostnameGeneratorStatus, ...] = ()
@@ -179,7 +226,7 @@ def _verification(path: str, verification: Verification) -> Errors:
 
 
 def _sources(verification: Verification) -> Iterator[tuple[str, DataSource]]:
-    """The data sources that are set, by their fields."""
+    """Return the field name and the value of each data source that is set."""
     sources = {
         "caCert": verification.ca_cert,
         "clientCert": verification.client_cert,
@@ -189,13 +236,14 @@ def _sources(verification: Verification) -> Iterator[tuple[str, DataSource]]:
 
 
 def _bytes(path: str, verification: Verification) -> Errors:
-    """Kuma cannot decode a resource with other values, whatever they would mean."""
+    """Check that inline data is base64, because Kuma cannot decode the resource otherwise, even if it is unused."""
     for name, source in _sources(verification):
         if source.inline is not None and not (source.inline and checks.is_base64(source.inline)):
             yield FieldError(f"{path}.{name}.inline", "in body must be of type byte: base64 is required")
 
 
 def _source(path: str, source: DataSource) -> Errors:
+    """Check that a data source uses exactly one of the forms of Kuma 2.14 and 3.0, and that this form is complete."""
     given = [v for v in (source.secret, source.inline, source.inline_string) if v is not None]
     if source.type is None and source.insecure_inline is None and source.secret_ref is None:
         if len(given) != 1:

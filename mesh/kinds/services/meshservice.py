@@ -17,15 +17,21 @@ from mesh.resource import Resource, section_of
 
 
 class DataplaneRef(Model):
-    """name: of a Dataplane."""
+    """A reference to a single Dataplane.
+
+    Attributes:
+        name: The name of the Dataplane.
+    """
 
     name: str | None = None
 
 
 class Selector(Model):
-    """The proxies behind the service: by name, by labels, or by the tags of their inbounds.
+    """The proxies that serve the service. Set at most one of the fields.
 
-    dataplaneTags: that inbounds must have.
+    Attributes:
+        dataplane_tags: Selects the Dataplanes that have an inbound with all of these tags.
+        dataplane_labels: Selects the Dataplanes that have all of these labels. An empty selector selects none.
     """
 
     dataplane_tags: Tags | None = None
@@ -34,11 +40,14 @@ class Selector(Model):
 
 
 class Port(Model, kw_only=True):
-    """A port of the service. `targetPort` is a port or the name of an inbound; absent, it is `port`.
+    """A port of the service.
 
-    An `appProtocol` that the proxies do not know, such as "https" or "kubernetes.io/ws", is proxied as TCP.
-
-    name: for `sectionName`. port, appProtocol: what callers use. targetPort: the number or name of the inbound.
+    Attributes:
+        name: The name by which a policy's `sectionName` refers to the port.
+        port: The port number that clients call.
+        target_port: The port number or the name of the inbound that receives the traffic. By default, `port`.
+        app_protocol: The application protocol: `tcp`, `http`, `http2`, `grpc` or `kafka`. Any other, such as `https` or
+            `kubernetes.io/ws`, is proxied as TCP.
     """
 
     name: str | None = None
@@ -48,23 +57,34 @@ class Port(Model, kw_only=True):
 
     @property
     def section(self) -> str:
-        """The value by which `sectionName` refers to it: the name, or else the port."""
+        """The value by which `sectionName` refers to this port: its name, or else its number."""
         return section_of(self.name, self.port)
 
     @property
     def target(self) -> IntOrString:
+        """The number or name of the inbound that receives the traffic: `targetPort`, or else `port`."""
         return self.port if self.target_port is None else self.target_port
 
 
 class Identity(Model):
-    """What callers expect in its certificates. type: how `value` is read. value: a service, or a SPIFFE ID."""
+    """An identity that clients accept in the certificates of the service's proxies.
+
+    Attributes:
+        type: Whether `value` is a `kuma.io/service` tag or a SPIFFE ID.
+        value: The service tag or the SPIFFE ID.
+    """
 
     type: Literal["ServiceTag", "SpiffeID"]
     value: str
 
 
 class MeshService(Model):
-    """A destination: ports served by the proxies that it selects. state: whether it has a healthy proxy."""
+    """A service in one zone: a set of proxies, and the ports at which clients call them.
+
+    Attributes:
+        state: Whether at least one proxy is ready on all ports of the service. The control plane maintains it.
+        identities: The identities that clients accept from the service's proxies. The control plane maintains them.
+    """
 
     state: Literal["Available", "Unavailable"] = default("Unavailable")
     selector: Selector = msgspec.field(default_factory=Selector)
@@ -73,17 +93,32 @@ class MeshService(Model):
 
 
 class Tls(Model):
+    """The service's readiness for mTLS.
+
+    Attributes:
+        status: `Ready` once all of the service's proxies have had certificates, so that clients can use mTLS. It then
+            stays `Ready` while the mesh has mTLS.
+    """
+
     status: Literal["Ready", "NotReady"] | None = None
 
 
 class DataplaneProxies(Model):
+    """The numbers of proxies that serve the service.
+
+    Attributes:
+        connected: The number of proxies that are connected to the control plane.
+        healthy: The number of proxies that are ready on all ports of the service, and not known to be disconnected.
+        total: The number of selected proxies.
+    """
+
     connected: int = 0
     healthy: int = 0
     total: int = 0
 
 
 class MeshServiceStatus(Model):
-    """Host names and addresses of the service, and the state of its proxies."""
+    """The service's hostnames and virtual IP addresses, and the state of its proxies."""
 
     addresses: tuple[Address, ...] = ()
     vips: tuple[Vip, ...] = ()
@@ -93,7 +128,13 @@ class MeshServiceStatus(Model):
 
 
 class MultiZonePort(Model, kw_only=True):
-    """A port of the service. name: for `sectionName`. port, appProtocol: what callers use."""
+    """A port of the multi-zone service.
+
+    Attributes:
+        name: The name by which a policy's `sectionName` refers to the port.
+        port: The port number that clients call.
+        app_protocol: The application protocol: `tcp`, `http`, `http2`, `grpc` or `kafka`.
+    """
 
     name: str | None = None
     port: Int32
@@ -101,21 +142,37 @@ class MultiZonePort(Model, kw_only=True):
 
     @property
     def section(self) -> str:
+        """The value by which `sectionName` refers to this port: its name, or else its number."""
         return section_of(self.name, self.port)
 
 
 class MeshServiceSelector(Model):
+    """The MeshServices that make up the multi-zone service.
+
+    Attributes:
+        mesh_service: Selects MeshServices of any zone by their labels. At least one label is required.
+    """
+
     mesh_service: LabelSelector
 
 
 class MeshMultiZoneService(Model):
-    """A destination that consists of MeshServices with the selector's labels, in any zone."""
+    """A service that combines MeshServices from any number of zones into one destination."""
 
     selector: MeshServiceSelector
     ports: tuple[MultiZonePort, ...]
 
 
 class MatchedMeshService(Model):
+    """A MeshService that the selector matches.
+
+    Attributes:
+        name: The name of the MeshService in its own zone.
+        namespace: Its Kubernetes namespace; empty outside Kubernetes.
+        zone: The zone in which it runs.
+        mesh: The mesh to which it belongs.
+    """
+
     name: str
     namespace: str
     zone: str
@@ -123,6 +180,8 @@ class MatchedMeshService(Model):
 
 
 class MeshMultiZoneServiceStatus(Model):
+    """The service's hostnames and virtual IP addresses, and the MeshServices that it selects."""
+
     addresses: tuple[Address, ...] = ()
     vips: tuple[Vip, ...] = ()
     mesh_services: tuple[MatchedMeshService, ...] = ()

@@ -18,19 +18,31 @@ from mesh.resource import Resource
 
 
 class WorkloadProxies(Model):
+    """The numbers of the workload's proxies.
+
+    Attributes:
+        connected: The number of proxies that are connected to the control plane.
+        healthy: The number of proxies that are ready for traffic, and not known to be disconnected.
+        total: The number of all proxies of the workload.
+    """
+
     connected: Int32 = default(0)
     healthy: Int32 = default(0)
     total: Int32 = default(0)
 
 
 class WorkloadStatus(Model):
+    """The observed state of the Dataplanes that have this workload's name in the label `kuma.io/workload`."""
+
     dataplane_proxies: WorkloadProxies = msgspec.field(default_factory=WorkloadProxies)
 
 
 class MeshZoneAddress(Model):
-    """The address at which other zones reach this zone's services of the mesh.
+    """The public address of a zone's ingress for one mesh, at which other zones reach the zone's services.
 
-    address, port: as other zones see them.
+    Attributes:
+        address: The IP address or DNS name that other zones connect to.
+        port: The port that other zones connect to.
     """
 
     address: Annotated[str, Meta(min_length=1)]
@@ -38,7 +50,13 @@ class MeshZoneAddress(Model):
 
 
 class OtelEndpoint(Model):
-    """address, port: where the collector listens. path: a prefix, for HTTP."""
+    """The address of the collector.
+
+    Attributes:
+        address: The collector's IP address or DNS name.
+        port: The collector's OTLP port. By default, 4317.
+        path: The prefix of the OTLP request paths, beginning with `/`. Only for the protocol `http`.
+    """
 
     address: str | None = None
     port: Int32 | None = None
@@ -46,10 +64,13 @@ class OtelEndpoint(Model):
 
 
 class OtelEnv(Model):
-    """Whether the proxy's OTEL_* environment variables are used, and which settings take precedence.
+    """The use of the `OTEL_EXPORTER_OTLP_*` environment variables on a proxy's host.
 
-    mode: whether they may or must be set. precedence: whether they or this resource win. allowSignalOverrides: also
-    use those for one signal.
+    Attributes:
+        mode: Whether the variables are ignored (`Disabled`), used if they are set (`Optional`), or `Required`.
+        precedence: Whether this resource (`ExplicitFirst`) or the variables (`EnvFirst`) win if both have a value.
+        allow_signal_overrides: Whether the variables for a single signal (traces, logs or metrics) are used too. By
+            default, true.
     """
 
     mode: Literal["Disabled", "Optional", "Required"] = default("Optional")
@@ -58,7 +79,11 @@ class OtelEnv(Model):
 
 
 class MeshOpenTelemetryBackend(Model):
-    """An OpenTelemetry collector that policies refer to. protocol: the transport of OTLP."""
+    """An OpenTelemetry collector that MeshAccessLog, MeshMetric and MeshTrace policies can refer to by its labels.
+
+    Attributes:
+        protocol: The OTLP transport. By default, `grpc`.
+    """
 
     endpoint: OtelEndpoint | None = None
     protocol: Literal["grpc", "http"] | None = None
@@ -66,6 +91,8 @@ class MeshOpenTelemetryBackend(Model):
 
 
 class MeshOpenTelemetryBackendStatus(Model):
+    """The state of the backend, as observed by the control plane."""
+
     conditions: tuple[Condition, ...] = ()
 
 

@@ -15,12 +15,12 @@ from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, Resource, zone_in
 
 
 class ServiceKey(NamedTuple):
-    """Identifies a service.
+    """The canonical identity of a service, for comparing references of different forms.
 
     Attributes:
-        zone: Empty for the service in all zones, which is what a tag or a role names.
-        namespace: Empty for a service outside Kubernetes. It never stands for "any namespace".
-        name: The name that its owner chose, without the namespace or the suffix of a copy.
+        zone: The service's zone; "" for the service in all zones, as a tag or a role names it.
+        namespace: The Kubernetes namespace; "" outside Kubernetes. It never stands for "any namespace".
+        name: The name that its owner chose, without the namespace or the hash suffix of a synced copy.
     """
 
     mesh: str
@@ -57,11 +57,11 @@ class ServiceKey(NamedTuple):
         return cls(mesh, "", namespace, name) if name and namespace else cls(mesh, "", "", text)
 
     def includes(self, other: ServiceKey) -> bool:
-        """Return whether another key is this service, or its part in one zone."""
+        """Return whether the other key is this service, or its part in one zone if this key names all zones."""
         return self in (other, other._replace(zone=""))
 
     def mesh_services(self, reader: Reader) -> list[Resource]:
-        """Return the MeshServices of this service."""
+        """Return the stored MeshServices that this key includes."""
         keys = reader.lookup("by_display_name", "MeshService", self.mesh, self.name)
         namesakes = filter(None, (reader.get(*key) for key in keys))
         return [service for service in namesakes if self.includes(ServiceKey.from_resource(service))]

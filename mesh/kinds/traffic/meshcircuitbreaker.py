@@ -14,10 +14,14 @@ from mesh.resource import Resource
 
 
 class ConnectionLimits(Model):
-    """Limits per destination.
+    """The limits that each proxy applies to its traffic to a destination. A limit that no policy sets is unlimited.
 
-    maxConnections: open connections. maxConnectionPools: pools of connections. maxPendingRequests: requests that
-    wait for a connection. maxRetries: retries at the same time. maxRequests: requests at the same time.
+    Attributes:
+        max_connections: The maximum number of open connections.
+        max_connection_pools: The maximum number of connection pools.
+        max_pending_requests: The maximum number of requests that wait for a connection.
+        max_retries: The maximum number of concurrent retries.
+        max_requests: The maximum number of concurrent requests.
     """
 
     max_connections: Int32 | None = None
@@ -28,16 +32,23 @@ class ConnectionLimits(Model):
 
 
 class Consecutive(Model):
-    """Ejects an endpoint after this many consecutive failures. consecutive: their number."""
+    """A detector that ejects an endpoint after a series of failures.
+
+    Attributes:
+        consecutive: The number of consecutive failures that eject an endpoint. Without it, the detector is off.
+    """
 
     consecutive: Int32 | None = None
 
 
 class SuccessRate(Model):
-    """Ejects endpoints whose success rate is far below the average.
+    """A detector that ejects endpoints whose success rate is far below the mean of all endpoints.
 
-    minimumHosts: endpoints with enough requests that are needed. requestVolume: requests per interval that are
-    enough. standardDeviationFactor: how many standard deviations below the mean.
+    Attributes:
+        minimum_hosts: The number of endpoints that must reach `requestVolume` for the detector to run. By default, 5.
+        request_volume: The number of requests that an endpoint needs in one interval to be evaluated. By default, 100.
+        standard_deviation_factor: How many standard deviations below the mean a success rate must be to eject the
+            endpoint, as an integer or a decimal string. By default, 1.9.
     """
 
     minimum_hosts: Int32 | None = None
@@ -46,10 +57,12 @@ class SuccessRate(Model):
 
 
 class FailurePercentage(Model):
-    """Ejects endpoints with too large a share of failed requests.
+    """A detector that ejects endpoints whose share of failed requests reaches a fixed threshold.
 
-    minimumHosts: endpoints with enough requests that are needed. requestVolume: requests per interval that are
-    enough. threshold: the share, in percent.
+    Attributes:
+        minimum_hosts: The number of endpoints that must reach `requestVolume` for the detector to run. By default, 5.
+        request_volume: The number of requests that an endpoint needs in one interval to be evaluated. By default, 50.
+        threshold: The percentage of failed requests at which an endpoint is ejected. By default, 85.
     """
 
     minimum_hosts: Int32 | None = None
@@ -58,7 +71,16 @@ class FailurePercentage(Model):
 
 
 class Detectors(Model):
-    """The conditions for ejecting an endpoint."""
+    """The conditions for ejecting an endpoint. Only the detectors that are set are active; at least one must be.
+
+    Attributes:
+        total_failures: Ejects an endpoint after consecutive 5xx responses. Connection failures and timeouts count too,
+            unless `splitExternalAndLocalErrors` is true.
+        gateway_failures: Ejects an endpoint after consecutive 502, 503 or 504 responses. Connection failures and
+            timeouts count too, unless `splitExternalAndLocalErrors` is true.
+        local_origin_failures: Ejects an endpoint after consecutive connection failures, resets or timeouts. It only
+            works if `splitExternalAndLocalErrors` is true.
+    """
 
     total_failures: Consecutive | None = None
     gateway_failures: Consecutive | None = None
@@ -68,11 +90,19 @@ class Detectors(Model):
 
 
 class OutlierDetection(Model):
-    """When endpoints are ejected, and for how long.
+    """Passive health checking, which temporarily ejects failing endpoints from load balancing.
 
-    disabled: eject none. interval: between two evaluations. baseEjectionTime: multiplied by the number of
-    ejections. maxEjectionPercent: of all endpoints. splitExternalAndLocalErrors: count failed connections apart
-    from error responses. healthyPanicThreshold: if fewer percent are healthy, all get traffic.
+    Attributes:
+        disabled: Whether to turn outlier detection off, so that no endpoint is ejected.
+        interval: The time between two evaluations of the endpoints. By default, 10s.
+        base_ejection_time: The duration of an endpoint's first ejection. Repeated ejections last multiples of it. By
+            default, 30s.
+        max_ejection_percent: The maximum percentage of the endpoints that can be ejected at the same time. By default,
+            10.
+        split_external_and_local_errors: Whether errors that the proxy itself detects, such as connection failures, are
+            counted separately from error responses. By default, false.
+        healthy_panic_threshold: The percentage of healthy endpoints below which the proxy ignores health, and sends
+            traffic to all endpoints. It is an integer or a decimal string; 0 disables this panic mode.
     """
 
     disabled: bool | None = None
@@ -85,34 +115,46 @@ class OutlierDetection(Model):
 
 
 class PolicyConfig(Model):
-    """Connection limits and outlier detection."""
+    """The connection limits and outlier detection. At least one of them must be set."""
 
     connection_limits: ConnectionLimits | None = None
     outlier_detection: OutlierDetection | None = None
 
 
 class To(Model):
-    """Limits of one destination."""
+    """The circuit breaker for outbound traffic to a destination.
+
+    Attributes:
+        target_ref: The destination that the entry applies to, or `kind: Mesh` for all destinations.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class From(Model):
-    """Limits of inbound traffic."""
+    """The circuit breaker for inbound traffic, in the deprecated form that `rules` replaces.
+
+    Attributes:
+        target_ref: Must be `kind: Mesh`, which stands for all clients.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class Rule(Model):
-    """Limits of inbound traffic."""
+    """The circuit breaker for inbound traffic, between the proxy and its application."""
 
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class MeshCircuitBreaker(Model):
-    """Circuit breakers of the selected proxies."""
+    """The connection limits and outlier detection of the selected proxies.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     to: tuple[To, ...] = ()

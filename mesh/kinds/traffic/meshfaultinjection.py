@@ -18,23 +18,36 @@ from mesh.resource import Resource
 
 
 class Abort(Model):
-    """Responds with a status instead of the service. httpStatus: the status. percentage: of the requests."""
+    """A fault that answers requests with an HTTP status, instead of forwarding them.
+
+    Attributes:
+        http_status: The HTTP status of the response, up to 599. A status from 100 to 199 is accepted, but has no
+            effect.
+        percentage: The percentage of requests to abort, from 0 to 100, as an integer or a decimal string.
+    """
 
     http_status: Int32
     percentage: IntOrString
 
 
 class Delay(Model):
-    """Delays requests. value: for how long. percentage: of the requests."""
+    """A fault that delays requests before they are forwarded.
+
+    Attributes:
+        value: The duration of the delay.
+        percentage: The percentage of requests to delay, from 0 to 100, as an integer or a decimal string.
+    """
 
     value: Duration
     percentage: IntOrString
 
 
 class ResponseBandwidth(Model):
-    """Limits the bandwidth of responses, e.g. to "50Mbps".
+    """A fault that limits the bandwidth of responses.
 
-    limit: the bandwidth. percentage: of the responses.
+    Attributes:
+        limit: The maximum bandwidth, as an integer with the unit `kbps`, `Mbps` or `Gbps`, such as `50Mbps`.
+        percentage: The percentage of responses to limit, from 0 to 100, as an integer or a decimal string.
     """
 
     limit: str
@@ -50,34 +63,54 @@ class Fault(Model):
 
 
 class PolicyConfig(Model):
-    """Faults, each applied independently."""
+    """The faults to inject.
+
+    Attributes:
+        http: The faults for HTTP and gRPC requests. Each entry is applied independently of the others.
+    """
 
     http: tuple[Fault, ...] | None = None
 
 
 class To(Model):
-    """Faults at a gateway."""
+    """The faults for requests that pass through a builtin gateway.
+
+    Attributes:
+        target_ref: Must be `kind: Mesh`, which stands for all traffic through the gateway.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class From(Model):
-    """Faults for some clients."""
+    """The faults for inbound requests, in the deprecated form that `rules` replaces.
+
+    Attributes:
+        target_ref: The clients that the entry applies to, selected by service or tags; `kind: Mesh` for all clients.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class Rule(Model, kw_only=True):
-    """Faults for some clients or for all."""
+    """The faults for inbound requests.
+
+    Attributes:
+        matches: The clients that the rule applies to; one of the entries must match. By default, all clients.
+    """
 
     matches: tuple[Match, ...] | None = None
     default: PolicyConfig
 
 
 class MeshFaultInjection(Model):
-    """Faults at the selected proxies."""
+    """The faults that the selected proxies inject into requests.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     from_: tuple[From, ...] = msgspec.field(default=(), name="from")

@@ -19,15 +19,20 @@ from mesh.reader import Reader
 from mesh.resource import Resource
 
 UNITS = {10**9: "second", 60 * 10**9: "minute", 3600 * 10**9: "hour", 24 * 3600 * 10**9: "day"}
-"""The intervals that a rate limit service knows, by their nanoseconds."""
+"""The time units that a rate limit service supports, by their length in nanoseconds."""
 RATE_KEY, COUNTER_KEY = "rate", "counter"
-"""The keys of a descriptor: `Rate.name`, and the name of what is counted."""
+"""The keys of the entries in a rate limit descriptor: for `Rate.name`, and for the name of the counter."""
 TLS_SCHEMES = ("https", "grpcs")
 _TIMEOUT_NS_MIN, _TIMEOUT_NS_MAX = 10**6, 60 * 10**9
 
 
 class Rate(Model):
-    """A number per interval. num: how many all instances allow together. interval: 1s, 1m, 1h or 24h."""
+    """A request rate that all instances share.
+
+    Attributes:
+        num: The number of requests that all instances together accept in each interval.
+        interval: The length of the interval: `1s`, `1m`, `1h` or `24h`.
+    """
 
     num: Annotated[int, Meta(ge=1, le=2**31 - 1)]
     interval: Duration
@@ -38,19 +43,28 @@ class Rate(Model):
 
     @property
     def name(self) -> str:
-        """The rate in descriptors, such as "100-per-second"."""
+        """The rate's name in rate limit descriptors, such as "100-per-second"."""
         return f"{self.num}-per-{UNITS[self.interval_ns]}"
 
 
 class ValueLimit(Model):
-    """The limit for one value. value: of the header."""
+    """The limit for the requests that have one value of the header.
+
+    Attributes:
+        value: The header value that the limit applies to.
+    """
 
     value: Annotated[str, Meta(min_length=1, max_length=256, pattern=r"^[ -~]*$")]
     request_rate: Rate
 
 
 class OnRequest(Model):
-    """Further limits for requests with certain values of a header. kind: what is compared. name: of the header."""
+    """Additional limits for requests that have specific values of a header.
+
+    Attributes:
+        kind: The part of the request to match. Only headers are supported.
+        name: The header's name, in lower case.
+    """
 
     kind: Literal["OnHeader"]
     name: HeaderName
@@ -58,7 +72,12 @@ class OnRequest(Model):
 
 
 class Http(Model):
-    """Limits of HTTP requests. disabled: no limit."""
+    """The limits for HTTP and gRPC requests.
+
+    Attributes:
+        disabled: Whether to turn the limits off, for example to override a less specific policy.
+        request_rate: The limit for all requests together.
+    """
 
     disabled: bool | None = None
     request_rate: Rate | None = None
@@ -67,16 +86,20 @@ class Http(Model):
 
     @property
     def rates(self) -> list[Rate]:
-        """All its rates."""
+        """The rate for all requests, if there is one, followed by the rates for header values."""
         by_value = [limit.request_rate for each in self.ratelimit_on_request or () for limit in each.limits]
         return by_value if self.request_rate is None else [self.request_rate, *by_value]
 
 
 class RateLimitService(Model):
-    """A server of Envoy's rate limit protocol, which proxies ask for each request.
+    """A server that implements Envoy's rate limit protocol, and that proxies call for each request.
 
-    url: `http://host:port`, or `https://` for TLS. Without one, the limit is divided among the healthy instances.
-    timeout: of one call; by default 20ms. limitOnServiceFail: if true, respond with status 500 when the call fails.
+    Attributes:
+        url: The server's URL: `http://host:port`, or `https://host:port` for TLS. Without it, no server is called, and
+            the limit is divided among the healthy instances.
+        timeout: The timeout of one call to the server, from 1ms to 1m. By default, 20ms.
+        limit_on_service_fail: Whether a request is rejected with status 500 if the call fails. By default, it is
+            allowed.
     """
 
     url: Annotated[str, Meta(max_length=512)] | None = None
@@ -85,13 +108,17 @@ class RateLimitService(Model):
 
 
 class Backend(Model):
-    """Where requests are counted."""
+    """The service that counts the requests of all instances."""
 
     rate_limit_service: RateLimitService | None = None
 
 
 class PolicyConfig(Model):
-    """A limit for all instances. mode: `Shadow` only counts the requests over the limit; by default `Limit`."""
+    """A rate limit that all instances share.
+
+    Attributes:
+        mode: Whether requests over the limit are rejected (`Limit`, the default) or only counted (`Shadow`).
+    """
 
     http: Http | None = None
     mode: Literal["Limit", "Shadow"] | None = None
@@ -99,32 +126,44 @@ class PolicyConfig(Model):
 
     @property
     def service(self) -> RateLimitService:
-        """The settings of the rate limit service, which may be empty."""
+        """The settings of the rate limit service; an empty struct if there are none."""
         return (self.backend and self.backend.rate_limit_service) or RateLimitService()
 
 
 class To(Model):
-    """Limits at a gateway."""
+    """The shared limit for requests that pass through a builtin gateway.
+
+    Attributes:
+        target_ref: Must be `kind: Mesh`, which stands for all traffic through the gateway.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class From(Model):
-    """Limits of inbound traffic."""
+    """The shared limit for inbound requests, in the deprecated form that `rules` replaces.
+
+    Attributes:
+        target_ref: Must be `kind: Mesh`, which stands for all clients.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class Rule(Model):
-    """Limits of inbound traffic."""
+    """The shared limit for inbound requests."""
 
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class MeshGlobalRateLimit(Model):
-    """Rate limits that the selected instances of each service share."""
+    """Rate limits that the selected instances of each service share.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     from_: tuple[From, ...] = msgspec.field(default=(), name="from")
@@ -184,7 +223,7 @@ def _is_service_url(url: str) -> bool:
 
 
 def service_advice(policy: Resource[MeshGlobalRateLimit], reader: Reader) -> Iterator[str]:
-    """Yield a reminder if a rate limit service may have to learn the rates of a policy."""
+    """Yield a reminder to update the rate limit service's configuration, if any policy of the mesh uses one."""
     configs = (
         each for other in KIND.list(reader, policy.mesh) for each in policy_checks.defaults_of(other.spec)
     )

@@ -1,4 +1,4 @@
-"""MeshHealthCheck: how the endpoints of a destination are probed."""
+"""MeshHealthCheck: configures active health checks of a destination's endpoints."""
 
 from __future__ import annotations
 
@@ -18,9 +18,15 @@ from mesh.resource import Resource
 
 
 class Tcp(Model):
-    """Opens a connection; optionally sends and expects bytes (base64).
+    """A check that opens a TCP connection, and optionally exchanges data.
 
-    disabled: do not use this probe. send: bytes in base64. receive: blocks in base64 that the response must contain.
+    It is used for TCP destinations, and in place of an `http` or `grpc` check that is disabled.
+
+    Attributes:
+        disabled: Whether to turn the TCP check off.
+        send: The text to send after connecting. It is sent as written, without base64 decoding.
+        receive: The pieces of text that the response must contain, in this order. They are compared as written, without
+            base64 decoding.
     """
 
     disabled: bool | None = None
@@ -29,16 +35,25 @@ class Tcp(Model):
 
 
 class HeadersToAdd(Model):
-    """Headers of probes."""
+    """HTTP headers to set or add.
+
+    Attributes:
+        set: Headers to set, replacing any existing values.
+        add: Headers to add, keeping any existing values.
+    """
 
     set: Annotated[tuple[HeaderKeyValue, ...], Meta(max_length=16)] | None = None
     add: Annotated[tuple[HeaderKeyValue, ...], Meta(max_length=16)] | None = None
 
 
 class Http(Model):
-    """Sends a request.
+    """A check that sends an HTTP request. It is used for destinations with the protocol `http` or `http2`.
 
-    disabled: do not use this probe. path: of the request. expectedStatuses: those that count as healthy.
+    Attributes:
+        disabled: Whether to turn the HTTP check off. The `tcp` check is then used, if there is one.
+        path: The path to request. By default, `/`.
+        request_headers_to_add: The headers to send with each check.
+        expected_statuses: The response statuses that count as healthy. By default, only 200.
     """
 
     disabled: bool | None = None
@@ -48,9 +63,12 @@ class Http(Model):
 
 
 class Grpc(Model):
-    """Calls the gRPC health service.
+    """A check that calls the standard gRPC health service. It is used for destinations with the protocol `grpc`.
 
-    disabled: do not use this probe. serviceName: about which it asks. authority: the header `:authority`.
+    Attributes:
+        disabled: Whether to turn the gRPC check off. The `tcp` check is then used, if there is one.
+        service_name: The gRPC service whose health is requested. By default, that of the whole server.
+        authority: The value of the `:authority` header. By default, the name of the Envoy cluster.
     """
 
     disabled: bool | None = None
@@ -59,17 +77,27 @@ class Grpc(Model):
 
 
 class PolicyConfig(Model):
-    """The probes, and how their results are interpreted.
+    """The health checks, their timing and their thresholds. At least one of `tcp`, `http` and `grpc` must be set.
 
-    interval: between two probes. timeout: of one. unhealthyThreshold: failures in a row that make an endpoint
-    unhealthy. healthyThreshold: successes in a row that make it healthy. initialJitter: the longest random delay of
-    the first probe. intervalJitter: that of the others. intervalJitterPercent: the same, as a share of `interval`.
-    healthyPanicThreshold: if fewer percent are healthy, all get traffic. failTrafficOnPanic: fail all requests
-    instead. eventLogPath: a file for changes of health. alwaysLogHealthCheckFailures: log each failure there.
-    noTrafficInterval: between two probes of a destination that was never called. Keep it above the duration of
-    the slowest probe, or Envoy may use a changed destination before it has found a healthy instance.
-    reuseConnection: keep it open
-    between probes.
+    Attributes:
+        interval: The time between two checks of an endpoint. By default, 1m.
+        timeout: The timeout of one check. By default, 15s.
+        unhealthy_threshold: The number of consecutive failures that make an endpoint unhealthy. By default, 5.
+        healthy_threshold: The number of consecutive successes that make an endpoint healthy again. By default, 1.
+        initial_jitter: The maximum random delay before the first check. By default, there is none.
+        interval_jitter: The maximum random time that is added to each interval. By default, there is none.
+        interval_jitter_percent: The maximum random time that is added to each interval, as a percentage of `interval`.
+        healthy_panic_threshold: The percentage of healthy endpoints below which the proxy ignores health, and sends
+            traffic to all endpoints. Deprecated: set it in a MeshCircuitBreaker.
+        fail_traffic_on_panic: Whether all requests fail below the panic threshold, instead of going to all endpoints.
+            By default, false.
+        event_log_path: The absolute path of a file on the proxy's machine to which changes of health are logged.
+        always_log_health_check_failures: Whether every failed check is logged to `eventLogPath`, and not only the
+            first. By default, false.
+        no_traffic_interval: The time between two checks of a destination that has never been called. By default, 1m.
+            Keep it above the duration of the slowest check, or Envoy may use a changed destination before it has found
+            a healthy instance.
+        reuse_connection: Whether the connection stays open between checks. By default, true.
     """
 
     interval: Duration | None = None
@@ -91,14 +119,22 @@ class PolicyConfig(Model):
 
 
 class To(Model):
-    """Probes of one destination."""
+    """The health checks of a destination's endpoints.
+
+    Attributes:
+        target_ref: The destination that the entry applies to, or `kind: Mesh` for all destinations.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class MeshHealthCheck(Model):
-    """Health checks of the selected proxies."""
+    """The active health checks that the selected proxies run against their destinations.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     to: tuple[To, ...] = ()

@@ -34,14 +34,25 @@ Hostname = Annotated[
 
 
 class PathMatch(Model):
-    """A condition on the path. value: a path, or an expression. type: how it is compared."""
+    """A condition on the request path.
+
+    Attributes:
+        value: The path or prefix, beginning with `/`, or the RE2 regular expression to match.
+        type: How the path is matched. `PathPrefix` matches whole segments: `/v1` matches `/v1/users`, but not `/v10`.
+    """
 
     value: NonEmpty
     type: Literal["Exact", "PathPrefix", "RegularExpression"]
 
 
 class QueryParamsMatch(Model):
-    """A condition on one query parameter. type: how it is compared. name, value: of the parameter."""
+    """A condition on a query parameter.
+
+    Attributes:
+        type: How the parameter's value is matched.
+        name: The parameter's name.
+        value: The exact value or the RE2 regular expression to match.
+    """
 
     type: Literal["Exact", "RegularExpression"]
     name: NonEmpty
@@ -49,7 +60,11 @@ class QueryParamsMatch(Model):
 
 
 class HttpMatch(Model):
-    """A condition on requests; all given fields must match. method: of the request."""
+    """A set of conditions on a request, all of which must hold.
+
+    Attributes:
+        method: The HTTP method that the request must have.
+    """
 
     path: PathMatch | None = None
     method: Literal["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"] | None = (
@@ -60,10 +75,13 @@ class HttpMatch(Model):
 
 
 class PathRewrite(Model):
-    """How a path is rewritten.
+    """A replacement for the request path.
 
-    type: the field that applies. replaceFullPath: the new path. replacePrefixMatch: replaces the prefix that
-    matched.
+    Attributes:
+        type: Whether the whole path or only the matched prefix is replaced. The field of the same name holds the
+            replacement.
+        replace_full_path: The new path.
+        replace_prefix_match: The replacement for the matched prefix. All matches of the rule must have a `PathPrefix`.
     """
 
     type: Literal["ReplaceFullPath", "ReplacePrefixMatch"]
@@ -72,12 +90,20 @@ class PathRewrite(Model):
 
     @property
     def replacement(self) -> str | None:
-        """The value of the field that applies."""
+        """The value of the field that `type` selects; None if it is not set."""
         return self.replace_full_path if self.type == "ReplaceFullPath" else self.replace_prefix_match
 
 
 class RequestRedirect(Model):
-    """Responds with a redirect. scheme, hostname, port: of the new location. statusCode: of the response."""
+    """A filter that answers with a redirect, instead of forwarding the request.
+
+    Attributes:
+        scheme: The scheme of the new location. By default, that of the request.
+        hostname: The hostname of the new location. By default, that of the request.
+        path: The path of the new location. By default, that of the request.
+        port: The port of the new location.
+        status_code: The HTTP status of the redirect.
+    """
 
     scheme: Literal["http", "https"] | None = None
     hostname: Hostname | None = None
@@ -87,9 +113,12 @@ class RequestRedirect(Model):
 
 
 class URLRewrite(Model):
-    """Rewrites host and path before the request is forwarded.
+    """A filter that rewrites the host and the path of a request before it is forwarded.
 
-    hostname: the new header Host. hostToBackendHostname: take that of the endpoint instead.
+    Attributes:
+        hostname: The new value of the `Host` header.
+        host_to_backend_hostname: Whether to set the `Host` header to the hostname of the chosen endpoint, unless
+            `hostname` is set. Only for routes of a MeshGateway.
     """
 
     hostname: Hostname | None = None
@@ -98,16 +127,25 @@ class URLRewrite(Model):
 
 
 class RequestMirror(Model, kw_only=True):
-    """Sends a copy of a percentage of the requests to another destination. percentage: of the requests."""
+    """A filter that sends copies of requests to another destination, and ignores its responses.
+
+    Attributes:
+        percentage: The percentage of requests to copy, from 0 to 100, as an integer or a decimal string. By default,
+            100.
+        backend_ref: The destination that receives the copies.
+    """
 
     percentage: int | str | None = None
     backend_ref: BackendRef
 
 
 class Filter(Model):
-    """One modification of requests or responses; `type` determines which field is set.
+    """A processing step for the matching requests or their responses.
 
-    type: the field that applies.
+    Attributes:
+        type: The type of filter. The field of the same name holds its settings.
+        request_header_modifier: A filter that changes the headers of requests.
+        response_header_modifier: A filter that changes the headers of responses.
     """
 
     type: Literal[
@@ -121,28 +159,45 @@ class Filter(Model):
 
 
 class RouteConfig(Model):
-    """What happens to matching requests."""
+    """The filters and destinations for the matching requests.
+
+    Attributes:
+        backend_refs: The destinations among which the requests are split by weight.
+    """
 
     filters: tuple[Filter, ...] | None = None
     backend_refs: tuple[BackendRef, ...] | None = None
 
 
 class Rule(Model):
-    """Conditions on requests (any of the matches), and what happens to those that match."""
+    """A routing rule: conditions on requests, and the handling of those that match.
+
+    Attributes:
+        matches: The requests that the rule applies to. A request must match at least one entry.
+    """
 
     matches: Annotated[tuple[HttpMatch, ...], Meta(min_length=1)]
     default: RouteConfig
 
 
 class PolicyConfig(Model):
-    """All routes of one destination, for some hostnames or for all."""
+    """The merged routing rules of one destination.
+
+    Attributes:
+        hostnames: The gateway hostnames to which the rules are limited; None for all.
+    """
 
     rules: tuple[Rule, ...] = ()
     hostnames: tuple[str, ...] | None = None
 
 
 class To(Model, kw_only=True):
-    """Routes of one destination. hostnames: of a gateway, only these."""
+    """The routing rules for the requests to a destination.
+
+    Attributes:
+        hostnames: The hostnames to which the rules are limited; by default, all. Only for routes of a MeshGateway.
+        target_ref: The service whose requests are routed. For routes of a MeshGateway, it must be `kind: Mesh`.
+    """
 
     hostnames: tuple[str, ...] | None = None
     target_ref: TargetRef
@@ -150,7 +205,11 @@ class To(Model, kw_only=True):
 
 
 class MeshHTTPRoute(Model):
-    """Routes of HTTP requests that the selected proxies send."""
+    """The routes for the HTTP requests that the selected proxies send.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     to: tuple[To, ...] = ()
@@ -207,6 +266,12 @@ def _path_match(match: PathMatch, path: str) -> Errors:
 
 
 def _filter(change: Filter, path: str, prefixed: bool, gateway: bool) -> Errors:
+    """Check that a filter has valid settings for its type.
+
+    Args:
+        prefixed: Whether all matches of the rule have a path prefix, which a prefix rewrite requires.
+        gateway: Whether the route belongs to a MeshGateway.
+    """
     field = change.type[0].lower() + change.type[1:] if change.type != "URLRewrite" else "urlRewrite"
     at = f"{path}.{field}"
     match change.type:
@@ -284,7 +349,7 @@ _BACKENDS = ("MeshService", "MeshServiceSubset", "MeshExternalService", "MeshMul
 
 
 def backend_refs(refs: Sequence[BackendRef] | None, path: str) -> Errors:
-    """Check the destinations of a route."""
+    """Check the `backendRefs` of an HTTP or TCP route."""
     for index, ref in enumerate(refs or ()):
         yield from _backend_ref(ref, f"{path}[{index}]")
 
@@ -296,6 +361,7 @@ def _backend_ref(ref: BackendRef, path: str) -> Errors:
 
 
 def _pattern_warnings(resource: Resource[MeshHTTPRoute]) -> Iterator[str]:
+    """Yield a warning for each regular expression or path replacement that Envoy cannot use as written."""
     for index, outlet in enumerate(resource.spec.to):
         for number, rule in enumerate(outlet.rules):
             path = f"spec.to[{index}].rules[{number}]"
@@ -316,6 +382,7 @@ def _pattern_warnings(resource: Resource[MeshHTTPRoute]) -> Iterator[str]:
 
 
 def _substitutions(change: URLRewrite | RequestRedirect | None, path: str) -> Iterator[str]:
+    """Yield a warning if the replacement for a path is missing, or tries to refer to capture groups."""
     if change is None or change.path is None:
         return
     field, text = f"{path}.path.r{change.path.type[1:]}", change.path.replacement

@@ -1,4 +1,4 @@
-"""MeshLoadBalancingStrategy: selects the endpoint of a request, and its zone."""
+"""MeshLoadBalancingStrategy: configures the load-balancing algorithm, and the preferences among zones."""
 
 from __future__ import annotations
 
@@ -20,15 +20,22 @@ NonEmpty = Annotated[str, Meta(min_length=1)]
 
 
 class Named(Model):
-    """A header or query parameter. name: its name."""
+    """A request header or query parameter whose value is hashed.
+
+    Attributes:
+        name: The name of the header or query parameter.
+    """
 
     name: NonEmpty
 
 
 class Cookie(Model):
-    """A cookie; it is created if it is absent and has a TTL.
+    """A cookie whose value is hashed.
 
-    name: its name. ttl, path: of one that is created.
+    Attributes:
+        name: The cookie's name.
+        ttl: The lifetime of the cookie that the proxy creates if a request has none. Without it, no cookie is created.
+        path: The `Path` attribute of a cookie that the proxy creates.
     """
 
     name: NonEmpty
@@ -37,21 +44,34 @@ class Cookie(Model):
 
 
 class Connection(Model):
-    """The connection's source address. sourceIP: whether it is hashed."""
+    """The properties of the client's connection that are hashed.
+
+    Attributes:
+        source_ip: Whether the source IP address is hashed. By default, true.
+    """
 
     source_ip: bool | None = msgspec.field(default=None, name="sourceIP")
 
 
 class FilterState(Model):
-    """A value that a filter has stored. key: its name."""
+    """An object in Envoy's filter state whose value is hashed.
+
+    Attributes:
+        key: The key under which a filter has stored the object.
+    """
 
     key: NonEmpty
 
 
 class HashPolicy(Model):
-    """The input of the hash; `type` determines which field is used.
+    """An input to the hash by which `RingHash` and `Maglev` choose an endpoint.
 
-    type: the field that applies. terminal: if this one gives a hash, skip the following ones.
+    Attributes:
+        type: The type of input. The field of the same name holds its settings. `SourceIP` is an older name for
+            `Connection`.
+        terminal: Whether to skip the remaining hash policies if this one produces a hash. By default, false.
+        header: The request header whose value is hashed.
+        query_parameter: The query parameter whose value is hashed.
     """
 
     type: Literal["Header", "Cookie", "Connection", "SourceIP", "QueryParameter", "FilterState"]
@@ -64,17 +84,20 @@ class HashPolicy(Model):
 
 
 class RoundRobin(Model):
-    """Selects the endpoints in turn."""
+    """The algorithm that chooses the endpoints in turn. It has no settings."""
 
 
 class Random(Model):
-    """Any."""
+    """The algorithm that chooses an endpoint at random. It has no settings."""
 
 
 class LeastRequest(Model):
-    """Selects the endpoint with the fewest requests among some random ones.
+    """The algorithm that compares a few random endpoints, and chooses the one with the fewest active requests.
 
-    choiceCount: how many random endpoints are compared. activeRequestBias: how much open requests lower a weight.
+    Attributes:
+        choice_count: The number of random endpoints to compare. By default, 2.
+        active_request_bias: How strongly active requests lower an endpoint's weight, if the endpoints have different
+            weights. It is an integer or a decimal string; 0 ignores active requests. By default, 1.
     """
 
     choice_count: Annotated[int, Meta(ge=2, le=2**31 - 1)] | None = None
@@ -82,10 +105,14 @@ class LeastRequest(Model):
 
 
 class RingHash(Model):
-    """Consistent hashing on a ring.
+    """The algorithm that maps requests to endpoints by consistent hashing on a ring.
 
-    hashFunction: places endpoints on the ring. minRingSize, maxRingSize: in entries; more spread the load more
-    evenly.
+    Attributes:
+        hash_function: The hash function that places the endpoints on the ring. By default, `XXHash`.
+        min_ring_size: The minimum number of entries in the ring. A larger ring spreads the load more evenly. By
+            default, 1024.
+        max_ring_size: The maximum number of entries in the ring. By default, about 8 million.
+        hash_policies: The inputs to the hash. Deprecated: use `hashPolicies` next to `loadBalancer`.
     """
 
     hash_function: Literal["XXHash", "MurmurHash2"] | None = None
@@ -95,14 +122,23 @@ class RingHash(Model):
 
 
 class Maglev(Model):
-    """Consistent hashing by Google's Maglev; the table size must be prime. tableSize: in entries."""
+    """The algorithm that maps requests to endpoints by consistent hashing with a Maglev lookup table.
+
+    Attributes:
+        table_size: The number of entries in the table, which must be prime. By default, 65537.
+        hash_policies: The inputs to the hash. Deprecated: use `hashPolicies` next to `loadBalancer`.
+    """
 
     table_size: Annotated[int, Meta(ge=1, le=5_000_011)] | None = None
     hash_policies: tuple[HashPolicy, ...] | None = None
 
 
 class LoadBalancer(Model):
-    """The algorithm; `type` determines which field is used. type: its name."""
+    """The load-balancing algorithm.
+
+    Attributes:
+        type: The name of the algorithm. The field of the same name holds its optional settings.
+    """
 
     type: Literal["RoundRobin", "LeastRequest", "RingHash", "Random", "Maglev"]
     round_robin: RoundRobin | None = None
@@ -113,9 +149,13 @@ class LoadBalancer(Model):
 
 
 class AffinityTag(Model):
-    """Prefers endpoints that have the client's value of this tag, by weight.
+    """A tag by which the client prefers the endpoints that have the same value as itself.
 
-    key: the name of the tag. weight: the share of these endpoints.
+    Attributes:
+        key: The tag's name.
+        weight: The relative weight of these endpoints; those that match no tag have the weight 1 together. Set it for
+            all tags or for none. By default, the first tag gets 90% of the traffic, the next one 90% of the rest, and
+            so on.
     """
 
     key: str
@@ -123,46 +163,75 @@ class AffinityTag(Model):
 
 
 class LocalZone(Model):
-    """Preferences within the zone."""
+    """The preferences among the endpoints in the client's own zone.
+
+    Attributes:
+        affinity_tags: The tags that define the preferred endpoints, most important first. An endpoint counts for the
+            first tag that it shares with the client.
+    """
 
     affinity_tags: tuple[AffinityTag, ...] | None = None
 
 
 class FromZone(Model):
-    """The zones to whose clients a rule applies. zones: their names."""
+    """The client zones that the failover rule applies to. By default, all zones.
+
+    Attributes:
+        zones: The names of the zones.
+    """
 
     zones: tuple[str, ...]
 
 
 class ToZone(Model):
-    """The zones to which traffic fails over. type: how `zones` is read. zones: their names."""
+    """The zones to which traffic fails over.
+
+    Attributes:
+        type: Whether the rule selects no zone (`None`), the listed zones (`Only`), all zones (`Any`), or all but the
+            listed ones (`AnyExcept`).
+        zones: The names of the zones, for `Only` and `AnyExcept`.
+    """
 
     type: Literal["None", "Only", "Any", "AnyExcept"]
     zones: tuple[str, ...] | None = None
 
 
 class Failover(Model, kw_only=True):
-    """Where traffic goes if the client's zone cannot serve it."""
+    """A rule that names the zones to use if the client's own zone has too few healthy endpoints."""
 
     from_: FromZone | None = msgspec.field(default=None, name="from")
     to: ToZone
 
 
 class FailoverThreshold(Model):
-    """The percentage of healthy endpoints below which traffic fails over. percentage: from 0 to 100."""
+    """The level of health at which traffic starts to fail over.
+
+    Attributes:
+        percentage: The percentage of healthy endpoints below which traffic fails over, as an integer or a decimal
+            string. It must be above 0 and at most 100. Without `failoverThreshold`, it is 50.
+    """
 
     percentage: IntOrString
 
 
 class CrossZone(Model):
-    """Traffic to other zones."""
+    """The failover of traffic to other zones.
+
+    Attributes:
+        failover: The failover rules, in order of priority. If there are any, a zone that no rule selects gets no
+            traffic.
+    """
 
     failover: tuple[Failover, ...] | None = None
     failover_threshold: FailoverThreshold | None = None
 
 
 class LocalityAwareness(Model):
-    """Whether endpoints in the client's locality are preferred. disabled: treat all zones alike."""
+    """The preference for endpoints that are close to the client.
+
+    Attributes:
+        disabled: Whether to turn the preference off, so that the endpoints of all zones are treated equally.
+    """
 
     disabled: bool | None = None
     local_zone: LocalZone | None = None
@@ -170,7 +239,7 @@ class LocalityAwareness(Model):
 
 
 class PolicyConfig(Model):
-    """The load balancer, hashing and locality awareness."""
+    """The load-balancing algorithm, the inputs to its hash, and the locality preferences."""
 
     locality_awareness: LocalityAwareness | None = None
     load_balancer: LoadBalancer | None = None
@@ -178,14 +247,22 @@ class PolicyConfig(Model):
 
 
 class To(Model):
-    """Load balancing of one destination."""
+    """The load balancing among a destination's endpoints.
+
+    Attributes:
+        target_ref: The destination that the entry applies to, or `kind: Mesh` for all destinations.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class MeshLoadBalancingStrategy(Model):
-    """Load balancing of the selected proxies."""
+    """The load balancing of the traffic that the selected proxies send.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     to: tuple[To, ...] = ()
@@ -282,6 +359,11 @@ def _threshold(value: int | str, path: str) -> Errors:
 
 
 def _balancer(balancer: LoadBalancer, path: str, has_root: bool) -> Errors:
+    """Check the settings of the algorithms.
+
+    Args:
+        has_root: Whether the config has its own `hashPolicies`, which exclude those inside an algorithm.
+    """
     if balancer.least_request is not None and balancer.least_request.active_request_bias is not None:
         number = policy_checks.number_of(balancer.least_request.active_request_bias)
         at = f"{path}.leastRequest.activeRequestBias"

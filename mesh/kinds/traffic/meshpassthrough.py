@@ -1,4 +1,4 @@
-"""MeshPassthrough: which traffic to destinations outside the mesh a proxy allows."""
+"""MeshPassthrough: controls which destinations outside the mesh a transparent proxy may reach."""
 
 from __future__ import annotations
 
@@ -19,9 +19,14 @@ from mesh.resource import Resource
 
 
 class PassthroughMatch(Model):
-    """A destination outside the mesh.
+    """An allowed destination outside the mesh.
 
-    type: how `value` is read. value: a domain, an address, or a network. port, protocol: what callers use.
+    Attributes:
+        type: Whether `value` is a domain name, an IP address or a CIDR range.
+        value: The domain name, IP address or CIDR range. A domain may begin with the wildcard `*.`.
+        port: The destination port. By default, all ports. It is required for `mysql`, for a wildcard domain with an
+            HTTP protocol, and for every domain in a mesh with `compatibility` 3.0.
+        protocol: The protocol that the application speaks. A domain cannot have `tcp` or `mysql`.
     """
 
     type: Literal["Domain", "IP", "CIDR"]
@@ -31,14 +36,25 @@ class PassthroughMatch(Model):
 
 
 class PolicyConfig(Model):
-    """The allowed traffic: all, what matches, or none. passthroughMode: which of the three."""
+    """The traffic that may leave the mesh for destinations that it does not know.
+
+    Attributes:
+        passthrough_mode: Whether `All` such traffic is allowed, only the destinations in `appendMatch` (`Matched`, the
+            default), or `None`.
+        append_match: The allowed destinations for the mode `Matched`. The lists of all MeshPassthroughs that select a
+            proxy are concatenated.
+    """
 
     passthrough_mode: Literal["All", "Matched", "None"] | None = None
     append_match: tuple[PassthroughMatch, ...] | None = None
 
 
 class MeshPassthrough(Model):
-    """Passthrough of the selected proxies."""
+    """The destinations outside the mesh that the selected proxies may reach through transparent proxying.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
@@ -95,9 +111,9 @@ def _is_cidr(value: str) -> bool:
 
 
 def _conflicts(matches: Sequence[PassthroughMatch], path: str) -> Errors:
-    """Check that no match is repeated, and that a port has one HTTP protocol.
+    """Check that no match is repeated, and that each port has only one HTTP protocol.
 
-    The latter because Envoy selects the filter chain before it sees the request.
+    A port cannot have several, because Envoy selects the filter chain before it sees the request.
     """
     protocols: dict[int | None, str] = {}
     seen: set[tuple[int, str, str]] = set()

@@ -18,21 +18,36 @@ from mesh.resource import Resource
 
 
 class Rate(Model):
-    """A number per interval. num: how many each proxy allows. interval: in which time."""
+    """A rate that each proxy enforces on its own, with a token bucket.
+
+    Attributes:
+        num: The number of requests or connections that the proxy accepts in each interval.
+        interval: The length of the interval, which must be more than 50ms.
+    """
 
     num: Count
     interval: Duration
 
 
 class OnRateLimit(Model):
-    """The response to requests over the limit. status: instead of 429."""
+    """The response to requests that exceed the limit.
+
+    Attributes:
+        status: The HTTP status of the response, which should be 400 or higher. By default, 429.
+        headers: The headers to add to the response.
+    """
 
     status: Count | None = None
     headers: HeadersToAdd | None = None
 
 
 class Http(Model):
-    """Limit of HTTP requests. disabled: no limit."""
+    """The limit for HTTP and gRPC requests.
+
+    Attributes:
+        disabled: Whether to turn the limit off, for example to override a less specific policy.
+        request_rate: The maximum rate of requests.
+    """
 
     disabled: bool | None = None
     request_rate: Rate | None = None
@@ -40,48 +55,69 @@ class Http(Model):
 
 
 class Tcp(Model):
-    """Limit of connections. disabled: no limit."""
+    """The limit for new TCP connections.
+
+    Attributes:
+        disabled: Whether to turn the limit off, for example to override a less specific policy.
+        connection_rate: The maximum rate of new connections.
+    """
 
     disabled: bool | None = None
     connection_rate: Rate | None = None
 
 
 class Local(Model):
-    """Limits that each proxy applies on its own."""
+    """The limits that each proxy enforces on its own. At least one of `http` and `tcp` must be set."""
 
     http: Http | None = None
     tcp: Tcp | None = None
 
 
 class PolicyConfig(Model):
-    """Rate limits."""
+    """The rate limits to enforce."""
 
     local: Local | None = None
 
 
 class To(Model):
-    """Limits at a gateway."""
+    """The limits for traffic that passes through a builtin gateway.
+
+    Attributes:
+        target_ref: Must be `kind: Mesh`, which stands for all traffic through the gateway.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class From(Model):
-    """Limits of inbound traffic."""
+    """The limits for inbound traffic, in the deprecated form that `rules` replaces.
+
+    Attributes:
+        target_ref: Must be `kind: Mesh`, which stands for all clients.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class Rule(Model):
-    """Limits of inbound traffic from some clients or from all."""
+    """The limits for inbound traffic. A rule that matches on `spiffeID` cannot have a `tcp` limit.
+
+    Attributes:
+        matches: The clients that the rule applies to; one of the entries must match. By default, all clients.
+    """
 
     matches: tuple[Match, ...] | None = None
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class MeshRateLimit(Model):
-    """Rate limits of the selected proxies."""
+    """The rate limits that each selected proxy enforces on its own.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     from_: tuple[From, ...] = msgspec.field(default=(), name="from")
@@ -150,7 +186,7 @@ def _config(config: PolicyConfig, path: str) -> Errors:
 
 
 def response_header_errors(headers: HeadersToAdd | None, path: str) -> Errors:
-    """Report the header for which Envoy rejects a rate limit filter."""
+    """Yield an error for each `host` header in a response, for which Envoy would reject the rate limit filter."""
     if headers is None:
         return
     for field, entries in (("set", headers.set), ("add", headers.add)):
@@ -180,7 +216,7 @@ def _warn(resource: Resource[MeshRateLimit]) -> Iterator[str]:
             if response is not None and response.status is not None and response.status < 400:
                 path = f"spec.{name}[{number}].default.local.http.requestRate.status"
                 yield f"'{path}' must be 400 or higher. Please update your configuration."
-            # Kuma admits this header, so it is no error here.
+            # Kuma accepts a `host` header, so it only causes a warning here.
             path = f"spec.{name}[{number}].default.local.http.onRateLimit.headers"
             for error in response_header_errors(response.headers if response else None, path):
                 yield f"'{error.field}' is left out: {error.reason}"

@@ -1,4 +1,4 @@
-"""MeshRetry: which failed requests and connections are retried, and how often."""
+"""MeshRetry: configures the retries of failed requests and connection attempts."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ from mesh.reader import Reader
 from mesh.resource import Resource
 
 GrpcStatus = Literal["Canceled", "DeadlineExceeded", "Internal", "ResourceExhausted", "Unavailable"]
-"""Status codes for retrying a gRPC call."""
+"""The gRPC statuses on which a call can be retried."""
 
 
 class BackOff(Model):
-    """The pause between attempts; it doubles up to the maximum.
+    """The exponential back-off between attempts. Each delay is random, below a bound that grows with each retry.
 
-    baseInterval: at first. maxInterval: the maximum.
+    Attributes:
+        base_interval: The bound for the delay before the first retry. By default, 25ms.
+        max_interval: The longest delay between two attempts. By default, ten times `baseInterval`.
     """
 
     base_interval: Duration | None = None
@@ -31,9 +33,11 @@ class BackOff(Model):
 
 
 class ResetHeader(Model):
-    """A response header that contains the time until the next attempt.
+    """A response header that says when the client may retry, such as `retry-after`.
 
-    name: of the header. format: of its value.
+    Attributes:
+        name: The header's name, in lower case.
+        format: Whether the value is a delay in `Seconds` or a `UnixTimestamp`.
     """
 
     name: HeaderName
@@ -41,17 +45,26 @@ class ResetHeader(Model):
 
 
 class RateLimitedBackOff(Model):
-    """The pause after the server has signalled a rate limit. maxInterval: the longest that is accepted."""
+    """The back-off that replaces `backOff` if a response header says when the client may retry.
+
+    Attributes:
+        reset_headers: The headers to look for, in order. At least one is required.
+        max_interval: The longest delay that a header may ask for. By default, 5m.
+    """
 
     reset_headers: tuple[ResetHeader, ...] | None = None
     max_interval: Duration | None = None
 
 
 class HostSelection(Model):
-    """The endpoints that the next attempt avoids.
+    """A rule for the endpoints that a retry avoids.
 
-    predicate: which ones. tags: for `OmitHostsWithTags`. updateFrequency: for `OmitPreviousPriorities`, attempts
-    per priority.
+    Attributes:
+        predicate: Whether to avoid the endpoints that were already tried (`OmitPreviousHosts`), those with `tags`
+            (`OmitHostsWithTags`), or the priority levels that were already tried (`OmitPreviousPriorities`).
+        tags: The tags of the endpoints to avoid, for `OmitHostsWithTags`.
+        update_frequency: The number of attempts before the tried priority levels are excluded, for
+            `OmitPreviousPriorities`.
     """
 
     predicate: Literal["OmitPreviousHosts", "OmitHostsWithTags", "OmitPreviousPriorities"]
@@ -60,16 +73,30 @@ class HostSelection(Model):
 
 
 class Tcp(Model):
-    """Connections. maxConnectAttempt: how often the proxy tries to connect."""
+    """The retries of failed connection attempts to TCP destinations.
+
+    Attributes:
+        max_connect_attempt: The maximum number of connection attempts, including the first. By default, 1.
+    """
 
     max_connect_attempt: Count | None = None
 
 
 class Http(Model):
-    """HTTP requests.
+    """The retries of HTTP requests.
 
-    numRetries: attempts after the first. perTryTimeout: of one attempt. retryOn: conditions such as `GatewayError`,
-    or statuses. hostSelectionMaxAttempts: how often another endpoint is drawn.
+    Attributes:
+        num_retries: The maximum number of retries after the first attempt; 0 disables retries. By default, 1.
+        per_try_timeout: The timeout of each attempt. By default, only the request timeout applies.
+        retry_on: The failures to retry: the conditions `5xx`, `GatewayError`, `Reset`, `Retriable4xx`,
+            `ConnectFailure`, `EnvoyRatelimited`, `RefusedStream` and `Http3PostConnectFailure`, and statuses such as
+            `"503"`. If no condition is listed, `GatewayError`, `ConnectFailure` and `RefusedStream` apply. Entries such
+            as `HttpMethodGet` limit retries to these methods.
+        retriable_response_headers: Conditions on response headers. A response that matches any of them is retried.
+        retriable_request_headers: Conditions on request headers. Only a request that matches one of them, or one of the
+            methods in `retryOn`, is retried.
+        host_selection_max_attempts: How many times another endpoint is chosen if `hostSelection` rejects one, before
+            the last choice is used anyway. By default, 1.
     """
 
     num_retries: Count | None = None
@@ -84,9 +111,13 @@ class Http(Model):
 
 
 class Grpc(Model):
-    """gRPC calls.
+    """The retries of gRPC calls.
 
-    numRetries: attempts after the first. perTryTimeout: of one attempt. retryOn: statuses such as `Unavailable`.
+    Attributes:
+        num_retries: The maximum number of retries after the first attempt; 0 disables retries. By default, 1.
+        per_try_timeout: The timeout of each attempt. By default, only the request timeout applies.
+        retry_on: The gRPC statuses to retry. By default, `Canceled`, `ResourceExhausted` and `Unavailable`, as well as
+            connection failures, resets, refused streams and gateway errors.
     """
 
     num_retries: Count | None = None
@@ -97,7 +128,7 @@ class Grpc(Model):
 
 
 class PolicyConfig(Model):
-    """Retries by protocol."""
+    """The retry settings for each protocol. At least one must be set."""
 
     tcp: Tcp | None = None
     http: Http | None = None
@@ -105,14 +136,22 @@ class PolicyConfig(Model):
 
 
 class To(Model):
-    """Retries for one destination."""
+    """The retries of outbound traffic to a destination.
+
+    Attributes:
+        target_ref: The destination that the entry applies to, or `kind: Mesh` for all destinations.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class MeshRetry(Model):
-    """Retries of the selected proxies."""
+    """The retries of the traffic that the selected proxies send.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     to: tuple[To, ...] = ()
@@ -140,7 +179,7 @@ HTTP_RETRY_ON = frozenset(
         *(str(status.value) for status in HTTPStatus),
     }
 )
-"""Conditions for retrying an HTTP request: events, methods, and the status codes that HTTP defines."""
+"""The allowed values of `http.retryOn`: Envoy's conditions, request methods, and the standard HTTP statuses."""
 
 
 def validate(resource: Resource[MeshRetry], reader: Reader) -> Errors:
@@ -172,6 +211,11 @@ def _config(config: PolicyConfig, path: str) -> Errors:
 
 
 def _request(config: Http | Grpc, path: str, empty: bool) -> Errors:
+    """Check the settings that HTTP and gRPC retries share.
+
+    Args:
+        empty: Whether the section has no field set, which is an error.
+    """
     if empty:
         yield FieldError(path, policy_checks.NOT_EMPTY)
     yield from policy_checks.non_negative_duration(config.per_try_timeout, f"{path}.perTryTimeout")

@@ -18,13 +18,17 @@ from mesh.resource import Resource
 
 
 class RouteConfig(Model):
-    """The destinations, with their weights."""
+    """The destinations of the connections.
+
+    Attributes:
+        backend_refs: The destinations among which new connections are split by weight. At least one is required.
+    """
 
     backend_refs: tuple[BackendRef, ...] | None = None
 
 
 class Rule(Model):
-    """The only rule of a destination."""
+    """A routing rule, which applies to all connections to the destination."""
 
     default: RouteConfig
 
@@ -33,14 +37,22 @@ PolicyConfig = Rule
 
 
 class To(Model):
-    """Routes of connections to one destination."""
+    """The route for the connections to a destination.
+
+    Attributes:
+        target_ref: The service whose connections are routed. For routes of a MeshGateway, it must be `kind: Mesh`.
+    """
 
     target_ref: TargetRef
     rules: Annotated[tuple[Rule, ...], Meta(max_length=1)]
 
 
 class MeshTCPRoute(Model):
-    """Routes of connections that the selected proxies open."""
+    """The routes for the TCP connections that the selected proxies open.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     to: Annotated[tuple[To, ...], Meta(min_length=1)] | None = msgspec.field(default=None)

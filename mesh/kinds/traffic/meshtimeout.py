@@ -14,11 +14,22 @@ from mesh.resource import Resource
 
 
 class Http(Model):
-    """Timeouts of HTTP requests, streams and their connections.  Zero disables one.
+    """The timeouts of HTTP requests and connections. `0s` disables a timeout.
 
-    requestTimeout: from the end of a request to the end of its response, with retries. streamIdleTimeout: of a
-    request without activity. maxStreamDuration: of a request in all. maxConnectionDuration: after which a
-    connection is drained. requestHeadersTimeout: to receive the headers.
+    The defaults are for fields that none of the applicable MeshTimeouts sets. The mesh's default policies may set other
+    values.
+
+    Attributes:
+        request_timeout: The time allowed from the end of a request to the end of its response, including all retries.
+            By default, 15s.
+        stream_idle_timeout: The time for which a request and its response may have no activity. By default, 30m, or 5s
+            at the listeners of a builtin gateway.
+        max_stream_duration: The maximum total duration of a request and its response. By default, there is no limit.
+            Proxies do not apply it to the protocol `grpc`.
+        max_connection_duration: The age at which a connection is drained and closed. By default, there is no limit. It
+            does not apply to the protocol `grpc`.
+        request_headers_timeout: The time in which all headers of a request must arrive. By default, there is no limit,
+            or 500ms at the listeners of a builtin gateway.
     """
 
     request_timeout: Duration | None = None
@@ -29,9 +40,15 @@ class Http(Model):
 
 
 class PolicyConfig(Model):
-    """Timeouts of connections and of HTTP.
+    """The timeouts of connections and of HTTP requests.
 
-    connectionTimeout: to open a connection. idleTimeout: of a connection without traffic.
+    The defaults are for fields that none of the applicable MeshTimeouts sets. The mesh's default policies may set other
+    values.
+
+    Attributes:
+        connection_timeout: The time in which a connection must be established. By default, 5s.
+        idle_timeout: The time after which a connection without traffic is closed; `0s` disables it. By default, 1h, or
+            5m at the listeners of a builtin gateway.
     """
 
     connection_timeout: Duration | None = None
@@ -40,28 +57,46 @@ class PolicyConfig(Model):
 
 
 class To(Model):
-    """Timeouts for one destination."""
+    """The timeouts for outbound traffic to a destination.
+
+    Attributes:
+        target_ref: The destination that the entry applies to, or `kind: Mesh` for all destinations.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class From(Model):
-    """Timeouts for inbound traffic."""
+    """The timeouts for inbound traffic, in the deprecated form that `rules` replaces.
+
+    Attributes:
+        target_ref: Must be `kind: Mesh`, which stands for all clients.
+    """
 
     target_ref: TargetRef
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class Rule(Model):
-    """Timeouts for inbound traffic from some clients or from all."""
+    """The timeouts for inbound traffic.
+
+    A rule that matches on `spiffeID` can only set `http.requestTimeout` and `http.streamIdleTimeout`.
+
+    Attributes:
+        matches: The clients that the rule applies to; one of the entries must match. By default, all clients.
+    """
 
     matches: tuple[Match, ...] | None = None
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
 class MeshTimeout(Model):
-    """Timeouts of the selected proxies."""
+    """The timeouts of the selected proxies.
+
+    Attributes:
+        target_ref: The proxies that the policy configures. By default, all proxies of the mesh.
+    """
 
     target_ref: TargetRef | None = None
     to: tuple[To, ...] = ()
@@ -104,6 +139,7 @@ def validate(resource: Resource[MeshTimeout], reader: Reader) -> Errors:
 
 
 def _to_kinds(top: str) -> tuple[str, ...]:
+    """Return the kinds that a `to` entry may target, given the kind of the top-level targetRef."""
     if top in ("MeshGateway", "MeshHTTPRoute"):
         return ("Mesh", "MeshExternalService")
     return (*policy_checks.DESTINATIONS, "MeshHTTPRoute")
@@ -122,7 +158,7 @@ def _config(config: PolicyConfig, path: str, *, on_route: bool = False) -> Error
 
 
 def _connection_fields(config: PolicyConfig) -> list[str]:
-    """Fields that apply to connections and so cannot differ by route."""
+    """Return the names of the set fields that apply to whole connections, and so cannot differ by route."""
     names = []
     if config.connection_timeout is not None:
         names.append("connectionTimeout")
@@ -143,7 +179,7 @@ def _http(http: Http, path: str) -> Errors:
 
 
 def _identity(config: PolicyConfig, path: str) -> Errors:
-    """Check that only timeouts of requests depend on the client's identity."""
+    """Check that a rule that matches on the client's identity only sets timeouts that a route can have."""
     names = list(_connection_fields(config))
     if config.http is not None and config.http.request_headers_timeout is not None:
         names.append("http.requestHeadersTimeout")

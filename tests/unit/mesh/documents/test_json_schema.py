@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from mesh.documents.json_schema import components
+import msgspec
+import pytest
+from msgspec import inspect as mi
+
+from mesh.documents.json_schema import Schema, components, meanings, schema_of
+from mesh.kinds.base import Model
 from mesh.registry import KINDS
 
 
@@ -23,7 +28,7 @@ def test_bounds_defaults_and_descriptions() -> None:
         "type": "integer",
         "minimum": 1,
         "maximum": 65535,
-        "description": "what callers use.",
+        "description": "The port that applications call. It may differ from the ports of the endpoints.",
     }
     protocol = match["properties"]["protocol"]
     assert (protocol["enum"], protocol["default"]) == (["grpc", "http", "http2", "tcp"], "tcp")
@@ -38,3 +43,74 @@ def test_durations_and_unions() -> None:
     assert default["properties"]["idleTimeout"]["format"] == "go-duration"
     port = components()["MeshService"]["properties"]["spec"]["properties"]["ports"]["items"]["properties"]
     assert [option["type"] for option in port["targetPort"]["anyOf"]] == ["integer", "string"]
+
+
+def _meanings(declared: type) -> dict[str, str]:
+    info = mi.type_info(declared)
+    assert isinstance(info, mi.StructType)
+    return meanings(info)
+
+
+class _Limits(Model):
+    """The limits.
+
+    Attributes:
+        max_size: The size in bytes. It continues, and
+            from: here it names no field.
+        from_: The source of `max_size`.
+
+    A paragraph after the section.
+    """
+
+    max_size: int = 0
+    from_: str = msgspec.field(default="", name="from")
+
+
+def test_attributes_describe_fields_by_their_document_names() -> None:
+    assert _meanings(_Limits) == {
+        "": "The limits. A paragraph after the section.",
+        "maxSize": "The size in bytes. It continues, and from: here it names no field.",
+        "from": "The source of `maxSize`.",
+    }
+
+
+def test_attributes_are_inherited_and_can_be_overridden() -> None:
+    class Derived(_Limits):
+        """Other limits.
+
+        Attributes:
+            max_size: Another size.
+        """
+
+    assert _meanings(Derived) == {
+        "": "Other limits.",
+        "maxSize": "Another size.",
+        "from": "The source of `maxSize`.",
+    }
+
+
+def test_an_attribute_must_be_a_field() -> None:
+    class Misspelled(_Limits):
+        """Other limits.
+
+        Attributes:
+            max_sise: Another size.
+        """
+
+    with pytest.raises(ValueError, match="Misspelled: 'max_sise'"):
+        _meanings(Misspelled)
+
+
+def test_every_field_of_every_kind_is_described() -> None:
+    def check(schema: Schema, path: str) -> None:
+        for name, field in schema.get("properties", {}).items():
+            element = field.get("items") or field.get("additionalProperties") or field
+            description = field.get("description") or element.get("description", "")
+            assert description.endswith("."), f"describe {path}.{name} under `Attributes:`"
+            assert not description[0].islower(), f"capitalise the description of {path}.{name}"
+            check(element, f"{path}.{name}")
+
+    for kind in KINDS.values():
+        check(schema_of(kind.model), kind.name)
+        if kind.status_type is not None:
+            check(schema_of(kind.status_type), f"{kind.name}.status")
