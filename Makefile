@@ -207,7 +207,7 @@ where_possible = status=0; $(2) || status=$$?; if [[ $$status = 2 && -z "$(STRIC
 
 # The programs of Kubernetes (docs/development/kubernetes-rig.md). If they cannot be installed, the tests are skipped.
 KUBE_TOOLS ?= $(abspath .venv-kubernetes)
-ON_KUBERNETES = export KUBE_TOOLS=$(KUBE_TOOLS); [ $$(id -u) != 0 ] || tests/support/kubernetes/cluster.sh tools /tmp;
+ON_KUBERNETES = export KUBE_TOOLS=$(KUBE_TOOLS); [ $$(id -u) != 0 ] || chaos/harness/kubernetes.sh tools /tmp;
 
 # As root, install OPA and Kubernetes, and fail if any program that the tests need is missing
 .PHONY: require-programs

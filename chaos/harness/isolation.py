@@ -10,6 +10,11 @@ from chaos.commands import run
 from chaos.harness.namespaces import Network
 
 
+def unshared(command: Sequence[str], *options: str) -> list[str]:
+    """Return the command that runs `command` in the new namespaces that these options of unshare(1) select."""
+    return ["unshare", *options, *command]
+
+
 def isolated(command: Sequence[str], *, all_users: bool = False) -> list[str]:
     """The command that runs `command` with networks and processes of its own. It needs no root, unless it must be able
     to become other users (`all_users`)."""

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from chaos.commands import run
+from chaos.harness.isolation import unshared
 from chaos.waiting import eventually
 from tests.support.kube.injection import WITH_AGENT, injected, pod
 from tests.support.kubernetes.cluster import Kubernetes
@@ -70,7 +71,7 @@ async def test_only_the_namespace_of_a_waiting_pod_of_this_node_is_changed(
     async with contextlib.AsyncExitStack() as stack:
 
         async def sandbox(name: str, pod_uid: str, *addresses: str) -> asyncio.StreamReader:
-            command = ("unshare", "--net", "--mount", "sh", "-c", SANDBOX, RAFTMESH)
+            command = unshared(["sh", "-c", SANDBOX, RAFTMESH], "--net", "--mount")
             shell = await stack.enter_async_context(
                 process(*command, POD_UID=pod_uid, ADDRESSES=" ".join(addresses))
             )

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from pathlib import Path
 
 import pytest
 
+from chaos.harness.isolation import unshared
 from tests.applications.servers import NOBODY, install, postgres_program
 from tests.support.howto.pages import PAGES, steps, terminal
 
@@ -20,7 +22,8 @@ def test_the_page_works_as_it_is_written(tmp_path: Path) -> None:
         # Unlike a reader, this test runs as root, which PostgreSQL refuses.
         for name in ("initdb", "postgres"):
             wrapper = tmp_path / name
-            wrapper.write_text(f'#!/bin/sh\nexec unshare --map-user={NOBODY} {postgres_program(name)} "$@"\n')
+            command = unshared([str(postgres_program(name))], f"--map-user={NOBODY}")
+            wrapper.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
             wrapper.chmod(0o755)
         path = os.pathsep.join((str(tmp_path), os.path.dirname(sys.executable), os.environ["PATH"]))
         for page in ("README.md", "real-application.md"):

@@ -7,7 +7,9 @@ import sys
 
 import pytest
 
-UNSHARE = ["unshare", "--user", "--pid", "--fork"]
+from chaos.harness.isolation import unshared
+
+AS_PID_1 = ("--user", "--pid", "--fork")
 # The command is signalled before it has any handler of its own.
 PROGRAM = """
 import signal, raftmesh.cli
@@ -17,8 +19,7 @@ raftmesh.cli.run_program()
 
 
 def test_an_early_sigterm_is_not_lost() -> None:
-    if subprocess.run(["env", *UNSHARE, "true"], check=False, capture_output=True).returncode:
+    if subprocess.run(["env", *unshared(["true"], *AS_PID_1)], check=False, capture_output=True).returncode:
         pytest.skip("this user cannot create a PID namespace")
-    assert (
-        subprocess.run([*UNSHARE, sys.executable, "-c", PROGRAM], check=False, timeout=60).returncode == 143
-    )
+    command = unshared([sys.executable, "-c", PROGRAM], *AS_PID_1)
+    assert subprocess.run(command, check=False, timeout=60).returncode == 143

@@ -349,6 +349,14 @@ def test_one_module_launches_replicas() -> None:
     assert _modules_with(launching, *folders) == {"raftmesh/demo/launcher.py"}
 
 
+def test_only_the_harness_creates_namespaces() -> None:
+    """Use the marker `isolated`, or else `chaos.harness.isolation.unshared`."""
+    creating = r'"unshare",\s+"--|exec unshare -|"netns",\s+"add"'
+    users = _modules_with(creating, "chaos", "bench", "scripts", "tests")
+    outside = {name for name in users if not name.startswith("chaos/harness/")}
+    assert outside == {str(Path(__file__).relative_to(ROOT))}
+
+
 def test_only_tests_of_benchmarks_import_them() -> None:
     """What tests and benchmarks share belongs in chaos/."""
     importers = _modules_with(r"(?m)^ *(from|import) bench\b", "tests")

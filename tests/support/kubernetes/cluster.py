@@ -1,4 +1,4 @@
-"""The cluster of cluster.sh."""
+"""The Kubernetes cluster that chaos/harness/kubernetes.sh runs."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ from chaos.harness.machines import Machine
 from chaos.trials import RigFailed
 from chaos.waiting import eventually
 from tests.support.kubernetes.pods import Json, Pod, is_ready, session_in
+from tests.support.paths import ROOT
 from tests.support.programs import CONDA_PROGRAMS
 
-SCRIPT = str(Path(__file__).with_name("cluster.sh"))
+SCRIPT = str(ROOT / "chaos/harness/kubernetes.sh")
 BUSYBOX = "rig.test/busybox:1"
 START_S, POLL_S = 300.0, 0.5
 SECOND_NODE = "node2"
@@ -47,7 +48,7 @@ def unavailable() -> str:
     with tempfile.TemporaryDirectory(prefix="kubernetes-check-") as directory:
         tried = subprocess.run([SCRIPT, "check", directory], capture_output=True, text=True, check=False)
     return (
-        f"a cluster cannot run: {tried.stderr.strip().removeprefix('cluster.sh: ')}"
+        f"a cluster cannot run: {tried.stderr.strip().removeprefix('kubernetes.sh: ')}"
         if tried.returncode
         else ""
     )

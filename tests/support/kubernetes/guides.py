@@ -27,7 +27,7 @@ from chaos.commands import run_blocking
 from chaos.harness.machines import PROXY_UID
 from tests.support.howto.pages import PAGES, Step, Terminal, steps, terminal
 from tests.support.kubernetes import chart, images
-from tests.support.kubernetes.cluster import Kubernetes, unavailable
+from tests.support.kubernetes.cluster import SCRIPT, Kubernetes, unavailable
 from tests.support.paths import ROOT
 
 DEMO = ("kubernetes.md", "kubernetes-zones.md")
@@ -144,9 +144,8 @@ def _demo(cluster: Kubernetes, release: Path | None, *, keep: bool) -> None:
             machines.follow(page)
         print("\nEvery step did what the guides say.")
         if keep:
-            script = Path(__file__).with_name("cluster.sh")
             print(
-                f"Try: KUBE_TOOLS={os.environ['KUBE_TOOLS']} {script} run {cluster.directory} kubectl get pods -A"
+                f"Try: KUBE_TOOLS={os.environ['KUBE_TOOLS']} {SCRIPT} run {cluster.directory} kubectl get pods -A"
             )
             input("Press Enter to remove the cluster. ")
 

@@ -2,17 +2,17 @@
 # A real Kubernetes cluster of one or two nodes, with real pods, that needs no image registry. Run it as root.
 # See docs/development/kubernetes-rig.md.
 #
-#   cluster.sh tools DIR                    install the programs from conda-forge into KUBE_TOOLS (needs micromamba)
-#   cluster.sh check DIR                    try what a node needs of the kernel, and say what is missing
-#   cluster.sh up DIR [--api-only]          start what does not run yet; --api-only: no node, so no pod ever runs
-#   cluster.sh join DIR                     start the node `node2`, with the images of the first; it only runs pods that
+#   kubernetes.sh tools DIR                    install the programs from conda-forge into KUBE_TOOLS (needs micromamba)
+#   kubernetes.sh check DIR                    try what a node needs of the kernel, and say what is missing
+#   kubernetes.sh up DIR [--api-only]          start what does not run yet; --api-only: no node, so no pod ever runs
+#   kubernetes.sh join DIR                     start the node `node2`, with the images of the first; it only runs pods that
 #                                           name it or tolerate its taint. `run`, `stop` and `down` take DIR/node2 for it
-#   cluster.sh run DIR COMMAND...           run a command on the node, with KUBECONFIG and PATH set
-#   cluster.sh image DIR NAME [PATH[=TARGET]]...   an image of busybox, these files or folders, and their libraries;
+#   kubernetes.sh run DIR COMMAND...           run a command on the node, with KUBECONFIG and PATH set
+#   kubernetes.sh image DIR NAME [PATH[=TARGET]]...   an image of busybox, these files or folders, and their libraries;
 #                                           ENTRYPOINT='["/usr/bin/app"]' sets its entry point, RUN_AS=1000 its user,
 #                                           and FROM=NAME makes it a layer on top of an earlier image
-#   cluster.sh stop DIR PART                kill one part, such as kube-apiserver; `up` starts it again
-#   cluster.sh down DIR                     end everything and delete DIR/state; DIR/log stays
+#   kubernetes.sh stop DIR PART                kill one part, such as kube-apiserver; `up` starts it again
+#   kubernetes.sh down DIR                     end everything and delete DIR/state; DIR/log stays
 #
 # Everything runs in network, mount, process and cgroup namespaces of its own, below one first process.
 # KUBE_TOOLS is the folder of the programs (bin/kubelet, lib/cni/bridge, ...); by default DIR/tools.
@@ -36,7 +36,7 @@ cgroup=kubernetes-$(cksum <<<"$dir" | cut -d' ' -f1)
 
 [[ $verb == tools ]] || unset {http,https,all}_proxy {HTTP,HTTPS,ALL}_PROXY # no proxy can be reached from the node
 
-fail() { echo "cluster.sh: $*" >&2; exit 1; }
+fail() { echo "kubernetes.sh: $*" >&2; exit 1; }
 
 wait_for() { # SECONDS WHAT COMMAND...
     local end=$((SECONDS + $1)) what=$2
