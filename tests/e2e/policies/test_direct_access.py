@@ -49,7 +49,6 @@ async def is_answered() -> bool:
 @pytest.mark.parametrize("issuer", ["MeshIdentity", pytest.param("Mesh.mtls", marks=pytest.mark.long)])
 async def test_another_service_at_the_address_is_refused(directory: Path, issuer: str) -> None:
     world = World(directory / issuer)
-    world.generates = True
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(world.close)
         if issuer == "MeshIdentity":

@@ -17,8 +17,6 @@ pytestmark = [pytest.mark.envoy, pytest.mark.slow]
 
 
 class Shop(Services):
-    generates = True
-
     async def prepare(self) -> None:
         await self.put("meshtrafficpermissions", "MeshTrafficPermission", "all", spec=EVERYBODY)
 

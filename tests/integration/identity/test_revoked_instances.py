@@ -32,7 +32,6 @@ class Outbounds(NamedTuple):
 
 
 class Shop(Services):
-    generates = True
     permission: dict[str, Any] = BY_TAGS
     has_identity = False
 

@@ -50,7 +50,6 @@ def directory() -> Iterator[Path]:
 @pytest.fixture
 async def mesh(directory: Path) -> AsyncIterator[GrpcMesh]:
     world = GrpcMesh(directory)
-    world.generates = True
     yield world
     await world.close()
 

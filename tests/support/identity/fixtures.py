@@ -17,7 +17,6 @@ from tests.support.policies.harness import World
 async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
     monkeypatch.setattr("cp.rollouts.controller.CHECK_INTERVAL_S_MIN", 0.02)
     found = World(tmp_path)
-    found.generates = True
 
     async def is_complete() -> bool:
         return all(len(found.worker.live.view.list(kind)) == 2 for kind in ("MeshService", "Secret"))

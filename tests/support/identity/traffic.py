@@ -24,7 +24,6 @@ OTHER_ID = "spiffe://other/web"
 class Migrating(Services):
     """The usual mesh. Its permission allows all four IDs, so only certificates keep strangers out."""
 
-    generates = True
     drain_time_s = 5.0
 
     async def prepare(self) -> None:

@@ -179,7 +179,6 @@ class World:
 
     drain_time_s = 1.0
     environ: Mapping[str, str] = {}
-    generates = False
     resolves_names = False
     # Of the proxies whose runner has OPA, by their names.
     opa_paths: Mapping[str, str] = {}
@@ -204,7 +203,7 @@ class World:
         environ = {**ENVIRON, **self.environ} | {"RAFTMESH_GENERAL_WORK_DIR": str(self.directory / "cp")}
         config = load(None, environ).config
         self.store = MemoryStore(node_id=config.raft.node_id, cluster_id=str(self.directory))
-        self.worker = Worker(config, self.store, identities=self._identities, generate=self.generates)
+        self.worker = Worker(config, self.store, identities=self._identities)
         self._stack.push_async_callback(self.store.close)
         self._stack.push_async_callback(self.worker.stop)
         connector = aiohttp.TCPConnector(force_close=True, limit=0)

@@ -36,7 +36,7 @@ async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 
 class Lazy(World):
-    generates = resolves_names = True
+    resolves_names = True
     environ = {
         "RAFTMESH_DEFAULTS_SKIP_HOSTNAME_GENERATORS": "false",
         "RAFTMESH_IPAM_MESH_EXTERNAL_SERVICE_CIDR": "10.96.0.0/17",

@@ -73,7 +73,6 @@ class GlobalControlPlane(World):
 class Zone(World):
     """A zone with an ingress, an egress and an instance of `backend`."""
 
-    generates = True
     drain_time_s = 1.0
 
     def __init__(self, directory: Path, name: str, global_address: str) -> None:

@@ -79,7 +79,6 @@ def files_of(path: Path) -> dict[str, str]:
 
 
 class Planted(World):
-    generates = True
     environ = {
         "RAFTMESH_API_SERVER_AUTHN_OIDC_ISSUER": "https://127.0.0.1:9",
         "RAFTMESH_API_SERVER_AUTHN_OIDC_CLIENT_ID": "raftmesh",
