@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, TypeVar, overload
 
 from chaos.trials import RigFailed
@@ -17,6 +18,9 @@ DEADLINE_S = 120.0
 REACTION_S = 30.0
 POLL_S = 0.02
 
+Description = str | Callable[[], str]
+"""The condition in words. A function is only called after the deadline, so it can say what was seen last."""
+
 
 class Timeout(RigFailed, AssertionError):
     """A condition was not met before its deadline."""
@@ -25,17 +29,21 @@ class Timeout(RigFailed, AssertionError):
 @overload
 async def eventually(
     condition: Callable[[], Awaitable[T | None]],
-    what: str = ...,
+    what: Description = ...,
     within_s: float = ...,
     *,
     poll_s: float = ...,
 ) -> T: ...
 @overload
 async def eventually(
-    condition: Callable[[], T | None], what: str = ..., within_s: float = ..., *, poll_s: float = ...
+    condition: Callable[[], T | None], what: Description = ..., within_s: float = ..., *, poll_s: float = ...
 ) -> T: ...
 async def eventually(
-    condition: Callable[[], Any], what: str = "", within_s: float = DEADLINE_S, *, poll_s: float = POLL_S
+    condition: Callable[[], Any],
+    what: Description = "",
+    within_s: float = DEADLINE_S,
+    *,
+    poll_s: float = POLL_S,
 ) -> Any:
     """Poll `condition`, which may return an awaitable, and return its first true result.
 
@@ -51,17 +59,34 @@ async def eventually(
         if result:
             return result
         if loop.time() >= deadline:
-            raise Timeout(f"not within {within_s:g} s: {what or condition}")
+            raise _timeout(what or repr(condition), within_s)
         await asyncio.sleep(poll_s)
 
 
 def eventually_blocking(
-    condition: Callable[[], Any], what: str = "", within_s: float = DEADLINE_S, *, poll_s: float = POLL_S
+    condition: Callable[[], Any],
+    what: Description = "",
+    within_s: float = DEADLINE_S,
+    *,
+    poll_s: float = POLL_S,
 ) -> Any:
     """Poll as `eventually` does, in a test without an event loop."""
     deadline = time.monotonic() + within_s
     while not (result := condition()):
         if time.monotonic() >= deadline:
-            raise Timeout(f"not within {within_s:g} s: {what or condition}")
+            raise _timeout(what or repr(condition), within_s)
         time.sleep(poll_s)
     return result
+
+
+def _timeout(what: Description, within_s: float) -> Timeout:
+    return Timeout(f"not within {within_s:g} s: {what() if callable(what) else what}")
+
+
+@contextlib.contextmanager
+def timeout_as(violation: Callable[[str], Exception]) -> Iterator[None]:
+    """Raise a guarantee's own error if a wait in the block times out, because the product is then at fault."""
+    try:
+        yield
+    except Timeout as timeout:
+        raise violation(str(timeout)) from None

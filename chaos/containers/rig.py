@@ -6,13 +6,12 @@ ports, in a container of the project by name.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import inspect
-import time
 from types import ModuleType
 from typing import Any
 
+from chaos.waiting import eventually, timeout_as
 from chaos.workload import replica_log
 from chaos.workload.history import Stalled, commits_of_workload
 from cp.net.api_client import FAILURES, ApiClient
@@ -107,27 +106,33 @@ class Containers(Cluster):
 
     async def leader(self) -> str:
         """The leader, if it has a quorum. Raises Stalled."""
-        deadline = time.monotonic() + SETTLE_S
-        while time.monotonic() < deadline:
+
+        async def with_quorum() -> str | None:
             for name in self.replicas:
                 status = await self.status(name)
                 if status and status["role"] == "leader" and status["hasQuorum"]:
                     return name
-            await asyncio.sleep(POLL_S)
-        raise Stalled(f"there was no leader within {SETTLE_S:g} s")
+            return None
+
+        with timeout_as(Stalled):
+            return await eventually(with_quorum, "there is a leader", SETTLE_S, poll_s=POLL_S)
 
     async def settled(self) -> None:
-        deadline = time.monotonic() + SETTLE_S
-        for name in self.replicas:
-            while True:
+        """Wait until every replica accepts writes and has the default mesh. Raises Stalled."""
+
+        async def all_are_ready() -> bool:
+            for name in self.replicas:
                 ready = await self.status(name, "/ready")
-                if ready and ready["writable"] and not self.headers:
+                if not (ready and ready["writable"]):
+                    return False
+                if not self.headers:
                     await self._sign_in(name)
-                if ready and ready["writable"] and await self.status(name, "/meshes/default"):
-                    break
-                if time.monotonic() > deadline:
-                    raise Stalled(f"{name} is not ready after {SETTLE_S:g} s; its answer: {ready}")
-                await asyncio.sleep(POLL_S)
+                if not await self.status(name, "/meshes/default"):
+                    return False
+            return True
+
+        with timeout_as(Stalled):
+            await eventually(all_are_ready, "all replicas are ready", SETTLE_S, poll_s=POLL_S)
 
     async def _sign_in(self, name: str) -> None:
         """Get a token in a replica's container, where the command line is the administrator."""

@@ -24,6 +24,7 @@ from dataclasses import dataclass
 
 from chaos.containers.__main__ import flows, own_project
 from chaos.containers.rig import NothingToTest
+from chaos.waiting import eventually, timeout_as
 from chaos.workload.history import Stalled
 from raftmesh.compose.docker_api import SOCKET, Engine, EngineError
 from raftmesh.compose.faults import PROJECT, SERVICE
@@ -67,11 +68,8 @@ class Zones:
 
     async def until(self, what: str, service: str, command: str) -> None:
         """Repeat `raftmesh COMMAND` until it succeeds. Raises Stalled."""
-        deadline = time.monotonic() + SETTLE_S
-        while not await self.raftmesh(service, command):
-            if time.monotonic() > deadline:
-                raise Stalled(f"{what}: not observed within {SETTLE_S:g} s")
-            await asyncio.sleep(POLL_S)
+        with timeout_as(Stalled):
+            await eventually(lambda: self.raftmesh(service, command), what, SETTLE_S, poll_s=POLL_S)
 
     async def until_connected(self) -> None:
         """Wait until both sides of each link report it as connected. Raises Stalled."""

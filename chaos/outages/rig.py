@@ -26,7 +26,7 @@ class Rig(MeshHarness):
         build: Sequence[str] = THIS_BUILD,
     ) -> None:
         super().__init__(directory, network, environ, build)
-        self._promise = promise
+        self.promise = promise
 
     async def watch(self, seconds: float) -> None:
         """Let time pass. Raises the promise as soon as a request has failed."""
@@ -38,7 +38,7 @@ class Rig(MeshHarness):
     def check(self, holds: object, otherwise: str) -> None:
         """Raise the promise, with that text and the state of the traffic, unless it holds."""
         if not holds:
-            raise self._promise("; ".join([otherwise, *(each.summary() for each in self._traffic)]))
+            raise self.promise("; ".join([otherwise, *(each.summary() for each in self._traffic)]))
 
     async def verdict(self) -> str:
         """Stop the traffic, and return a line on it. Raises the promise if a request has failed."""

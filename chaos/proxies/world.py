@@ -22,6 +22,7 @@ from chaos.proxies.proxy import KUMA_DP, OURS, Proxy, Runner
 from chaos.proxies.routing import Route
 from chaos.proxies.validator import LiveInstanceUnused, Validator
 from chaos.trials import RigFailed
+from chaos.waiting import eventually, timeout_as
 from chaos.workloads.dimensions import Case, Workload
 from cp.http_errors import Problem
 from cp.restore.epoch import epoch_number, epoch_of
@@ -161,11 +162,11 @@ class World(logging.Handler):
 
     async def settle(self, within_s: float) -> None:
         """Wait until every caller has exactly the instances that run. Raises LiveInstanceUnused."""
-        deadline = now() + within_s
-        while difference := self.validator.unsettled():
-            if now() > deadline:
-                raise LiveInstanceUnused(f"{within_s:g} s after the last fault, {difference}")
-            await asyncio.sleep(1.0)
+        unsettled = self.validator.unsettled
+        with timeout_as(LiveInstanceUnused):
+            await eventually(
+                lambda: not unsettled(), lambda: f"after the last fault, {unsettled()}", within_s, poll_s=1.0
+            )
 
     async def _validate(self) -> None:
         while True:

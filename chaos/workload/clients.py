@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from uuid import uuid4
 
 from chaos.guarantees import Acked, Atomic, ReadAt, Served
+from chaos.waiting import Timeout, eventually
 from chaos.workload.history import (
     ABSENT,
     MESH,
@@ -133,14 +134,16 @@ class Workload:
         raise Stalled(f"no write succeeded within {SETTLE_S:g} s, although there is no fault")
 
     async def _watchers_reach(self, index: int) -> None:
-        deadline = time.monotonic() + SETTLE_S
-        for name, watcher in self._watchers.items():
-            while watcher.position < index:
-                if time.monotonic() > deadline:
-                    stands = f"stands at {watcher.position}, and the log ends at {index}"
-                    self.history.found.append(Stalled(f"the watch {name} {stands}"))
-                    break
-                await asyncio.sleep(RETRY_S)
+        def lagging() -> dict[str, int]:
+            positions = {name: watcher.position for name, watcher in self._watchers.items()}
+            return {name: position for name, position in positions.items() if position < index}
+
+        with contextlib.suppress(Timeout):
+            await eventually(lambda: not lagging(), within_s=SETTLE_S, poll_s=RETRY_S)
+        for name, position in lagging().items():
+            self.history.found.append(
+                Stalled(f"the watch {name} stands at {position}, and the log ends at {index}")
+            )
 
     async def _client(self, home: int, work: Callable[[int], Awaitable[None]]) -> None:
         while not self._stopping.is_set():

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections.abc import Callable
 
+from chaos.waiting import eventually, timeout_as
 from chaos.workload.history import Stalled
 
 NOTICE_S = 60.0
@@ -17,13 +16,5 @@ class Ineffective(Stalled):
 
 async def noticed(what: str, condition: Callable[[], object], within_s: float = NOTICE_S) -> None:
     """Wait until `condition()` is true; it may be a coroutine function. Raises Ineffective."""
-    deadline = time.monotonic() + within_s
-    while True:
-        found = condition()
-        if asyncio.iscoroutine(found):
-            found = await found
-        if found:
-            return
-        if time.monotonic() > deadline:
-            raise Ineffective(f"no effect within {within_s:g} s; expected: {what}")
-        await asyncio.sleep(0.1)
+    with timeout_as(Ineffective):
+        await eventually(condition, what, within_s, poll_s=0.1)

@@ -15,6 +15,7 @@ from typing import Protocol
 
 from chaos.commands import CommandFailed
 from chaos.guarantees import CutOff, Violation
+from chaos.waiting import Timeout, eventually
 from chaos.workload.clients import Workload
 from chaos.workload.history import History, Stalled, judge
 from chaos.workload.linearizability import TooComplex
@@ -141,11 +142,10 @@ async def _run(rig: Rig, report: Report, seconds: float, label: str, progress_s:
 
 async def _progress(workload: Workload, since: int, within_s: float) -> bool:
     """Whether writes continue: wait for PROGRESS more than `since`."""
-    deadline = time.monotonic() + within_s
-    while workload.acknowledged < since + PROGRESS:
-        if time.monotonic() > deadline:
-            return False
-        await asyncio.sleep(POLL_S)
+    try:
+        await eventually(lambda: workload.acknowledged >= since + PROGRESS, within_s=within_s, poll_s=POLL_S)
+    except Timeout:
+        return False
     return True
 
 

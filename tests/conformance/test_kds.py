@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
 import socket
-import time
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from chaos.waiting import Timeout, eventually
 from cp.zones import reports
 from cp.zones.global_server import ZoneServer
 from cp.zones.zone_side import ZoneSide
@@ -53,11 +53,9 @@ async def _check(folder: Path, score: Score) -> None:
         return
     wanted = {name: _by_key(read_documents((folder / f"{name}.golden.yaml").read_text())) for name in given}
     async with connected(given) as stores:
-        deadline = time.monotonic() + SETTLED_S
-        while faults := _faults(stores, wanted):
-            if time.monotonic() > deadline:
-                break
-            await asyncio.sleep(0.2)
+        with contextlib.suppress(Timeout):
+            await eventually(lambda: not _faults(stores, wanted), within_s=SETTLED_S, poll_s=0.2)
+        faults = _faults(stores, wanted)
     score.judge(folder.name, faults)
 
 

@@ -13,7 +13,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -22,6 +21,7 @@ from typing import Any
 
 import pytest
 
+from chaos.waiting import eventually_blocking
 from dp.ports import LOWEST, free_among
 from tests.conformance.policy_cases import CASES, ROOT, suite_folder
 from tests.conformance.score import Score
@@ -103,9 +103,9 @@ def running(replay: Any, folder: Path) -> Iterator[None]:
     """A replica, started by the script of the suite, once it answers."""
     process: subprocess.Popen[bytes] = replay.start(folder)
     try:
-        deadline = time.monotonic() + START_S
-        while not _answers(replay) and process.poll() is None and time.monotonic() < deadline:
-            time.sleep(0.1)
+        eventually_blocking(
+            lambda: _answers(replay) or process.poll() is not None, "the replica answers", START_S, poll_s=0.1
+        )
         yield
     finally:
         process.send_signal(signal.SIGTERM)

@@ -6,10 +6,8 @@ is sent. A case is put through the API, read back from `_config`, and deleted.
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import json
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -21,6 +19,7 @@ import yaml
 
 from chaos.fake_envoy import Connection, FakeEnvoy
 from chaos.stored_resources import unvalidated
+from chaos.waiting import Timeout, eventually
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.write import provisioning
 from mesh.registry import KINDS
@@ -176,12 +175,15 @@ def path_of(document: Json) -> str:
 
 async def settled_faults(seam: Seam, mesh: str, proxy: str, wanted: Json) -> list[str]:
     """What differs from the golden, once nothing does or time is up."""
-    deadline = time.monotonic() + SETTLE_S
-    while True:
-        found = await faults(seam, mesh, proxy, wanted)
-        if not found or time.monotonic() > deadline:
-            return found
-        await asyncio.sleep(0.1)
+
+    async def matches_golden() -> bool:
+        return not await faults(seam, mesh, proxy, wanted)
+
+    try:
+        await eventually(matches_golden, within_s=SETTLE_S, poll_s=0.1)
+    except Timeout:
+        return await faults(seam, mesh, proxy, wanted)
+    return []
 
 
 async def faults(seam: Seam, mesh: str, proxy: str, wanted: Json) -> list[str]:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
 import json
-import time
 
 import pytest
 
+from chaos.waiting import Timeout, eventually
 from tests.support.kubernetes import differences
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.differences import BALANCER_IP, CASES, World
@@ -56,23 +56,29 @@ async def test_calls_end_as_without_a_mesh_unless_a_difference_is_declared(
     async with zone.second_node():
         world = await _start(zone, labels)
         # All cases must hold in one round, so that none passes only because a proxy has not learnt of a Service yet.
-        deadline = time.monotonic() + SETTLED_WITHIN_S
-        while (seen := {case.title: await case.play(world) for case in CASES}) != expected:
-            if time.monotonic() > deadline:
-                break
-            await asyncio.sleep(1)
+        seen = {}
+
+        async def all_hold() -> bool:
+            seen.update({case.title: await case.play(world) for case in CASES})
+            return seen == expected
+
+        with contextlib.suppress(Timeout):
+            await eventually(all_hold, within_s=SETTLED_WITHIN_S, poll_s=1)
         assert seen == expected
 
         events = {found.event for found in declared.values() if found}
         possible = {case.difference.event for case in CASES if case.difference}
-        deadline = time.monotonic() + REPORTED_WITHIN_S
-        while (written := await event_reasons(zone, world.namespace) & possible) != events:
-            if time.monotonic() > deadline:
-                break
+
+        async def all_are_reported() -> bool:
+            written = await event_reasons(zone, world.namespace) & possible
             # Only the calls of the last seconds can cause an Event.
             for case, found in declared.items():
                 if found and found.event not in written:
                     await case.play(world)
-            await asyncio.sleep(1)
+            return written == events
+
+        with contextlib.suppress(Timeout):
+            await eventually(all_are_reported, within_s=REPORTED_WITHIN_S, poll_s=1)
+        written = await event_reasons(zone, world.namespace) & possible
         assert written == events
         await zone.delete_namespaces()

@@ -364,6 +364,20 @@ async def responders(client: Pod, namespace: str, *, through_gateway: bool) -> d
     return observed
 
 
+async def until_responders(
+    client: Pod, namespace: str, expected: dict[tuple[str, int], str], *, through_gateway: bool
+) -> None:
+    seen = {}
+
+    async def are_as_expected() -> bool:
+        seen.update(await responders(client, namespace, through_gateway=through_gateway))
+        return seen == expected
+
+    await eventually(
+        are_as_expected, lambda: f"{namespace}, {through_gateway=}: {seen}", WITHIN_S, poll_s=POLL_S
+    )
+
+
 @pytest.mark.long
 async def test_calls_through_a_gateway_end_as_direct_calls_do(cluster: Kubernetes) -> None:
     await install_gateway_api(cluster)
@@ -379,10 +393,5 @@ async def test_calls_through_a_gateway_end_as_direct_calls_do(cluster: Kubernete
         (plain, True, OUTSIDE_THE_MESH),
         (meshed, True, WITH_STRICT_MTLS),
     ):
-        deadline = time.monotonic() + WITHIN_S
-        while (
-            seen := await responders(client, namespace, through_gateway=through_gateway)
-        ) != DIRECT | declared:
-            assert time.monotonic() < deadline, f"{namespace}, {through_gateway=}: {seen}"
-            await asyncio.sleep(POLL_S)
+        await until_responders(client, namespace, DIRECT | declared, through_gateway=through_gateway)
     await cluster.kubectl("delete", "gatewayclass", "raftmesh")

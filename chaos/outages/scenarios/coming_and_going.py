@@ -6,7 +6,6 @@ import asyncio
 import os
 import signal
 import socket
-import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -18,7 +17,7 @@ from chaos.harness.traffic import Traffic
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
-from chaos.waiting import eventually
+from chaos.waiting import eventually, timeout_as
 from dp.envoy.process import find_envoy
 
 NO_HDS = {"dpServer": {"hds": {"enabled": False}}}
@@ -177,11 +176,14 @@ async def _is_told_refused(proxy: Proxy) -> bool:
 async def _start_refused(rig: Rig, proxy: Proxy) -> None:
     """Start a proxy that cannot listen. Its runner must never say that it is ready."""
     await proxy.start(wait=False)
-    deadline = time.monotonic() + 60
-    while not await _is_told_refused(proxy):
+
+    async def names_the_rejection() -> bool:
         rig.check(not await proxy.is_ready(), f"{proxy.name} is ready without its inbound")
-        rig.check(time.monotonic() < deadline, f"the runner of {proxy.name} does not name the rejection")
         await rig.watch(0.25)
+        return await _is_told_refused(proxy)
+
+    with timeout_as(rig.promise):
+        await eventually(names_the_rejection, f"the runner of {proxy.name} names the rejection", 60)
     await rig.watch(3)
 
 

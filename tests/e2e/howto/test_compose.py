@@ -8,12 +8,12 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually_blocking
 from dp.ports import free_ports
 from tests.support.howto.pages import OUTPUT_S, Step, matches, steps
 from tests.support.howto.vm import BASE
@@ -66,10 +66,13 @@ def python_in(service: str, program: str) -> str:
 
 
 def follow(step: Step, within_s: float = OUTPUT_S) -> None:
-    deadline = time.monotonic() + within_s
-    while not matches(step.shown or "", printed := shell(f"exec 2>&1; {step.script}", status=None)):
-        assert time.monotonic() < deadline, printed
-        time.sleep(0.5)
+    outputs = []
+
+    def prints_as_shown() -> bool:
+        outputs.append(shell(f"exec 2>&1; {step.script}", status=None))
+        return matches(step.shown or "", outputs[-1])
+
+    eventually_blocking(prints_as_shown, lambda: outputs[-1], within_s, poll_s=0.5)
 
 
 @pytest.fixture(scope="module", autouse=True)

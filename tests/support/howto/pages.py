@@ -10,7 +10,6 @@ import os
 import re
 import subprocess
 import sys
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,6 +18,7 @@ from typing import NamedTuple
 import pytest
 
 from chaos.harness.isolation import isolated
+from chaos.waiting import eventually_blocking
 from tests.support.paths import ROOT
 
 PAGES = ROOT / "docs/howto"
@@ -123,16 +123,19 @@ class Terminal(NamedTuple):
 
     def follow(self, step: Step) -> str:
         """Return what the step prints. Raises AssertionError if it does not do what its page says."""
-        deadline = time.monotonic() + OUTPUT_S
-        done = self.run(step.script)
-        if step.shown is None:
+        shown = step.shown
+        if shown is None:
+            done = self.run(step.script)
             assert done.returncode == 0, self._failure(step, done.stdout)
             return done.stdout
-        while not matches(step.shown, done.stdout):
-            assert time.monotonic() < deadline, self._failure(step, done.stdout)
-            time.sleep(0.3)
-            done = self.run(step.script)
-        return done.stdout
+        outputs: list[str] = []
+
+        def prints_as_shown() -> bool:
+            outputs.append(self.run(step.script).stdout)
+            return matches(shown, outputs[-1])
+
+        eventually_blocking(prints_as_shown, lambda: self._failure(step, outputs[-1]), OUTPUT_S, poll_s=0.3)
+        return outputs[-1]
 
     def _failure(self, step: Step, printed: str) -> str:
         logs = self.run("tail -n 8 *.log").stdout

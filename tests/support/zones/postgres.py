@@ -7,10 +7,10 @@ import pwd
 import shutil
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 from types import TracebackType
 
+from chaos.waiting import eventually_blocking
 from dp.ports import free_ports
 
 START_S = 30.0
@@ -51,10 +51,7 @@ class Postgres:
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
-        deadline = time.monotonic() + START_S
-        while not self._is_ready():
-            assert time.monotonic() < deadline, "PostgreSQL did not start"
-            time.sleep(0.1)
+        eventually_blocking(self._is_ready, "PostgreSQL has started", START_S, poll_s=0.1)
         return self
 
     def __exit__(

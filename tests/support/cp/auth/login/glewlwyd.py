@@ -8,7 +8,6 @@ import shutil
 import socket
 import sqlite3
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ import pytest
 import requests
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from chaos.waiting import eventually_blocking
 from cp.auth.tokens import new_key, read_public_key
 from dp.ports import free_ports
 from raftstore.net.certificates import create_ca, issue
@@ -179,10 +179,9 @@ def running(directory: Path) -> Iterator[Glewlwyd]:
     command, log = ["glewlwyd", f"--config-file={directory}/settings"], directory / "log"
     with log.open("wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
         try:
-            deadline = time.monotonic() + 60
-            while not _listens(port):  # its log says "started" a moment earlier
-                assert process.poll() is None and time.monotonic() < deadline, log.read_text()
-                time.sleep(0.02)
+            # Its log says "started" a moment before it listens.
+            eventually_blocking(lambda: _listens(port) or process.poll() is not None, log.read_text)
+            assert process.poll() is None, log.read_text()
             provider = Glewlwyd(directory, port)
             provider.set_up()
             yield provider
