@@ -268,6 +268,12 @@ class EdgeHistory:
                 break
             kept.append(report)
             calls += report[0]
+        *later, (first_calls, first_elapsed_s, first) = kept
+        # The first report of an outage also has the successes from before its onset. If calls are rare, these would
+        # outnumber the bad ones for minutes, although no call has succeeded since.
+        if len(later) >= _NEARLY_ALL_CALLS - 1 and not any(_successes(report[2]) for report in later):
+            bad = [(series, count) for series, count in first if series.key.outcome.signal() is not None]
+            kept[-1] = (first_calls - _successes(first), first_elapsed_s, bad)
         self.last_reports = kept
 
     def _note_failure(self, series: Series) -> None:
@@ -282,6 +288,14 @@ def _put_last(entries: dict[_K, _V], key: _K, value: _V) -> None:
     entries[key] = value
     if len(entries) > _ENTRIES_MAX:
         del entries[next(iter(entries))]
+
+
+def _successes(counted: Counted) -> int:
+    """Return the number of calls in a report that have no symptom."""
+    normal = (
+        count for series, count in counted if series.signal is None and series.usual and series.usual.counts
+    )
+    return sum(count & LANE for count in normal)
 
 
 def _is_real(episode: Episode) -> bool:

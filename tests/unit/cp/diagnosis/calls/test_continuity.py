@@ -226,6 +226,21 @@ def test_a_dead_application_that_is_called_once_a_minute_stays_one_problem(
         assert cluster.minute(calls) == [expected] * 4
 
 
+@pytest.mark.parametrize(("status", "code"), [(302, "endless-redirects"), (404, "client-errors")])
+@pytest.mark.parametrize("successes", [0, 3, 7])
+def test_successes_just_before_an_outage_do_not_hide_it_from_a_rare_caller(
+    cluster: Cluster, status: int, code: str, successes: int
+) -> None:
+    cluster.run(75, answered(8))
+    cluster.run(15, *[answered(1)] * successes, answered(1, status))
+    cluster.run(30)
+    cluster.minute(answered(1, status))
+    for problems in cluster.minute(answered(1, status)):
+        assert [problem[:2] for problem in problems] == [("error", code)]
+    cluster.run(60, answered(2))
+    assert cluster.brief() == []
+
+
 def test_a_lucky_run_does_not_end_the_failures_of_a_quiet_service(cluster: Cluster) -> None:
     cluster.run(60, answered(3))
     cluster.run(45, answered(1), answered(1, 500))
