@@ -1,24 +1,24 @@
-"""Policies: which ones apply to a proxy, their merged configuration, and where each value comes from.
+"""Computes which policies apply to a proxy, their merged configuration, and the policy that set each value.
 
-From stored policies to a configuration there is one module for each step, all pure:
+Each step from the stored policies to a configuration is a module of pure functions:
 
-    matching/targetref    which policies of a kind select a proxy (`matched`), least important first
-    matching/proxy        the facts of a proxy by which policies select it
-    precedence            the order of importance for all merging
-    merging/outbound      `to`: merged policy configs per destination (`outbound_rules`, `config_for`)
-    merging/inbound       `rules` (and `from`): policy configs per inbound (`inbound_rules`)
-    merging/last_match    `from` by tags of the client, as conditions for Envoy
-    merging/subset        the same as combinations of tags, which the inspection API lists
-    merging/single        policies with one `default` (`single_rule`)
-    inspection/documents  the rules of a proxy and their origins, as the inspection API returns them
+    matching/proxy        extracts the labels, tags and endpoints by which policies select a proxy
+    matching/targetref    finds the policies of one kind that select a proxy (`matched`)
+    precedence            orders policies so that the one with the highest precedence is merged last
+    merging/outbound      merges `to` into one config for each destination (`outbound_rules`, `config_for`)
+    merging/inbound       merges `rules` and mesh-wide `from` into the configs for an inbound (`inbound_rules`)
+    merging/last_match    turns `from` selectors into conditions on client tags, for Envoy
+    merging/subset        expands the same selectors into the tag combinations that the inspection API lists
+    merging/single        merges policies that have a single `default` (`single_rule`)
+    inspection/documents  builds the inspection API's responses: a proxy's rules and their source policies
 
-Example: the timeouts of a proxy towards one port of a service.
+For example, this finds a proxy's timeouts for one port of a service:
 
     found = matched(reader, dataplane, "MeshTimeout")
     rules = outbound_rules(reader, "MeshTimeout", dataplane.mesh, found.policies)
-    rule = rules.config_for(kri_of(service), "http")
-    timeouts = rule.config if rule else None     # and rule.origins
+    rule = rules.config_for(service_kri, "http")
+    timeouts = rule.config if rule else None     # rule.origins names the policies
 
-`found.key` identifies the policies; proxies with equal keys have equal outbound rules, so these are computed
-once per key.  All reads go through the reader, so the engine knows when to compute them again.
+Proxies of a mesh with the same `found.key` have the same outbound rules, so these are computed once for each key. All
+reads go through the reader, so that the incremental xDS engine knows when to recompute a result.
 """

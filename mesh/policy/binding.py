@@ -1,8 +1,11 @@
-"""Binding policies: security policies that no policy of a lower authority can weaken (ADR 159).
+"""Enforces binding policies: security policies that no policy of a lower authority can weaken (ADR 159).
 
-Functions take the policies that select one listener, or one proxy, least important first. A policy that would weaken
-the binding ones is left out there, and the others are merged as usual. MeshTrafficPermissions are never left out,
-because they may also deny: the binding ones must admit a client on their own (xds/model/identity/permissions.py).
+An administrator makes a policy binding with a label. The functions here take the policies that select one listener or
+one proxy, in ascending precedence. A policy that would weaken a binding one is ignored there, and the others are merged
+as usual.
+
+MeshTrafficPermissions are never ignored, because their denials would be lost too. Instead, a client must also be
+admitted by the binding permissions alone (xds/model/identity/permissions.py).
 """
 
 from __future__ import annotations
@@ -28,15 +31,15 @@ PATCH = "MeshProxyPatch"
 BINDABLE_KINDS = (PERMISSION, TLS, JWT, OPA, PASSTHROUGH, PATCH)
 
 CLOSES_TCP = "closesTcp"
-"""The field that `flag_binding_opa` adds to a config."""
+"""The config field with which a binding MeshOPA closes the selected ports that do not use HTTP."""
 
 
 class Conflict(NamedTuple):
-    """A setting that would weaken a binding policy.
+    """A policy's setting that would weaken a binding policy.
 
     Attributes:
-        field: The path of the setting.
-        binding: The binding policy.
+        field: The setting's path, such as `spec.rules[0].default.mode`.
+        binding: The binding policy that it would weaken.
     """
 
     field: str
@@ -44,29 +47,30 @@ class Conflict(NamedTuple):
 
 
 def describe(binding: Meta) -> str:
-    """Return the name of a binding policy for messages."""
+    """Return a phrase that names a binding policy in messages, such as `the binding MeshTLS "strict" of Global`."""
     origin = " of Global" if binding.authority is Authority.GLOBAL else ""
     return f'the binding {binding.kind} "{binding.display_name}"{origin}'
 
 
 def binding_policies(reader: Reader, mesh: str) -> list[Item]:
-    """Return the binding policies of a mesh, least important first."""
+    """Return all binding policies of a mesh, in ascending precedence."""
     keys = sorted(key for key in reader.lookup("binding_policy", mesh) if key.kind in BINDABLE_KINDS)
     stored = (reader.get(*key) for key in keys)
     return sort_policies(item_of(policy) for policy in stored if policy is not None)
 
 
 def in_force(policies: Sequence[Item], *, at_gateway: bool = False) -> list[Item]:
-    """Return the policies without those that would weaken a binding one among them."""
+    """Filter out the policies that would weaken a binding policy in the same list."""
     binding = [policy for policy in policies if policy.meta.authority]
     return [policy for policy in policies if find_conflict(policy, binding, at_gateway=at_gateway) is None]
 
 
 def find_conflict(policy: Item, binding: Sequence[Item], *, at_gateway: bool = False) -> Conflict | None:
-    """Return the first setting for which a policy is left out beside some binding policies.
+    """Return a policy's first setting that would weaken a binding policy of a higher authority, or None.
 
     Args:
-        at_gateway: Whether the listener is that of a builtin gateway, which `to` configures instead of `rules`.
+        binding: The binding policies that select the same listener or proxy, in ascending precedence.
+        at_gateway: Whether the listener belongs to a builtin gateway, which is configured by `to`, not by `rules`.
     """
     kind = policy.meta.kind
     higher = [other for other in binding if other.meta.authority > policy.meta.authority]
@@ -86,14 +90,17 @@ def find_conflict(policy: Item, binding: Sequence[Item], *, at_gateway: bool = F
 
 
 def requiring_mtls(policies: Sequence[Item]) -> Meta | None:
-    """Return the binding policy that forbids plain text at an inbound, if there is one."""
+    """Return the binding policy that forbids plaintext at the inbound that these policies select, or None."""
     binding = in_force([policy for policy in policies if policy.meta.authority])
     required, sources = _required(TLS, binding, at_gateway=False)
     return sources["mode"] if required.get("mode") == "Strict" else None
 
 
 def flag_binding_opa(policy: Item) -> Item:
-    """Return a binding MeshOPA with CLOSES_TCP, since a port's owner chooses its protocol; others unchanged."""
+    """Add CLOSES_TCP to the config of a binding MeshOPA. Return any other policy unchanged.
+
+    OPA only checks HTTP requests. Without the flag, a port's owner could bypass it by declaring the port as TCP.
+    """
     if policy.meta.kind != OPA or not policy.meta.authority:
         return policy
     config = {**(policy.spec.get("default") or {}), CLOSES_TCP: True}
@@ -101,7 +108,12 @@ def flag_binding_opa(policy: Item) -> Item:
 
 
 def _required(kind: str, binding: Sequence[Item], at_gateway: bool) -> tuple[PolicyConfig, dict[str, Meta]]:
-    """Return the merged config of a kind, and the policy that sets each field; under "" the most important one."""
+    """Merge the binding policies of one kind into the config that other policies must not weaken.
+
+    Returns:
+        The merged config, and the policy that set each of its top-level fields. The key "" has the contributing policy
+            with the highest precedence.
+    """
     configs = [
         (policy.meta, config)
         for policy in binding
@@ -122,7 +134,7 @@ def _required(kind: str, binding: Sequence[Item], at_gateway: bool) -> tuple[Pol
 
 
 def _configs(policy: Item, at_gateway: bool) -> Iterator[tuple[str, PolicyConfig]]:
-    """Yield the path and the value of each `default` that applies."""
+    """Yield the path and value of each `default` section of a policy that configures incoming traffic or the proxy."""
     if policy.meta.kind in (OPA, PASSTHROUGH):
         yield "spec.default", policy.spec.get("default") or {}
     for name in ("to",) if at_gateway else ("from", "rules"):
@@ -131,7 +143,7 @@ def _configs(policy: Item, at_gateway: bool) -> Iterator[tuple[str, PolicyConfig
 
 
 # --- comparing the configs of each kind ------------------------------------------------------------
-# Each function returns the first field of `config` that may allow more than `required`, or "".
+# Each `_weakened_*` function returns the first field of `config` that may allow more than `required`, or "" if none.
 
 
 def _weakened_tls(config: PolicyConfig, required: PolicyConfig) -> str:
@@ -147,13 +159,16 @@ def _weakened_tls(config: PolicyConfig, required: PolicyConfig) -> str:
 
 
 def _version(config: PolicyConfig, end: str, automatic: str) -> str:
-    """Return one end of the range of TLS versions. Their names sort by age."""
+    """Return a config's "min" or "max" TLS version, or `automatic` if it leaves the choice to Envoy.
+
+    The names of versions sort from oldest to newest, so they can be compared as strings.
+    """
     version: str = config["tlsVersion"].get(end, "TLSAuto")
     return automatic if version == "TLSAuto" else version
 
 
 def _is_narrower(values: Sequence[Any] | None, allowed: Sequence[Any] | None) -> bool:
-    """Return whether a list of alternatives is within another. An absent or empty list stands for any value."""
+    """Return whether `values` allows nothing beyond `allowed`. A missing or empty list allows every value."""
     if not allowed or not values:
         return not allowed
     return all(value in allowed for value in values)
@@ -176,7 +191,7 @@ def _weakened_jwt(config: PolicyConfig, required: PolicyConfig) -> str:
 
 
 def _allows_no_more(entry: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
-    """Return whether an entry of a MeshJWT's `allow` has all conditions of another."""
+    """Return whether an entry of a MeshJWT's `allow` list is at least as restrictive as another entry."""
     if entry.get("anonymous") and not other.get("anonymous"):
         return False
     has_claims = all(claim in (entry.get("claims") or ()) for claim in other.get("claims") or ())

@@ -1,4 +1,7 @@
-"""The fallback policies: the default outlier detection and load balancer, which yield to any other (ADR 152)."""
+"""Handles the fallback policies, which give a mesh its default outlier detection and load balancer (ADR 152).
+
+If any other policy configures the same feature, its setting replaces the fallback's instead of being merged with it.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +14,12 @@ from mesh.policy.values import Entry, Item, TargetRef, elements
 
 
 class Fallback(NamedTuple):
-    """The fallback policy of one kind.
+    """The declaration of one policy kind's fallback policy.
 
     Attributes:
-        prefix: Its name without the mesh. It sorts last, so that other policies also take precedence in Kuma zones.
-        section: The config field that it sets.
+        prefix: The policy's name without the suffix `-<mesh>`. It sorts last, so that other policies take precedence in
+            Kuma zones too.
+        section: The config field that the policy sets.
     """
 
     prefix: str
@@ -38,14 +42,15 @@ def is_fallback_policy(kind: str, mesh: str, name: str) -> bool:
 
 
 def _is_fallback(meta: Meta, target: TargetRef) -> bool:
-    # An element that a user adds for one service is an ordinary one.
+    # If a user adds an element for one service to the fallback policy, it is merged like any other.
     return is_fallback_policy(meta.kind, meta.mesh, meta.display_name) and target.get("kind") == "Mesh"
 
 
 def without_replaced(kind: str, entries: Sequence[Entry]) -> Sequence[Entry]:
-    """Return the elements to merge: without the fallback's section, if another element has that section.
+    """Return policy elements without the fallback policy's section, if another element sets the same section.
 
-    Merged by field, a user's outlier detection would inherit the permission to eject all endpoints.
+    If the two were merged field by field, a user's outlier detection would inherit the fallback's permission to eject
+    all endpoints.
     """
     if kind not in FALLBACKS:
         return entries
@@ -62,7 +67,10 @@ def without_replaced(kind: str, entries: Sequence[Entry]) -> Sequence[Entry]:
 
 
 def deactivate_fallback(policy: Item) -> Item:
-    """Return a fallback policy with its section moved to INACTIVE, and any other policy unchanged."""
+    """Move a fallback policy's section to the field INACTIVE, where it has no effect until it is activated.
+
+    The result is a copy. Any other policy is returned unchanged.
+    """
     meta = policy.meta
     if not is_fallback_policy(meta.kind, meta.mesh, meta.display_name):
         return policy

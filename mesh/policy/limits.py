@@ -1,20 +1,29 @@
-"""Limits of policy computation, each with its reason."""
+"""Limits on the time and memory that evaluating policies may take."""
 
 from __future__ import annotations
 
 INSPECT_STEPS_MAX = 250_000
-"""Steps that one request of the inspection API may spend on rules by tags. A step examines or lists one tag or element.
+"""The most steps that one inspection request may spend on listing tag-based rules.
 
-That is enough for 12 tags that all overlap (4,096 rules; each further tag doubles them), or for 5,000 services that
-are named one by one, and takes a few tenths of a second.
+A step examines or lists one tag or policy element. The limit allows 12 tags that all overlap (4,096 rules; each further
+tag doubles them), or 5,000 individually named services. Reaching it takes a few tenths of a second.
 """
 
 COMBINED_STEPS_MAX = 1_000
-"""Steps up to which Envoy gets Kuma's combinations of tags (ADR 67): 6 tags that all overlap, or about 50 services.
-They take about a millisecond."""
+"""The most steps spent on computing Kuma's tag combinations for an Envoy configuration (ADR 67).
+
+The limit allows 6 tags that all overlap, or about 50 services, and reaching it takes about a millisecond. Larger
+policies get the more compact conditions of merging/last_match.py.
+"""
 
 EXCEPTION_COPIES_MAX = 8
-"""Earlier selectors at each of which a later one is repeated as an exception. Beyond that, they share it."""
+"""The most earlier `from` selectors into which an overriding selector is copied as an exception.
+
+If it overrides more of them, they share a single copy.
+"""
 
 ITEMS_KEPT = 20_000
-"""Resources whose plain form is cached: at about 2 KB each, 40 MB at most, and far more than a mesh has policies."""
+"""The most resources whose conversion to JSON values is cached.
+
+This is far more than a mesh has policies. At about 2 KB each, they take at most 40 MB.
+"""

@@ -1,12 +1,12 @@
-"""The identity of a resource for policies: its key, its labels, and facts derived from the labels.
+"""The identity of a resource in policy evaluation: its key, its labels, and the properties derived from them.
 
-A policy may reach a proxy as one of three copies: in the zone that wrote it, on the global cluster,
-or in other zones.  The copies have different stored names (a hash is appended), but the same *KRI*,
-the resource identifier made of the origin's facts: short kind, mesh, zone, namespace and display name.  So
-this module compares and finds resources by KRI and never by stored name.
+A policy can exist as three copies: in the zone that wrote it, on Global, and in other zones. The copies have different
+stored names, because a hash is appended, but the same Kuma resource identifier (*KRI*). That consists of the original's
+short kind name, mesh, zone, namespace and display name. So references between resources are resolved by these parts,
+which are the same in every cluster.
 
-The zone in the identity is the label `kuma.io/zone`, as everywhere else (`mesh.naming.identify`). It is not always the
-zone that wrote the resource: Global may assign an external service to a zone. `Meta.written_in` tells them apart.
+The zone in a KRI is the label `kuma.io/zone` (`mesh.naming.identify`). It is not always the zone that wrote the
+resource, since Global may assign an external service to a zone. `Meta.written_in` is the zone that wrote it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from mesh.resource import (
 
 
 class Origin(IntEnum):
-    """Where a resource was written, in order of increasing precedence of policies."""
+    """The kind of control plane on which a resource was written. Policies with a higher value take precedence."""
 
     GLOBAL = 0
     UNKNOWN = 1
@@ -37,7 +37,7 @@ class Origin(IntEnum):
 
 
 class Role(IntEnum):
-    """The role of a policy's author, in order of increasing precedence."""
+    """The role of a policy's author, from the label `kuma.io/policy-role`. A higher value takes precedence."""
 
     SYSTEM = 1
     PRODUCER = 2
@@ -46,7 +46,7 @@ class Role(IntEnum):
 
 
 class Authority(IntEnum):
-    """Who has made a policy binding. A policy cannot weaken one of a higher authority."""
+    """The level at which a policy was made binding, if any. A policy cannot weaken one of a higher authority."""
 
     NONE = 0
     ZONE = 1
@@ -64,9 +64,13 @@ _ROLES = {
 
 @dataclass(frozen=True)
 class Meta:
-    """Key and labels of one resource.  `mesh` is empty for kinds of global scope.
+    """A resource's key and labels, with the properties that policy evaluation derives from the labels.
 
-    not_confined: why this policy of another zone does not apply here (mesh/policy/producers.py); "" if it may.
+    Attributes:
+        mesh: The resource's mesh. It is empty for kinds that do not belong to a mesh.
+        name: The name under which the resource is stored in this cluster.
+        not_confined: For a producer policy from another zone, the reason why it must not apply here
+            (mesh/policy/producers.py). It is empty if there is none.
     """
 
     kind: str
@@ -81,7 +85,7 @@ class Meta:
 
     @cached_property
     def display_name(self) -> str:
-        """The name that the author chose, without the suffix of copies."""
+        """The name that the author chose, without the suffix that copies in other clusters get."""
         return display_name_in(self.labels, self.name)
 
     @cached_property
@@ -90,29 +94,33 @@ class Meta:
 
     @cached_property
     def role(self) -> Role:
-        """Role of a policy's author; without a label, the mesh operator."""
+        """The role of the policy's author. Without a role label, it is SYSTEM, the role of the mesh operator."""
         return _ROLES.get(self.labels.get(POLICY_ROLE, ""), Role.SYSTEM)
 
     @cached_property
     def authority(self) -> Authority:
+        """The level at which the policy is binding: that of its origin, or NONE if it lacks the binding label."""
         if not is_binding(self.labels):
             return Authority.NONE
         return Authority.GLOBAL if self.origin is Origin.GLOBAL else Authority.ZONE
 
     @cached_property
     def zone(self) -> str:
-        """The zone in the identity."""
+        """The value of the label `kuma.io/zone`, or "". This is not always the zone that wrote the resource."""
         return zone_in(self.labels)
 
     @cached_property
     def is_of_other_zone(self) -> bool:
-        """Whether another zone wrote it. Such copies have the origin `global`, like what Global wrote itself."""
+        """Whether this is a MeshService or producer policy that another zone wrote and Global forwarded.
+
+        The origin label alone does not tell: it is `global`, as on the resources that were written on Global.
+        """
         is_shared = self.kind == "MeshService" or self.role is Role.PRODUCER
         return self.origin is Origin.GLOBAL and bool(self.zone) and is_shared
 
     @cached_property
     def written_in(self) -> str:
-        """The zone that wrote it; empty for Global."""
+        """The name of the zone that wrote the resource, or "" if it was written on Global."""
         return self.zone if self.origin is not Origin.GLOBAL or self.is_of_other_zone else ""
 
     @cached_property
@@ -121,21 +129,26 @@ class Meta:
 
     @property
     def shadow(self) -> bool:
-        """Whether the policy only takes part in the shadow configuration."""
+        """Whether this is a shadow policy, which only previews a change and does not affect running proxies."""
         return self.labels.get(EFFECT) == "shadow"
 
     @cached_property
     def kri(self) -> str:
-        """`kri_<short>_<mesh>_<zone>_<namespace>_<name>_`, without a section."""
+        """The Kuma resource identifier, with an empty section name: `kri_<short>_<mesh>_<zone>_<namespace>_<name>_`."""
         return str(naming.identify(self.kind, self.mesh, self.name, self.labels))
 
 
 def kri(kind: str, mesh: str, zone: str, namespace: str, name: str, section: str = "") -> str:
-    """Build a resource identifier.  `mesh` is empty for kinds of global scope."""
+    """Build a Kuma resource identifier (KRI).
+
+    Args:
+        mesh: The resource's mesh, or "" for kinds that do not belong to a mesh.
+        section: The name of a port or inbound, or "" for the whole resource.
+    """
     short = naming.short_name(kind)
     return naming.kri(short, mesh, name, zone=zone, namespace=namespace, section=section)
 
 
 def with_section(identifier: str, section: str) -> str:
-    """Return the identifier of one section (a named port, an inbound) of a resource."""
+    """Return a KRI with its section name, such as a port's name, replaced. "" identifies the whole resource."""
     return identifier[: identifier.rindex("_") + 1] + section

@@ -1,10 +1,15 @@
-"""The precedence of policies: the total order in which policy configs are merged, later over earlier.
+"""Defines the precedence of policies: the order in which their configs are merged, so that later ones win.
 
-From the least to the most significant criterion: the display name (z first, so that a takes precedence), the kind of
-the element's target, the author's role, the origin, how precisely the policy selects proxies.  There are several orders
-because the compared items differ: whole policies (without `to`, but gateway listeners may be
-selected by tags), and the elements of outbound and inbound lists.  Elements for services known by tags have the order
-of their policies, then that of their lists.
+The criteria are, from the most to the least significant:
+
+1. how specifically the policy's top-level targetRef selects proxies;
+2. where the policy was written: a zone wins over Global;
+3. the role of its author;
+4. for an element of `to`, the kind of its target, and whether that names a MeshService's port;
+5. the display name: "a" wins over "z".
+
+Whole policies, outbound elements and inbound elements have different fields, so each has its own sort key. Elements for
+services that are defined by tags are not sorted: they keep the order of their policies, and then that of their lists.
 """
 
 from __future__ import annotations
@@ -48,22 +53,28 @@ class Descending:
 
 
 def selection_rank(ref: TargetRef) -> tuple[int, int, bool]:
-    """How precisely a top-level targetRef selects: by its kind, then by a name, then by a section. Labels do not count:
-    Kuma compares them like a reference to all Dataplanes."""
+    """Return a sort key that is higher the more specifically a top-level targetRef selects proxies.
+
+    The kind counts first. Among Dataplane references, a name counts next, and then a section name. Labels do not count,
+    because Kuma ranks a label selector like a reference to all Dataplanes.
+    """
     if ref["kind"] != "Dataplane":
         return KIND_RANK.get(ref["kind"], 0), 0, False
     return KIND_RANK["Dataplane"], int(bool(ref.get("name"))), bool(ref.get("sectionName"))
 
 
 def policy_key(policy: Item) -> tuple[Any, ...]:
-    """Sort key of whole policies, least to most important."""
+    """Return the key that sorts whole policies by ascending precedence.
+
+    Among otherwise equal policies for a MeshGateway, the one that selects listeners by more tags wins.
+    """
     ref, meta = target_of(policy), policy.meta
     tags = len(ref.get("tags") or ()) if ref["kind"] == "MeshGateway" else 0
     return (*selection_rank(ref), meta.origin, meta.role, tags, Descending(meta.display_name))
 
 
 def outbound_key(entry: Entry) -> tuple[Any, ...]:
-    """Sort key of `to` elements."""
+    """Return the key that sorts the elements of `to` lists by ascending precedence."""
     meta, target = entry.source.meta, entry.target
     sectioned = target["kind"] == "MeshService" and bool(target.get("sectionName"))
     return (
@@ -77,21 +88,21 @@ def outbound_key(entry: Entry) -> tuple[Any, ...]:
 
 
 def inbound_key(entry: Entry) -> tuple[Any, ...]:
-    """Sort key of `from` and `rules` elements."""
+    """Return the key that sorts the elements of `from` and `rules` lists by ascending precedence."""
     meta = entry.source.meta
     return (*selection_rank(entry.top), meta.origin, meta.role, Descending(meta.display_name))
 
 
 def sort_policies(policies: Iterable[Item]) -> list[Item]:
-    """Policies, least important first.  Equal ones keep their order."""
+    """Return policies sorted by ascending precedence. Policies of equal precedence keep their order."""
     return sorted(policies, key=policy_key)
 
 
 def sort_outbound(entries: Iterable[Entry]) -> list[Entry]:
-    """`to` elements, least important first; equal ones keep their position in the policy."""
+    """Return `to` elements sorted by ascending precedence. Elements of equal precedence keep their order."""
     return sorted(entries, key=outbound_key)
 
 
 def sort_inbound(entries: Iterable[Entry]) -> list[Entry]:
-    """Inbound elements, least important first; equal ones keep their position in the policy."""
+    """Return `from` or `rules` elements sorted by ascending precedence. Equal ones keep their order."""
     return sorted(entries, key=inbound_key)

@@ -1,11 +1,12 @@
-"""Producer policies, the only policies of a zone that apply in other zones, and their confinement to its services.
+"""Restricts producer policies to the services of the zone that wrote them.
 
-A producer configures how others call the services in its own namespace. Role and namespace are labels that the zone
-sets; only the zone label is authenticated. So `confine_spec` rewrites every reference to labels that include that zone.
-Such a reference cannot match a service of another zone or a service known by tags, now or later.
+A *producer policy* configures how clients call the services in the policy's own namespace. It is the only policy of a
+zone that also applies in other zones. Its role and namespace are labels that the zone sets, and only its zone label is
+authenticated. So `confine_spec` rewrites each reference into a label selector that includes that zone. Such a selector
+can never match another zone's service, or a service that is defined by tags.
 
-Global applies this before it passes a policy on (kds/rules/producers.py). The receiving zone applies it again when it
-evaluates one (`mesh.policy.matching.proxy.item_of`), because its Global may run Kuma.
+Global confines a policy before it forwards it (kds/rules/producers.py). The receiving zone does so again when it
+evaluates the policy (`mesh.policy.matching.proxy.item_of`), because its Global may run Kuma.
 """
 
 from __future__ import annotations
@@ -33,9 +34,12 @@ _TOP_KINDS = ("Mesh", "MeshSubset", "MeshService", "MeshServiceSubset", "Datapla
 
 
 def confine_spec(policy: Meta, spec: Mapping[str, Any]) -> Json:
-    """The spec (JSON values) of a producer policy as other zones may apply it. Applying it twice changes nothing.
+    """Return a copy of a producer policy's spec whose references can only match resources of the policy's zone.
 
-    Raises NotConfined.
+    The spec consists of JSON values. Confining it a second time changes nothing.
+
+    Raises:
+        NotConfined: The policy is not allowed to apply in other zones. The message gives the reason.
     """
     if not effect_of_kind(policy.kind).allows(Owner.ZONE, as_producer=True):
         raise NotConfined(f"a {policy.kind} of a zone does not apply in other zones; write it on Global")
@@ -45,7 +49,7 @@ def confine_spec(policy: Meta, spec: Mapping[str, Any]) -> Json:
         raise NotConfined(f"spec.targetRef.kind: must be one of {', '.join(_TOP_KINDS)}")
     if use := forbidden_use(Owner.ZONE, policy.kind, spec, as_producer=True):
         raise NotConfined(f"{use.reason} (not allowed in other zones)")
-    confined: Json = plain(spec)  # a copy, whose references are replaced
+    confined: Json = plain(spec)  # A deep copy, because its references are replaced in place.
     for position, entry in enumerate(confined["to"]):
         entry["targetRef"] = _target(policy, entry["targetRef"], f"spec.to[{position}]")
     for path, ref in values_with(BACKEND, policy.kind, confined):
@@ -57,7 +61,10 @@ def confine_spec(policy: Meta, spec: Mapping[str, Any]) -> Json:
 
 
 def _check_size(policy: Meta, spec: Json) -> None:
-    """Check one policy against the default budget. The sending zone's own check and settings are not trusted."""
+    """Raise NotConfined if a policy's estimated memory use in proxies exceeds the default budget.
+
+    The sending zone has its own check and its own budget setting, but neither is trusted.
+    """
     costs = list(costs_of(policy.kind, spec, policy.namespace))
     sizes = estimate_bytes([(cost, 1) for cost in costs])
     if sum(sizes) > DEFAULT_BUDGET_MIB * MIB:
@@ -69,10 +76,10 @@ def _check_size(policy: Meta, spec: Json) -> None:
 
 
 def foreign_backends(policy: Meta, spec: Mapping[str, Any]) -> dict[str, ServiceKey]:
-    """Return, by field, the backends of a producer policy that are in other namespaces.
+    """Return the backends that a policy refers to outside its own namespace, by the path of the referring field.
 
     Raises:
-        NotConfined: A backend may belong to no namespace, so that nobody can grant its use.
+        NotConfined: A backend might not belong to any namespace, so no namespace could grant its use.
     """
     backends = {}
     for path, ref in values_with(BACKEND, policy.kind, spec):
@@ -86,24 +93,30 @@ def foreign_backends(policy: Meta, spec: Mapping[str, Any]) -> dict[str, Service
 
 
 def _check_has_namespace(ref: Json, path: str) -> None:
+    """Raise NotConfined unless a backend reference can only match services of a Kubernetes namespace."""
     if ref["kind"] not in ("MeshService", "MeshServiceSubset"):
         raise NotConfined(
             f"{path}.kind: a {ref['kind']} would get the calls of other namespaces; use a MeshService"
         )
     if ref["kind"] == "MeshService" and any(ref.get(field) for field in ("port", "labels", "sectionName")):
         return
-    # Otherwise the name is a tag, which a machine may have, and which these tags would override.
+    # Otherwise the name is a `kuma.io/service` tag. Unless it has the Kubernetes form, it may be that of any VM.
     if not parse_service_tag(ref.get("name") or "") or ref.get("labels"):
         raise NotConfined(
             f"{path}: may name any machine; use a MeshService with a port, or NAME_NAMESPACE_svc_PORT"
         )
+    # These tags would override the name that was just checked, or the policy's mesh.
     for tag in (SERVICE_TAG, MESH):
         if tag in (ref.get("tags") or {}):
             raise NotConfined(f"{path}.tags: {tag} may select another owner's service; remove it")
 
 
 def in_own_namespace(policy: Meta, target: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return a target or backend. A producer applies to all proxies, so its labels default to its namespace."""
+    """Add a producer policy's namespace to a reference that selects by labels and has no namespace label.
+
+    A producer policy applies to the proxies of all namespaces, so its selectors default to its own services. Any other
+    reference is returned unchanged.
+    """
     labels = target.get("labels")
     if policy.role is not Role.PRODUCER or not policy.namespace or not labels or K8S_NAMESPACE in labels:
         return target
@@ -111,7 +124,10 @@ def in_own_namespace(policy: Meta, target: Mapping[str, Any]) -> Mapping[str, An
 
 
 def may_configure_tag(policy: Meta, target: Mapping[str, Any]) -> bool:
-    """Return whether a target of `to` may stand for a service known by tags: for a producer, one of its namespace."""
+    """Return whether a policy's `to` target may configure a service that is defined by its `kuma.io/service` tag.
+
+    A producer policy may only do so if the tag names a service in its own namespace. Other policies always may.
+    """
     if policy.role is not Role.PRODUCER or not policy.namespace:
         return True
     tag = parse_service_tag(target.get("name") or "")
@@ -119,10 +135,11 @@ def may_configure_tag(policy: Meta, target: Mapping[str, Any]) -> bool:
 
 
 def _target(policy: Meta, target: Json, path: str) -> Json:
+    """Return a `to` target as a label selector for the policy's own zone and namespace, or raise NotConfined."""
     if target["kind"] not in TARGET_KINDS:
         raise NotConfined(f"{path}.targetRef.kind: must be one of {', '.join(TARGET_KINDS)}")
     labels, port = _labels(policy, target, f"{path}.targetRef")
-    labels.setdefault(K8S_NAMESPACE, policy.namespace)  # a producer of Kuma 3.0 may leave it out
+    labels.setdefault(K8S_NAMESPACE, policy.namespace)  # A Kuma 3.0 producer policy may omit it.
     if not labels.get(DISPLAY_NAME) or labels[K8S_NAMESPACE] != policy.namespace:
         raise NotConfined(f"{path}.targetRef: must name a resource in the namespace {policy.namespace!r}")
     ref = {"kind": target["kind"], "labels": labels}
@@ -132,6 +149,7 @@ def _target(policy: Meta, target: Json, path: str) -> Json:
 
 
 def _backend(policy: Meta, ref: Json, path: str) -> Json:
+    """Return a backend reference as a label selector for the policy's own zone, or raise NotConfined."""
     if ref["kind"] != "MeshService":
         raise NotConfined(f"{path}.kind: must be MeshService; a {ref['kind']} may be served by other zones")
     labels, port = _labels(policy, ref, path)
@@ -144,7 +162,14 @@ def _backend(policy: Meta, ref: Json, path: str) -> Json:
 
 
 def _labels(policy: Meta, ref: Json, path: str) -> tuple[dict[str, str], int]:
-    """The labels of what a reference means in the policy's zone, and the port in a service tag (0 without one)."""
+    """Convert a reference into labels that select the same resources, but only in the policy's zone.
+
+    Returns:
+        The labels, and the port if the name has the form `NAME_NAMESPACE_svc_PORT`, or else 0.
+
+    Raises:
+        NotConfined: The reference's labels select another zone.
+    """
     if labels := ref.get("labels"):
         if labels.get(ZONE, policy.zone) != policy.zone:
             raise NotConfined(f"{path}.labels: select a zone other than {policy.zone!r}")

@@ -1,7 +1,7 @@
-"""Which settings of a policy a proxyless gRPC workload cannot follow (ADR 133).
+"""Finds the policy settings that a proxyless gRPC workload cannot apply (ADR 133).
 
-`PolicyKind.grpc_settings` is an allow-list of paths in the spec, without positions in lists. A path stands for
-everything below it, and `path=value` for one value. A kind without the list is not followed at all.
+`PolicyKind.grpc_settings` lists the supported settings as paths in the spec, without list indexes. A path covers
+everything below it, and `path=value` covers a single value. A kind without this list is not supported at all.
 """
 
 from __future__ import annotations
@@ -16,10 +16,13 @@ from mesh.work import spend
 
 
 def unfollowed(policy: Item) -> tuple[str, ...]:
-    """Return the sorted paths of the settings of a policy that gRPC does not follow; ("spec",) if it follows none."""
+    """Return the sorted paths of a policy's settings that proxyless gRPC does not support.
+
+    The result is `("spec",)` if the policy's kind is not supported at all.
+    """
     kind = POLICY_KINDS[policy.meta.kind]
     if kind.to_of_gateways and not (elements(policy, "from") or elements(policy, "rules")):
-        return ()  # a sidecar would not apply it either
+        return ()  # Only gateways apply this kind's `to`, so a sidecar would ignore the policy too.
     if not (allowed := kind.grpc_settings):
         return ("spec",)
     return tuple(
@@ -28,6 +31,7 @@ def unfollowed(policy: Item) -> tuple[str, ...]:
 
 
 def _outside(path: str, value: Any, allowed: tuple[str, ...]) -> Iterator[str]:
+    """Yield the paths of the values at or below `path` that the allow list does not cover."""
     spend(1)
     if value is None or path in allowed or path.endswith("targetRef"):
         return
@@ -42,7 +46,10 @@ def _outside(path: str, value: Any, allowed: tuple[str, ...]) -> Iterator[str]:
 
 
 def mesh_refusal(mesh: Resource | None) -> str:
-    """Return why a Mesh admits no proxyless workload, with the remedy; "" if it does, or does not exist."""
+    """Return the error message for a proxyless workload whose Mesh has not enabled such workloads.
+
+    The result is "" if the Mesh has enabled them, or does not exist.
+    """
     if mesh is None or is_proxyless(mesh.labels):
         return ""
     return f'mesh {mesh.name} admits no proxyless workloads; give the Mesh the label {PROXYLESS}: "true"'

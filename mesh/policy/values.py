@@ -1,11 +1,11 @@
-"""The plain values from which policies are computed.
+"""The data types that represent policies while they are selected, ordered and merged.
 
-While policies are selected, ordered and merged, a policy config consists of JSON values: dicts, lists, strings and
-numbers.  Merging is defined on JSON (RFC 7396), and a typed config does not distinguish "not set" from "set to the
-default".  The result is converted to the typed config of the kind at the end.
+In these steps, a policy config consists of JSON values: dicts, lists, strings and numbers. Merging is defined on JSON
+(RFC 7396), and a typed config could not distinguish an unset field from one that is set to its default. Only the final
+result is converted to the config type of the policy's kind.
 
-Resources are read through `mesh.reader.Reader` only, so that an incremental engine can record what a result
-depends on.
+Resources are only read through `mesh.reader.Reader`, so that an incremental engine can record the dependencies of each
+result.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from typing import Any
 from mesh.policy.metadata import Meta
 
 PolicyConfig = dict[str, Any]
-"""One policy's configuration as JSON values."""
+"""The `default` section of a policy, or of several merged policies, as JSON values."""
 
 TargetRef = Mapping[str, Any]
-"""`{kind, name?, labels?, namespace?, sectionName?, tags?, proxyTypes?}`."""
+"""A targetRef as JSON values: `{kind, name?, labels?, namespace?, sectionName?, tags?, proxyTypes?}`."""
 
 MESH: TargetRef = {"kind": "Mesh"}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Item:
-    """A resource with its spec as plain JSON values."""
+    """A policy or other resource whose spec has been converted to JSON values."""
 
     meta: Meta
     spec: Mapping[str, Any]
@@ -35,7 +35,12 @@ class Item:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """The origin of a value: a policy, and the position in its `to`, `from` or `rules`."""
+    """The place in a policy from which a merged value comes.
+
+    Attributes:
+        meta: The policy's identity.
+        rule_index: The index of the element in the policy's `to`, `from` or `rules` list.
+    """
 
     meta: Meta
     rule_index: int = 0
@@ -43,7 +48,14 @@ class Source:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Entry:
-    """One element of a policy's `to`, `from` or `rules` (or its only `default`), ready to be merged."""
+    """The unit of merging: one element of a policy's `to`, `from` or `rules` list, or its top-level `default`.
+
+    Attributes:
+        source: The policy and the element's index in it.
+        top: The policy's top-level targetRef, which selects proxies.
+        target: The element's own targetRef. For an inbound rule, it is the whole element, with its `matches`.
+        config: The settings to merge.
+    """
 
     source: Source
     top: TargetRef
@@ -52,11 +64,11 @@ class Entry:
 
 
 def target_of(policy: Item) -> TargetRef:
-    """Return the top-level targetRef; without one, a policy applies to the whole mesh."""
+    """Return a policy's top-level targetRef, or a reference to the whole mesh if it has none."""
     ref: TargetRef | None = policy.spec.get("targetRef")
     return ref if ref else MESH
 
 
 def elements(policy: Item, field: str) -> Sequence[Mapping[str, Any]]:
-    """Return the list under `to`, `from` or `rules`, empty when absent."""
+    """Return a policy's `to`, `from` or `rules` list, or an empty sequence if it has none."""
     return policy.spec.get(field) or ()

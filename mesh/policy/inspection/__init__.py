@@ -1,1 +1,4 @@
-"""The documents of the inspection API about policies: rules, their origins, and where they attach."""
+"""Builds the API responses that show which policies apply to a proxy, and which policy set each value.
+
+It also computes the status of the references from policies to OpenTelemetry backends.
+"""

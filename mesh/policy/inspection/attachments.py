@@ -1,11 +1,11 @@
-"""The older inspection documents, deprecated in Kuma: policies by their attachment to a proxy.
+"""Builds the responses of the older inspection endpoints, which Kuma has deprecated.
 
-    …/dataplanes/{dp}/policies    the policies that select a proxy; of a builtin gateway, its listeners and hosts
-    …/dataplanes/{dp}/rules       all merged rules in one flat list
-    …/{policy}/{name}/dataplanes  the proxies that a policy selects, without builtin gateways
+    …/dataplanes/{dp}/policies    the policies that select a proxy; for a builtin gateway, its listeners and hosts
+    …/dataplanes/{dp}/rules       all merged rules of a proxy in one flat list
+    …/{policy}/{name}/dataplanes  the proxies that a policy selects, except builtin gateways
 
-Policies with a `targetRef` attach to whole proxies; the inbounds and outbounds of these documents belong to kinds that
-were removed. The successors (`_rules`, `_policies`, `_resources/dataplanes`) are in `documents`.
+These responses attach policies with a `targetRef` to whole proxies. Attachments to single inbounds and outbounds only
+existed for legacy policies. documents.py serves the successors: `_rules`, `_policies` and `_resources/dataplanes`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _SUMMARY = ("type", "mesh", "name", "creationTime", "modificationTime", "labels"
 
 
 def attached_policies(reader: Reader, dataplane: Resource[Dataplane]) -> Json:
-    """Return the policies that select a proxy, or what a builtin gateway listens to."""
+    """Return the response that lists a proxy's policies by kind or, for a builtin gateway, its listeners."""
     if dataplane.spec.is_builtin_gateway:
         return _gateway(reader, dataplane)
     attached: dict[str, list[Json]] = {}
@@ -40,14 +40,14 @@ def attached_policies(reader: Reader, dataplane: Resource[Dataplane]) -> Json:
 
 
 def _summary(reader: Reader, policy: Item) -> Json:
-    """A policy without its contents."""
+    """Return a policy's metadata as a JSON document, without its spec."""
     stored = reader.get(*policy.meta.key)
     document = to_document(stored) if stored is not None else {}
     return {name: document[name] for name in _SUMMARY if name in document}
 
 
 def _gateway(reader: Reader, dataplane: Resource) -> Json:
-    """The listeners of a builtin gateway by port, with their host names."""
+    """Return the response for a builtin gateway: its listeners, grouped by port and protocol, with their host names."""
     meta = proxy_of(reader, item_of(dataplane)).gateway_meta
     gateway = reader.get(*meta.key) if meta is not None else None
     ports: dict[tuple[int, str], list[Json]] = {}
@@ -64,7 +64,13 @@ def _gateway(reader: Reader, dataplane: Resource) -> Json:
 
 
 def flat_rules(reader: Reader, dataplane: Resource) -> Json:
-    """Return the merged rules of a proxy: `SingleItem`, `DestinationSubset` and `ClientSubset` items."""
+    """Return the response that lists all merged rules of a proxy in one flat list.
+
+    An item's type is `SingleItem` for the whole proxy, `DestinationSubset` for `to`, or `ClientSubset` for `from`.
+
+    Raises:
+        TooManySubsets: The policies' tag selectors have too many combinations to list.
+    """
     items: list[Json] = []
     for rule in rules_document(reader, dataplane)["rules"]:
         kind = rule["type"]
@@ -83,7 +89,7 @@ def flat_rules(reader: Reader, dataplane: Resource) -> Json:
 
 
 def attached_dataplanes(reader: Reader, policy: Resource) -> Json:
-    """Return the proxies that a policy selects."""
+    """Return the response that lists the proxies that a policy selects, except builtin gateways."""
     items = [
         {
             "kind": "SidecarDataplane",
@@ -107,4 +113,5 @@ def _item(form: str, kind: str, subset: Mapping[str, str], rule: Json) -> Json:
 
 
 def _subset(rule: Json) -> dict[str, str]:
+    """Return a rule's tag matchers as a map in which negated values start with "!"."""
     return {each["key"]: ("!" if each["not"] else "") + each["value"] for each in rule["matchers"]}

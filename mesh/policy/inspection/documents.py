@@ -1,8 +1,8 @@
-"""The documents of the inspection API about one proxy: the rules that apply to it, with their origins.
+"""Builds the inspection API's responses about one proxy: its merged rules, and the policies that they come from.
 
-`rules_document` is the body of `…/dataplanes/<name>/_rules`: all rules of all kinds, in the three existing
-forms (resource rules, inbound rules, and rules by tags).  The other functions return the rules of
-one proxy, inbound, outbound or route, and name policies by KRI.
+`rules_document` is the body of `…/dataplanes/<name>/_rules`. It has the rules of all policy kinds, in three forms: by
+destination resource, by inbound, and by tags. The `…policies_document` functions and `routes_document` cover one proxy,
+inbound, outbound or route. They name policies by their Kuma resource identifier (KRI).
 """
 
 from __future__ import annotations
@@ -45,13 +45,24 @@ Json = dict[str, Any]
 
 
 def rules_document(reader: Reader, dataplane: Resource, *, shadow: bool = False) -> Json:
-    """All rules of a Dataplane. Raises TooManySubsets, which names the kind, if its rules by tags are too many."""
+    """Return the `_rules` response for a Dataplane: the merged rules of all policy kinds.
+
+    Args:
+        shadow: Whether to include shadow policies, which only preview a change.
+
+    Raises:
+        TooManySubsets: The tag selectors have too many combinations to list. The message names the policies.
+    """
     item = item_of(dataplane)
     return _document(reader, item.meta, proxy_of(reader, item), shadow=shadow)
 
 
 def gateway_rules_document(reader: Reader, gateway: Resource, *, shadow: bool = False) -> Json:
-    """Return all rules of a MeshGateway, as for a proxy that serves it. Raises TooManySubsets."""
+    """Return the `_rules` response for a MeshGateway, as for a proxy that has the tags of its first selector.
+
+    Raises:
+        TooManySubsets: The policies' tag selectors have too many combinations to list.
+    """
     item = item_of(gateway)
     tags = next((dict(s.get("match") or {}) for s in item.spec.get("selectors") or ()), {})
     return _document(reader, item.meta, gateway_proxy(item.meta, item, "", tags), shadow=shadow)
@@ -82,13 +93,13 @@ def _document(reader: Reader, resource: Meta, proxy: Proxy, *, shadow: bool) -> 
 
 
 def meshservices_exclusive(reader: Reader, mesh: str) -> bool:
-    """Return whether the mesh only uses MeshServices, so that it has no rules by tags."""
+    """Return whether a mesh only uses MeshServices, so that it has no outbound rules for tag-based services."""
     stored = MESH.get(reader, "", mesh)
     return stored is not None and stored.spec.mesh_services_mode == "Exclusive"
 
 
 def too_many(matched: MatchedPolicies, error: TooManySubsets) -> TooManySubsets:
-    """Return the error with the kind and the first names of the policies."""
+    """Return a new TooManySubsets error whose message also names the policy kind and the first three policies."""
     names = [policy.meta.name for policy in matched.policies]
     more = f" and {len(names) - 3:,} more" if len(names) > 3 else ""
     return TooManySubsets(
@@ -103,6 +114,7 @@ def _rule_json(
     to_tags: Sequence[SubsetRule],
     steps: Steps,
 ) -> Json | None:
+    """Return one policy kind's entry in the `_rules` response, or None if the kind has no rules."""
     proxy_rule = single_rule(kind.name, matched.policies) if kind.single else None
     result: Json = {
         "type": kind.name,
@@ -140,7 +152,7 @@ def _match_json(rule: InboundRule) -> Json:
 
 
 def _by_port(matched: MatchedPolicies) -> list[tuple[Endpoint, Sequence[Item]]]:
-    """Policies by inbound, ordered by port.  Gateway listeners that share a port are combined."""
+    """Return each inbound with its policies, sorted by port. Gateway listeners that share a port are combined."""
     sockets = matched.by_socket()
     first = {endpoint.socket: endpoint for endpoint in reversed(matched.by_endpoint)}
     return [(first[socket], sockets[socket]) for socket in sorted(sockets, key=lambda s: (s[1], s[0]))]
@@ -169,6 +181,7 @@ def _resource_rule_json(rule: ResourceRule) -> Json:
 
 
 def _http_matches(to_resources: OutboundRules, to_tags: Sequence[SubsetRule]) -> dict[str, Any]:
+    """Return the `matches` list of each rule in the merged MeshHTTPRoutes, keyed by the list's hash."""
     configs = [config for rule in to_resources for config in rule.configs] + [
         dict(rule.config) for rule in to_tags
     ]
@@ -180,12 +193,12 @@ def _http_matches(to_resources: OutboundRules, to_tags: Sequence[SubsetRule]) ->
 
 
 def meta_json(meta: Meta) -> Json:
-    """Return a resource as the inspection API names it."""
+    """Return a resource's type, mesh, name and labels, by which the inspection API identifies it."""
     return {"type": meta.kind, "mesh": meta.mesh, "name": meta.name, "labels": dict(meta.labels)}
 
 
 def source_json(source: Source) -> Json:
-    """Return a policy and the position in its list."""
+    """Return the origin of a rule as JSON: the policy, and the index of the element in the policy's list."""
     return {"resourceMeta": meta_json(source.meta), "ruleIndex": source.rule_index}
 
 
@@ -194,7 +207,7 @@ def _kris(origins: Sequence[Source]) -> list[Json]:
 
 
 def policies_document(reader: Reader, dataplane: Resource) -> Json:
-    """Policy configs that apply to the proxy as a whole."""
+    """Return the response that lists the merged configs of the policies that configure a proxy as a whole."""
     policies = []
     for kind, matched in _matched_kinds(reader, dataplane):
         if kind.single and (rule := single_rule(kind.name, matched.policies)):
@@ -203,7 +216,11 @@ def policies_document(reader: Reader, dataplane: Resource) -> Json:
 
 
 def inbound_policies_document(reader: Reader, dataplane: Resource, section: str) -> Json:
-    """Rules for one inbound, given by its name or port; empty if the proxy has no such inbound."""
+    """Return the response that lists one inbound's rules by policy kind. The list is empty for an unknown inbound.
+
+    Args:
+        section: The inbound's name or port.
+    """
     policies = []
     for kind, matched in _matched_kinds(reader, dataplane):
         chosen = [found for e, found in matched.by_endpoint.items() if e.named(section)]
@@ -220,7 +237,11 @@ def _inbound_list(rules: InboundRules) -> list[Json]:
 
 
 def outbound_policies_document(reader: Reader, dataplane: Resource, destination: str) -> Json:
-    """Policy configs for one outbound, given as the KRI of the destination with its section."""
+    """Return the response that lists one outbound's merged configs by policy kind.
+
+    Args:
+        destination: The KRI of the destination, including the port's section name.
+    """
     policies = []
     for kind, rules, _ in _outbound_kinds(reader, dataplane):
         rule = rules.config_for(destination, parse_kri(destination).section)
@@ -231,7 +252,12 @@ def outbound_policies_document(reader: Reader, dataplane: Resource, destination:
 
 
 def route_policies_document(reader: Reader, dataplane: Resource, destination: str, route: str) -> Json:
-    """Policy configs for one route of an outbound, both given by their KRI."""
+    """Return the response that lists the merged configs for one route of an outbound, by policy kind.
+
+    Args:
+        destination: The KRI of the destination, including the port's section name.
+        route: The KRI of the MeshHTTPRoute.
+    """
     policies = []
     for kind, rules, selected in _outbound_kinds(reader, dataplane):
         rule: Rule | None = rules.config_for_route(route, destination, parse_kri(destination).section)
@@ -246,7 +272,7 @@ def route_policies_document(reader: Reader, dataplane: Resource, destination: st
 
 
 def _selects(reader: Reader, entry: Entry, route: str) -> bool:
-    """Whether the policy of an element has a MeshHTTPRoute, given by its KRI, as its top-level targetRef."""
+    """Return whether an element belongs to a policy whose top-level targetRef is the MeshHTTPRoute with this KRI."""
     if entry.top["kind"] != "MeshHTTPRoute":
         return False
     found = find_route(reader, entry.source.meta, entry.top.get("name") or "")
@@ -254,7 +280,11 @@ def _selects(reader: Reader, entry: Entry, route: str) -> bool:
 
 
 def routes_document(reader: Reader, dataplane: Resource, destination: str) -> Json:
-    """Routes of one outbound, given as the KRI of the destination with its section."""
+    """Return the response that lists one outbound's merged MeshHTTPRoute and MeshTCPRoute rules.
+
+    Args:
+        destination: The KRI of the destination, including the port's section name.
+    """
     routes = []
     for kind, rules, _ in _outbound_kinds(reader, dataplane):
         rule = rules.config_for(destination, parse_kri(destination).section)
@@ -291,6 +321,7 @@ def _matched_kinds(reader: Reader, dataplane: Resource) -> Iterator[tuple[Policy
 def _outbound_kinds(
     reader: Reader, dataplane: Resource
 ) -> Iterator[tuple[PolicyKind, OutboundRules, Sequence[Item]]]:
+    """Yield each policy kind whose `to` applies to a proxy, with its outbound rules and the selected policies."""
     gateway = proxy_of(reader, item_of(dataplane)).gateway
     for kind, matched in _matched_kinds(reader, dataplane):
         if kind.has_to_for(gateway):

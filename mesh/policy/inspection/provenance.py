@@ -1,8 +1,14 @@
-"""Each policy value that is in force at a proxy, with the rule that set it and the rules that it overrules.
+"""Traces each effective policy value of a proxy to the rule that set it, and to the rules that it overrides.
 
-A *section* is one merged rule: `{kind, direction, scope, values}`. direction: "inbound", "outbound" or "proxy";
-scope: the traffic that it applies to, in words. A value is `{path, value, from, overruled}`; the last two list
-`{policy, rule, value}`, the most important first. Lists are values as a whole, as in merging.
+The result is a list of *sections*. Each describes one merged rule as a JSON object:
+
+    kind       the policy kind
+    direction  "inbound", "outbound" or "proxy"
+    scope      the traffic that the rule applies to, in words, such as "port 8080, from web"
+    values     one `{path, value, from, overruled}` for each field of the merged config
+
+`from` and `overruled` are lists of `{policy, rule, value}`, with the highest precedence first. A list in a config
+counts as one value, as it does in merging.
 """
 
 from __future__ import annotations
@@ -37,7 +43,13 @@ PERMISSION = "MeshTrafficPermission"
 
 
 class Callee(NamedTuple):
-    """A destination: a service by its tag or, with `resource`, one port of that resource (0: any)."""
+    """The destination of a call, for which outbound policies are looked up.
+
+    Attributes:
+        name: The name to show. If there is no `resource`, it is the service's `kuma.io/service` tag.
+        resource: The destination's resource, such as a MeshService, or None for a service that is defined by tags.
+        port: The called port of `resource`, or 0 for the resource as a whole.
+    """
 
     name: str
     resource: Resource | None = None
@@ -45,9 +57,13 @@ class Callee(NamedTuple):
 
 
 def sections_of(reader: Reader, dataplane: Resource, callee: Callee | None = None) -> list[Json]:
-    """Return all sections of a Dataplane; with `callee`, only those that apply to its calls of this destination.
+    """Return a Dataplane's merged rules, each as a JSON section that gives the source policy of every value.
 
-    Raises TooManySubsets.
+    Args:
+        callee: If given, only the outbound rules for calls to this destination are returned.
+
+    Raises:
+        TooManySubsets: Listing the rules for the `from` selectors takes too many steps.
     """
     proxy = proxy_of(reader, item_of(dataplane))
     sections = []
@@ -70,12 +86,15 @@ def sections_of(reader: Reader, dataplane: Resource, callee: Callee | None = Non
 
 
 def applies_to_port(section: Json, port: int) -> bool:
-    """Return whether a section applies to the calls that a proxy receives at a port."""
+    """Return whether a section of `sections_of` applies to the requests that the proxy receives on a port."""
     return bool(section["direction"] == "proxy" or section["scope"].partition(",")[0] == f"port {port}")
 
 
 def mesh_wide_values(reader: Reader, kind: str, mesh: str, zone: str, callee: Callee) -> list[Json]:
-    """Return the values for a destination in the policies for all proxies of a zone, which a ZoneEgress follows."""
+    """Return the values, with their source policies, that the policies for all proxies of a zone set for a callee.
+
+    These are the policies that a ZoneEgress applies.
+    """
     policies = match_proxy(reader, any_proxy(mesh, zone), kind).policies
     return [
         value for _, rule in _to_callee(reader, kind, mesh, policies, callee) for value in _values(kind, rule)
@@ -91,9 +110,11 @@ def _whole(kind: str, policies: Sequence[Item]) -> Scoped:
 
 
 def _inbound(kind: str, matched: MatchedPolicies, steps: Steps) -> Scoped:
+    """Yield each inbound rule of one policy kind, with a description of the traffic that it applies to."""
     for (_, port), policies in matched.by_socket().items():
         rules = inbound_rules(kind, policies)
-        if kind == PERMISSION and rules:  # these add up instead of being merged, and turn `from` off
+        # The `rules` of permissions accumulate instead of being merged. If there are any, `from` is ignored.
+        if kind == PERMISSION and rules:
             yield from ((f"port {port}", merge_entries(kind, [each.entry])) for each in rules.rules)
             continue
         for match, rule in rules.matched():
@@ -110,6 +131,7 @@ def _inbound(kind: str, matched: MatchedPolicies, steps: Steps) -> Scoped:
 
 
 def _outbound(reader: Reader, kind: str, mesh: str, policies: Sequence[Item]) -> Scoped:
+    """Yield each outbound rule of one policy kind, with a description of its destinations."""
     by_tags = [] if meshservices_exclusive(reader, mesh) else _by_tags(reader, kind, policies)
     yield from ((f"to {_words(each.subset)}", each.rule) for each in by_tags)
     general = [each.rule.configs for each in by_tags if not each.subset]
@@ -122,6 +144,7 @@ def _outbound(reader: Reader, kind: str, mesh: str, policies: Sequence[Item]) ->
 
 
 def _to_callee(reader: Reader, kind: str, mesh: str, policies: Sequence[Item], callee: Callee) -> Scoped:
+    """Yield the outbound rule of one policy kind that applies to a destination, if there is one."""
     if callee.resource is None:
         tags = (Tag(SERVICE_TAG, callee.name),)
         matching = (each.rule for each in _by_tags(reader, kind, policies) if each.subset in (tags, ()))
@@ -149,6 +172,7 @@ def _words(subset: Subset) -> str:
 
 
 def _values(kind: str, rule: Rule) -> list[Json]:
+    """Return each field of a merged rule, with the policy elements that set it and those that were overridden."""
     written = [(entry.source, dict(_leaves(entry.config))) for entry in reversed(rule.entries)]
     values = []
     for config in rule.configs:
@@ -158,7 +182,8 @@ def _values(kind: str, rule: Rule) -> list[Json]:
                 for source, leaves in written
                 if path in leaves
             ]
-            is_joined = kind == "MeshHTTPRoute" or path[-1].startswith("append")  # see merging/merge.py
+            # These lists combine the values of all policies, so none is overridden (merging/merge.py).
+            is_joined = kind == "MeshHTTPRoute" or path[-1].startswith("append")
             cut = len(setters) if is_joined else 1
             values.append(
                 {"path": ".".join(path), "value": value, "from": setters[:cut], "overruled": setters[cut:]}
@@ -167,6 +192,7 @@ def _values(kind: str, rule: Rule) -> list[Json]:
 
 
 def _leaves(config: Mapping[str, Any], path: Path = ()) -> Iterator[tuple[Path, Any]]:
+    """Yield the path and value of each leaf of a config. Lists and empty objects count as leaves."""
     for name, value in config.items():
         if isinstance(value, Mapping) and value:
             yield from _leaves(value, (*path, name))

@@ -1,7 +1,7 @@
-"""Whether policies and the MeshOpenTelemetryBackends that they refer to find each other.
+"""Computes the status conditions that say whether references to MeshOpenTelemetryBackends are resolved.
 
-Kuma writes this into the status of both. Here it is computed when they are read, so that a new policy does not change
-again after its author wrote it.
+Kuma stores these conditions in the status of the policy and of the backend. Here they are computed on each read, so
+that a new policy is not modified right after its author has written it.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ Labels = frozenset[tuple[str, str]]
 
 
 def with_status(resource: Resource, reader: Reader) -> Resource:
-    """Return a resource with its computed status; other kinds are returned unchanged."""
+    """Return a MeshOpenTelemetryBackend, or a policy that can refer to one, with its computed status.
+
+    Resources of other kinds are returned unchanged.
+    """
     if resource.kind == BACKEND:
         return replace(resource, status=MeshOpenTelemetryBackendStatus((_referenced(resource, reader),)))
     if resource.kind in POLICIES:
@@ -35,6 +38,7 @@ def with_status(resource: Resource, reader: Reader) -> Resource:
 
 
 def _referenced(backend: Resource, reader: Reader) -> Condition:
+    """Return a backend's `ReferencedByPolicies` condition, which counts the references that select it."""
     own = frozenset(backend.labels.items())
     policies = (policy for kind in POLICIES for policy in reader.list(kind, backend.mesh))
     count = sum(labels <= own for policy in policies for labels in references(policy))
@@ -46,6 +50,7 @@ def _referenced(backend: Resource, reader: Reader) -> Condition:
 
 
 def _resolved(policy: Resource, reader: Reader) -> OtelCondition:
+    """Return a policy's `BackendRefsResolved` condition, which lists the references that select no backend."""
     wanted = set(references(policy))
     there = [frozenset(each.labels.items()) for each in reader.list(BACKEND, policy.mesh)] if wanted else []
     missing = sorted(_text(labels) for labels in wanted if not any(labels <= each for each in there))
@@ -63,7 +68,7 @@ def _text(labels: Labels) -> str:
 
 
 def references(policy: Resource) -> Iterator[Labels]:
-    """Yield the labels by which a policy refers to backends, one set for each reference."""
+    """Yield the label selector of each reference from a policy to a MeshOpenTelemetryBackend."""
     for config in defaults_of(policy.spec):
         for backend in getattr(config, "backends", None) or ():
             ref = backend.open_telemetry.backend_ref if backend.open_telemetry is not None else None

@@ -1,1 +1,1 @@
-"""Matching: which policies select a proxy, and to which destinations an element of `to` refers."""
+"""Decides which policies select a proxy, and which destinations the elements of their `to` lists refer to."""

@@ -1,10 +1,13 @@
-"""Resolves the target of an element of `to` to existing resources.
+"""Resolves the references in policies, routes and Dataplane outbounds to existing destinations.
 
-`to` may name a destination, select destinations by labels, or use the old service name
-`<name>_<namespace>_svc_<port>`.  A name refers to the resource of the same origin as the policy (same zone, same
-namespace), or else to that of Global, found by its display name, since copies have other stored names.  In the system
-namespace, it also refers to a resource without a namespace, such as the service of a virtual machine.  All searches
-use indexes, so a result depends only on the resources that could match.
+A reference gives a name, selects by labels, or uses the legacy service name `<name>_<namespace>_svc_<port>`. Names are
+compared with display names, because copies from other control planes are stored under different names.
+
+A name means the resource in the policy's own zone and namespace. If there is none, a policy in the system namespace may
+mean a resource without a namespace, such as the service of a VM. Failing that, the name may mean a resource that was
+written on Global, unless that is a MeshService or the policy is a producer policy.
+
+All searches use indexes, so a result depends only on the resources that could match.
 """
 
 from __future__ import annotations
@@ -27,18 +30,24 @@ REAL_KINDS = frozenset({"MeshService", "MeshExternalService", "MeshMultiZoneServ
 
 @dataclass(frozen=True)
 class Destination:
-    """A resource as a destination, or one of its named ports (`section`, else empty)."""
+    """A resource that a reference resolves to, or one of its ports.
+
+    Attributes:
+        meta: The identity of the service, route or Mesh.
+        section: The port's name, or its number if it has no name. It is empty for the whole resource.
+    """
 
     meta: Meta
     section: str = ""
 
     @property
     def kri(self) -> str:
+        """The destination's Kuma resource identifier (KRI), including the port's section name."""
         return with_section(self.meta.kri, self.section)
 
 
 def resolve(reader: Reader, policy: Meta, target: TargetRef) -> list[Destination]:
-    """Destinations of one `to` element, in the order of the store; empty if none exists (yet)."""
+    """Return the existing destinations that a reference in a policy matches; an empty list if there are none."""
     kind = target["kind"]
     if kind == "Mesh":
         mesh = MESH.get(reader, "", policy.mesh)
@@ -55,10 +64,15 @@ def resolve(reader: Reader, policy: Meta, target: TargetRef) -> list[Destination
 
 
 def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> list[Destination]:
-    """Return the candidates for a reference that needs one destination, best first, for a client in `zone`.
+    """Return the candidates for a reference that must resolve to a single backend, with the preferred one first.
 
-    A name in a route of Global refers to the MeshService of the client's zone. Among resources with the same labels,
-    those of other zones come last, oldest first: a zone cannot attract traffic by publishing a similar service.
+    In a route that was written on Global, a name means the MeshService in the client's zone. If labels match several
+    resources, those of other zones come last, oldest first. So a zone cannot attract traffic by publishing a similar
+    service.
+
+    Args:
+        author: The route or proxy that contains the reference.
+        zone: The zone of the calling proxy.
     """
     ref = in_own_namespace(author, ref)
     resolved = resolve(reader, author, ref)
@@ -74,23 +88,23 @@ def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> 
 
 
 def may_be_tag(ref: TargetRef) -> bool:
-    """Return whether the name in a backendRef can be that of a service known by tags."""
+    """Return whether a backendRef's name may be a `kuma.io/service` tag rather than the name of a MeshService."""
     return ref["kind"] == "MeshService" and not any(
         ref.get(field) for field in ("port", "labels", "sectionName")
     )
 
 
 def describe_ref(ref: TargetRef) -> str:
-    """Return a reference for a message: `MeshService 'backend'`, or `Dataplane with labels app=web`."""
+    """Format a reference for a message, such as `MeshService 'backend'` or `Dataplane with labels app=web`."""
     labels = ", ".join(f"{key}={value}" for key, value in (ref.get("labels") or {}).items())
     return f"{ref['kind']} " + (f"with labels {labels}" if labels else repr(ref.get("name")))
 
 
 def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[ResourceKey]:
-    """Return the resources to which a reference in a Dataplane refers, best first.
+    """Return the keys of the services that a Dataplane's backend reference matches, with the preferred one first.
 
-    A name refers to the resource of the proxy's zone; if there is none, to the oldest one of Global and other zones.
-    It never refers to a resource in the namespace of another tenant (ADR 137).
+    A name means the resource in the proxy's zone or, if there is none, the oldest one from Global or another zone. A
+    name alone never means a resource in another tenant's namespace (ADR 137).
     """
     kind, name, namespace = ref["kind"], ref.get("name") or "", ref.get("namespace") or ""
     if name and not namespace and reader.get(kind, proxy.mesh, name) is not None:
@@ -107,7 +121,11 @@ def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[Resour
 
 
 def _is_in_scope(destination: Meta, proxy: Meta, namespace: str) -> bool:
-    """Return whether a proxy's reference with this namespace, or "" for none, may mean a destination of its name."""
+    """Return whether a proxy's reference by name may resolve to a destination, given the destination's namespace.
+
+    Args:
+        namespace: The namespace in the reference, or "" if it has none.
+    """
     if namespace:
         return destination.namespace == namespace
     if destination.namespace in ("", proxy.namespace):
@@ -118,7 +136,10 @@ def _is_in_scope(destination: Meta, proxy: Meta, namespace: str) -> bool:
 
 
 def _labels(target: TargetRef) -> tuple[Mapping[str, str], int]:
-    """The labels to select by, and the port in an old service name."""
+    """Return the labels that a reference selects by, and the port in its legacy service name, or else 0.
+
+    The labels are empty if the reference must be resolved by name.
+    """
     if labels := target.get("labels"):
         return labels, 0
     old = parse_service_tag(target.get("name") or "") if target["kind"] == "MeshService" else None
@@ -129,7 +150,8 @@ def _labels(target: TargetRef) -> tuple[Mapping[str, str], int]:
 
 
 def _by_labels(reader: Reader, kind: str, mesh: str, labels: Mapping[str, str]) -> Iterator[Item]:
-    if DISPLAY_NAME in labels:  # few resources share a name, but all of a zone share its label
+    # Look up the name first: few resources share a name, while all those of a zone share its zone label.
+    if DISPLAY_NAME in labels:
         named = reader.lookup("by_label", kind, mesh, DISPLAY_NAME, labels[DISPLAY_NAME])
         others = {pair for pair in labels.items() if pair[0] != DISPLAY_NAME}
         yield from (item for item in _items(reader, named) if others <= item.meta.labels.items())
@@ -139,6 +161,7 @@ def _by_labels(reader: Reader, kind: str, mesh: str, labels: Mapping[str, str]) 
 
 
 def _by_name(reader: Reader, kind: str, policy: Meta, target: TargetRef) -> Iterator[Item]:
+    """Yield the resource that a name in a policy refers to, by the rules in the module's docstring."""
     name = target.get("name") or ""
     wanted = policy.written_in, target.get("namespace") or policy.namespace
     of_global, of_machines = [], []
@@ -150,10 +173,11 @@ def _by_name(reader: Reader, kind: str, policy: Meta, target: TargetRef) -> Iter
             of_global.append(item)
         if policy.role is Role.SYSTEM and not target.get("namespace") and place == (policy.written_in, ""):
             of_machines.append(item)
-    if "." in name and not wanted[1]:  # outside of namespaces, a Service is known as NAME.NAMESPACE
+    # A policy without a namespace refers to a Kubernetes Service by its stored name, NAME.NAMESPACE.
+    if "." in name and not wanted[1]:
         stored = _items(reader, [ResourceKey(kind, policy.mesh, name)])
         yield from (each for each in stored if each.meta.namespace and each.meta.written_in == wanted[0])
-    # A producer applies to all proxies, so it must not reach beyond its namespace.
+    # A producer policy applies to all proxies, so it must not configure destinations outside its namespace.
     means_global = kind != "MeshService" and policy.role is not Role.PRODUCER
     yield from of_machines[:1] or (of_global[:1] if means_global else ())
 
@@ -166,6 +190,7 @@ def _items(reader: Reader, keys: Iterable[ResourceKey]) -> Iterator[Item]:
 
 
 def _sections(items: Iterable[Item], section: str, port: int) -> Iterator[Destination]:
+    """Yield each resource's port with the given section name or number; the whole resource if neither is given."""
     for item in items:
         if not section and not port:
             yield Destination(item.meta)
@@ -177,6 +202,6 @@ def _sections(items: Iterable[Item], section: str, port: int) -> Iterator[Destin
 
 
 def _ports(spec: Mapping[str, Any]) -> Iterable[Mapping[str, Any]]:
-    """Ports of a service; an external service has one, in its `match`."""
+    """Return the ports in a service's spec. A MeshExternalService has a single port, under `match`."""
     match = spec.get("match")
     return [match] if match and "port" in match else spec.get("ports") or ()

@@ -1,7 +1,8 @@
-"""The facts of a proxy by which policies select it: identity, labels, and endpoints.
+"""Extracts the properties by which policies select a proxy: its identity, labels and endpoints.
 
-An *endpoint* accepts traffic: it is an inbound of a sidecar, a listener of a zone proxy, or a listener of the
-builtin gateway that the proxy serves.  Policies are matched per endpoint, since each has its own tags.
+Here, an *endpoint* is a place where the proxy accepts traffic: a sidecar's inbound, a zone proxy's listener, or a
+listener of the builtin gateway that the proxy serves. Policies are matched for each endpoint, since each has its own
+tags.
 """
 
 from __future__ import annotations
@@ -30,7 +31,11 @@ from mesh.resource import ORIGIN, ZONE, Resource, section_of
 
 @dataclass(frozen=True)
 class Endpoint:
-    """One inbound or listener.  `section` is its name, or its port when it has none."""
+    """An inbound or listener of a proxy, which policies can select individually.
+
+    Attributes:
+        hostname: The host name of a gateway listener, which is "*" for any host. It is empty for other endpoints.
+    """
 
     address: str
     port: int
@@ -40,6 +45,7 @@ class Endpoint:
 
     @property
     def section(self) -> str:
+        """The `sectionName` that identifies this endpoint: its name, or its port if it has no name."""
         return section_of(self.name, self.port)
 
     @property
@@ -53,7 +59,15 @@ class Endpoint:
 
 @dataclass(frozen=True)
 class Proxy:
-    """The facts of a data plane proxy for policies.  `gateway` is empty, "DELEGATED" or "BUILTIN"."""
+    """The properties of a data plane proxy that decide which policies select it.
+
+    Attributes:
+        meta: The identity and labels of the Dataplane.
+        endpoints: The proxy's inbounds and listeners.
+        gateway: The gateway type, "DELEGATED" or "BUILTIN". It is empty if the proxy is not a gateway.
+        gateway_tags: The tags under the Dataplane's `networking.gateway`.
+        gateway_meta: The MeshGateway that a builtin gateway serves, if one selects it.
+    """
 
     meta: Meta
     endpoints: tuple[Endpoint, ...]
@@ -63,20 +77,23 @@ class Proxy:
 
     @property
     def proxy_type(self) -> str:
+        """The value that a targetRef's `proxyTypes` must contain to select this proxy."""
         return "Gateway" if self.gateway else "Sidecar"
 
 
 def item_of(resource: Resource) -> Item:
-    """A resource with its spec as JSON values, durations in canonical form. A policy of another zone is confined to
-    the services of that zone.
+    """Convert a resource to the form in which policies are evaluated: JSON values, with canonical durations.
 
-    Converting takes ten times as long as a cache look-up, and each policy is examined for each proxy; so the last
-    conversion of each resource is cached.
+    A producer policy from another zone is restricted to that zone's services (mesh/policy/producers.py). If that is
+    impossible, it gets an empty spec, and `Meta.not_confined` gives the reason.
+
+    The latest conversion of each resource is cached, because each policy is examined for each proxy, and converting
+    takes ten times as long as a cache lookup.
     """
     if isinstance(resource.spec, Mapping):
         return _item(_meta(resource), resource.spec)
     slot = _slot(resource.kind, resource.mesh, resource.name)
-    last = slot[0]  # read once: other threads convert, too
+    last = slot[0]  # Read it only once, because another thread may replace it.
     if last is None or (last[0] is not resource and last[0] != resource):
         last = slot[0] = resource, _item(_meta(resource), plain(resource.spec))
     return last[1]
@@ -93,6 +110,7 @@ def _item(meta: Meta, spec: Mapping[str, Any]) -> Item:
 
 @lru_cache(maxsize=ITEMS_KEPT)
 def _slot(kind: str, mesh: str, name: str) -> list[tuple[Resource, Item] | None]:
+    """Return the cache cell for one resource: a list whose only element is the latest resource and its conversion."""
     return [None]
 
 
@@ -101,13 +119,16 @@ def _meta(resource: Resource) -> Meta:
 
 
 def proxy_in(reader: Reader, dataplane: Resource[Dataplane]) -> Proxy:
-    """As `proxy_of`, without converting the outbounds, and without keeping the conversion in the cache."""
+    """Return the properties by which policies select a stored Dataplane.
+
+    This is cheaper than `proxy_of(reader, item_of(dataplane))`: it skips the outbounds, and caches no conversion.
+    """
     networking = replace(required(dataplane.spec.networking), outbound=(), transparent_proxying=None)
     return proxy_of(reader, Item(_meta(dataplane), {"networking": plain(networking)}))
 
 
 def proxy_of(reader: Reader, dataplane: Item) -> Proxy:
-    """Return the facts of one Dataplane; for a builtin gateway, including the MeshGateway that it serves."""
+    """Return the properties by which policies select a Dataplane. For a builtin gateway, look up its MeshGateway."""
     networking = dataplane.spec.get("networking") or {}
     gateway = networking.get("gateway")
     if gateway is not None:
@@ -129,7 +150,12 @@ def _sidecar_endpoints(networking: Mapping[str, Any]) -> Iterable[Endpoint]:
 
 
 def gateway_proxy(meta: Meta, gateway: Item | None, address: str, tags: Mapping[str, str]) -> Proxy:
-    """Return a proxy that serves a builtin gateway; `gateway` is None if no MeshGateway selects it."""
+    """Return a builtin gateway's proxy, with one endpoint for each listener of its MeshGateway.
+
+    Args:
+        gateway: The MeshGateway that selects the proxy, or None if there is none.
+        tags: The proxy's gateway tags. Each endpoint has these, the MeshGateway's tags and the listener's tags.
+    """
     if gateway is None:
         return Proxy(meta, (), "BUILTIN", tags)
     spec = gateway.spec
@@ -147,7 +173,10 @@ def gateway_proxy(meta: Meta, gateway: Item | None, address: str, tags: Mapping[
 
 
 def gateway_for(reader: Reader, proxy: Meta, tags: Mapping[str, str]) -> Item | None:
-    """Return the MeshGateway that selects these tags most precisely; among equals the first by name."""
+    """Return the MeshGateway whose selector matches the most of a proxy's tags, or None if no selector matches.
+
+    In a tie, the first by name wins. MeshGateways that other zones wrote are ignored.
+    """
     best: tuple[int, Item] | None = None
     for stored in sorted(MESH_GATEWAY.list(reader, proxy.mesh), key=lambda stored: stored.name):
         gateway = item_of(stored)
@@ -160,6 +189,7 @@ def gateway_for(reader: Reader, proxy: Meta, tags: Mapping[str, str]) -> Item | 
 
 
 def _selector_weight(selectors: Sequence[Mapping[str, Any]], tags: Mapping[str, str]) -> int | None:
+    """Return the number of tags in the most specific selector that matches, or None if none matches."""
     weights = [len(match) for selector in selectors if has_tags(match := selector.get("match") or {}, tags)]
     return max(weights, default=None)
 
@@ -170,13 +200,16 @@ def has_tags(wanted: Mapping[str, str], tags: Mapping[str, str]) -> bool:
 
 
 def same_zone(resource: Meta, proxy: Meta) -> bool:
-    """Whether a resource that a zone wrote applies to a proxy of that zone.  Resources without a zone apply to all."""
+    """Return whether a resource may apply to a proxy, given their zones.
+
+    A resource that a zone wrote only applies in that zone. If either zone is unknown, there is no restriction.
+    """
     if resource.origin is not Origin.ZONE or not resource.zone or not proxy.zone:
         return True
     return resource.zone == proxy.zone
 
 
 def any_proxy(mesh: str, zone: str) -> Proxy:
-    """Return a proxy that only the policies for all proxies of a zone select."""
+    """Return a placeholder proxy without name or endpoints, to find the policies that select all proxies of a zone."""
     labels = {ORIGIN: "zone", ZONE: zone} if zone else {}
     return Proxy(Meta("Dataplane", mesh, "", labels), ())

@@ -1,8 +1,8 @@
-"""Selects the policies of one kind for one proxy and its endpoints, with the reasons why others do not apply.
+"""Finds the policies of one kind that select a proxy and its endpoints, and explains why the others do not.
 
-The policies of the result are in merge order.  The result depends on few facts of the proxy
-(labels, tags, names that policies mention), so many proxies have equal results: `MatchedPolicies.key`
-identifies a result by its contents, and all proxies with that key share whatever is computed from it.
+The selected policies are in merge order, which is ascending precedence. The result depends on only a few properties of
+the proxy (its labels, its tags, and its name if a policy mentions it), so many proxies get the same result.
+`MatchedPolicies.key` identifies it, and all proxies with that key share whatever is computed from it.
 """
 
 from __future__ import annotations
@@ -23,10 +23,14 @@ from mesh.work import spend
 
 
 class Selection(NamedTuple):
-    """The result for one policy: the selected endpoints, or the reason why it does not apply.
+    """The result of matching one policy against one proxy: the selected endpoints, or why it does not apply.
 
-    Most policies do not apply to most proxies, and the reason is rarely requested; so it is a
-    template with its values, rendered on demand.
+    Most policies do not apply to most proxies, and the reason is rarely needed, so it is only formatted on demand.
+
+    Attributes:
+        endpoints: The selected inbounds and listeners. It may be empty even if the policy applies to the proxy.
+        template: A format string for the reason why the policy does not apply. It is empty if the policy applies.
+        detail: The arguments for `template`.
     """
 
     endpoints: tuple[Endpoint, ...] = ()
@@ -46,10 +50,12 @@ class Selection(NamedTuple):
 
 @dataclass(frozen=True)
 class MatchedPolicies:
-    """Policies of one kind for one proxy, least important first everywhere.
+    """The policies of one kind that select one proxy, in ascending precedence.
 
-    `policies` apply to the proxy as a whole (`to`, and single `default`s); `by_endpoint` has an entry for
-    each inbound or listener that at least one policy selects.
+    Attributes:
+        policies: All policies that select the proxy. Their `to` lists and top-level `default`s apply to all of it.
+        by_endpoint: The policies that select each inbound or listener. Endpoints without any are omitted.
+        verdicts: The policies that do not select the proxy, each with the reason.
     """
 
     kind: str
@@ -59,16 +65,22 @@ class MatchedPolicies:
 
     @property
     def not_selected(self) -> list[tuple[Meta, str]]:
-        """Policies that do not apply, with the reason."""
+        """The policies that do not apply to the proxy, each with the reason as text."""
         return [(meta, verdict.reason) for meta, verdict in self.verdicts]
 
     @property
     def key(self) -> tuple[str, ...]:
-        """KRIs of `policies`: proxies with equal keys share all results except those for inbounds."""
+        """The stored names of the selected policies, as a cache key.
+
+        Proxies of one mesh that have the same key share all merged configs, except those for inbounds.
+        """
         return tuple(policy.meta.name for policy in self.policies)
 
     def by_socket(self) -> dict[tuple[str, int], tuple[Item, ...]]:
-        """Policies by address and port.  Listeners of a gateway with different hostnames may share a port."""
+        """Return the selected policies for each address and port on which the proxy listens.
+
+        Gateway listeners with different host names may share a port. Their policies are combined.
+        """
         sockets: dict[tuple[str, int], set[int]] = {}
         for endpoint, selected in self.by_endpoint.items():
             sockets.setdefault(endpoint.socket, set()).update(id(policy) for policy in selected)
@@ -79,12 +91,17 @@ class MatchedPolicies:
         }
 
     def endpoint_key(self, endpoint: Endpoint) -> tuple[str, ...]:
-        """KRIs of the policies of one endpoint; endpoints with equal keys share their inbound rules."""
+        """Return the stored names of an endpoint's policies. Endpoints with the same key share their inbound rules."""
         return tuple(policy.meta.name for policy in self.by_endpoint.get(endpoint, ()))
 
 
 class Bindings:
-    """The binding policies that select one proxy, out of those of its mesh."""
+    """Checks policies against the binding policies that select one proxy (mesh/policy/binding.py).
+
+    Args:
+        binding: All binding policies of the proxy's mesh, in ascending precedence.
+        shadow: Whether shadow policies, which only preview a change, count too.
+    """
 
     def __init__(
         self, reader: Reader, proxy: Proxy, binding: Sequence[Item], *, shadow: bool = False
@@ -95,16 +112,19 @@ class Bindings:
         self._selecting = [(policy, verdict.endpoints) for policy, verdict in verdicts if verdict.selected]
 
     def at(self, endpoint: Endpoint | None) -> list[Item]:
-        """Return those that select an endpoint; for None, those that select any part of the proxy."""
+        """Return the binding policies that select an endpoint or, given None, any part of the proxy."""
         return [policy for policy, endpoints in self._selecting if endpoint is None or endpoint in endpoints]
 
     def conflict(self, policy: Item, endpoint: Endpoint | None) -> Conflict | None:
-        """Return the setting for which a policy is left out at an endpoint, if there is one."""
+        """Return a policy's first setting that would weaken a binding policy at an endpoint, or None."""
         binding = self.at(None if POLICY_KINDS[policy.meta.kind].single else endpoint)
         return find_conflict(policy, binding, at_gateway=self._at_gateway)
 
     def restrict(self, policy: Meta, verdict: Selection) -> Selection:
-        """Return a policy's selection without the endpoints at which it would weaken a binding policy."""
+        """Remove from a policy's selection the endpoints at which it would weaken a binding policy.
+
+        If that is the case at all of them, the result says that the policy does not apply to the proxy.
+        """
         stored = self._reader.get(*policy.key) if self._selecting and verdict.selected else None
         if stored is None:
             return verdict
@@ -117,25 +137,33 @@ class Bindings:
 
 
 def matched(reader: Reader, dataplane: Resource, kind: str, *, shadow: bool = False) -> MatchedPolicies:
-    """Select the policies of `kind` for a Dataplane.  shadow: include those of the shadow configuration."""
+    """Return the policies of one kind that select a Dataplane.
+
+    Args:
+        shadow: Whether to include shadow policies (`kuma.io/effect: shadow`), which only preview a change.
+    """
     proxy = proxy_of(reader, item_of(dataplane))
     return match_proxy(reader, proxy, kind, shadow=shadow)
 
 
 def match_proxy(reader: Reader, proxy: Proxy, kind: str, *, shadow: bool = False) -> MatchedPolicies:
-    """Like `matched`, for a proxy whose facts are known."""
+    """Return the policies of one kind that select a proxy. Unlike `matched`, this takes an extracted `Proxy`."""
     return match_policies(reader, proxy, kind, ordered_policies(reader, kind, proxy.meta.mesh), shadow=shadow)
 
 
 def ordered_policies(reader: Reader, kind: str, mesh: str) -> tuple[Item, ...]:
-    """Return all policies of a kind in a mesh, least important first: the same for all proxies of the mesh."""
+    """Return all policies of one kind in a mesh, in ascending precedence. The order is the same for every proxy."""
     return tuple(sort_policies(item_of(resource) for resource in reader.list(kind, mesh)))
 
 
 def match_policies(
     reader: Reader, proxy: Proxy, kind: str, policies: Sequence[Item], *, shadow: bool = False
 ) -> MatchedPolicies:
-    """Like `matched`, among the given policies, in the order of `ordered_policies`."""
+    """Return those of the given policies that select a proxy and do not weaken a binding policy.
+
+    Args:
+        policies: The candidates, all of one kind and in ascending precedence, as `ordered_policies` returns them.
+    """
     chosen: list[Item] = []
     by_endpoint: dict[Endpoint, list[Item]] = {}
     passed: list[tuple[Meta, Selection]] = []
@@ -155,7 +183,10 @@ def match_policies(
 
 
 def consider(reader: Reader, policy: Item, proxy: Proxy, *, shadow: bool = False) -> Selection:
-    """Decide whether one policy applies to one proxy."""
+    """Return the endpoints of a proxy that one policy selects, or the reason why it does not apply.
+
+    This checks the policy's zone, namespace and targetRef, but not its conflicts with binding policies.
+    """
     meta = policy.meta
     spend(2 + (0 if target_of(policy)["kind"] == "Mesh" else len(proxy.endpoints)))
     if meta.shadow and not shadow:
@@ -228,6 +259,7 @@ def _select_gateway(policy: Meta, ref: TargetRef, proxy: Proxy) -> Selection:
 
 
 def _select_by_route(reader: Reader, policy: Item, ref: TargetRef, proxy: Proxy) -> Selection:
+    """Match a policy whose top-level targetRef is a MeshHTTPRoute: it selects whatever that route selects."""
     name = ref.get("name") or ""
     route = find_route(reader, policy.meta, name)
     if route is None:
@@ -243,7 +275,10 @@ def _select_by_route(reader: Reader, policy: Item, ref: TargetRef, proxy: Proxy)
 
 
 def find_route(reader: Reader, policy: Meta, name: str) -> Item | None:
-    """Return the MeshHTTPRoute that a policy's top-level targetRef names, by stored or by display name."""
+    """Return the MeshHTTPRoute that a policy's top-level targetRef names, or None if there is none.
+
+    The name may be a stored name or a display name. A route in the policy's own namespace is preferred.
+    """
     stored = reader.get("MeshHTTPRoute", policy.mesh, name)
     candidates = [stored] if stored is not None else []
     for key in reader.lookup("by_display_name", "MeshHTTPRoute", policy.mesh, name):
@@ -255,12 +290,18 @@ def find_route(reader: Reader, policy: Meta, name: str) -> Item | None:
 
 
 def is_referenced(by: Meta, name: str, resource: Meta) -> bool:
-    """Return whether a plain name in `by` refers to `resource`, by its name here or at its origin."""
+    """Return whether a name in a policy refers to a resource, by the resource's stored name or display name.
+
+    Args:
+        by: The policy that contains the name.
+    """
     zones = {zone for zone in (by.written_in, resource.written_in) if zone}
     if resource.is_of_other_zone and not by.written_in:
-        return name == resource.name  # otherwise any zone could attract the policies of Global
+        # If the display name sufficed, any zone could attract Global's policies by creating a namesake.
+        return name == resource.name
     if resource.role is not Role.SYSTEM and resource.namespace != by.namespace and name != resource.name:
-        return False  # otherwise any namespace could attract the policies of others
+        # Likewise, any namespace could attract the policies of other namespaces.
+        return False
     return name in (resource.name, resource.display_name) and len(zones) <= 1
 
 

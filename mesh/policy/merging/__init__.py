@@ -1,1 +1,1 @@
-"""Merging: from the matching policies to one policy config per destination or inbound."""
+"""Merges the policies that select a proxy into configs for each destination, each inbound or the whole proxy."""

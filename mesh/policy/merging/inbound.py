@@ -1,10 +1,10 @@
-"""Inbound rules: the policy configs for traffic to one endpoint.
+"""Merges the policy configs for the traffic that arrives at one inbound or listener.
 
-Rules without a match apply to all traffic, and are merged into the endpoint's policy config.  Rules with
-matches apply to the requests of one client identity or server name; each stays separate, and the first that
-matches applies, most precise first.
+Rules without `matches` apply to all traffic, and are merged into one catch-all config. Rules with `matches` apply to
+certain client identities or server names (SNI). They stay separate and are tried from the most to the least specific,
+and the first that matches applies.
 
-For five kinds, the `from` lists (whose only target is the mesh) are treated as rules without matches.
+In some policy kinds, `from` can only target the whole mesh. Its elements are treated as rules without `matches`.
 """
 
 from __future__ import annotations
@@ -21,15 +21,21 @@ from mesh.policy.values import MESH, Entry, Item, PolicyConfig, Source, elements
 from mesh.registry import policies_with
 
 FROM_AS_RULES = frozenset(policies_with(lambda kind: kind.from_is_rules))
-"""Kinds for which `from` is another form of `rules`."""
+"""The policy kinds whose `from` can only target the whole mesh, and is therefore equivalent to `rules`."""
 
 Match = Mapping[str, Any]
-"""`{spiffeID?: {type, value}, sni?: {type, value}}`."""
+"""A condition on a client's identity or server name: `{spiffeID?: {type, value}, sni?: {type, value}}`."""
 
 
 @dataclass(frozen=True, eq=False)
 class InboundRule:
-    """One rule of a policy: `match` is None if it applies to all traffic."""
+    """One unmerged inbound rule of a policy. An element with several `matches` yields one rule for each.
+
+    Attributes:
+        match: The condition on the client, or None if the rule applies to all traffic.
+        source: The policy and the element's index in it.
+        entry: The element that the rule comes from.
+    """
 
     match: Match | None
     config: PolicyConfig
@@ -39,7 +45,7 @@ class InboundRule:
 
 @dataclass(frozen=True, eq=False)
 class InboundRules:
-    """All inbound rules of one kind for one endpoint, least important first."""
+    """All inbound rules of one policy kind for one inbound or listener, in ascending precedence."""
 
     kind: str
     rules: tuple[InboundRule, ...]
@@ -50,15 +56,15 @@ class InboundRules:
         return merge_entries(self.kind, entries) if entries else None
 
     def matched(self) -> list[tuple[Match, Rule]]:
-        """Rules with a match, in the order in which they must be tried, merged over the catch-all.
+        """Return each client match with its merged rule, in the order in which the matches must be tried.
 
-        Rules with equal matches are combined, in the order of the policies.
+        Rules with equal matches are merged by precedence, on top of the catch-all config.
         """
         return self._matched
 
     @cached_property
     def _matched(self) -> list[tuple[Match, Rule]]:
-        """Cached, because an egress asks for each of its server names."""
+        """The result of `matched`, which is cached because a zone egress needs it for each of its server names."""
         base = self.catch_all()
         groups: dict[str, list[InboundRule]] = {}
         for rule in self.rules:
@@ -68,6 +74,7 @@ class InboundRules:
         return [(group[0].match or {}, self._over(base, [rule.entry for rule in group])) for group in ordered]
 
     def _over(self, base: Rule | None, entries: Sequence[Entry]) -> Rule:
+        """Merge policy elements on top of the catch-all rule, if there is one."""
         own = merge_entries(self.kind, entries)
         if base is None:
             return own
@@ -75,11 +82,12 @@ class InboundRules:
         return Rule(tuple(configs), base.origins + own.origins, base.entries + own.entries)
 
     def merged(self) -> PolicyConfig:
-        """All policy configs merged in order, whatever they match; for kinds whose configs contain matches."""
+        """Merge the configs of all rules, ignoring their `matches`. This suits kinds whose configs select clients."""
         configs = merge_configs(self.kind, [rule.config for rule in self.rules])
         return configs[0] if configs else {}
 
     def origins(self) -> tuple[Source, ...]:
+        """Return the distinct policy elements that the rules come from, in ascending precedence."""
         return tuple(dict.fromkeys(rule.source for rule in self.rules))
 
     def __bool__(self) -> bool:
@@ -90,7 +98,11 @@ _MATCH_TYPES = {"Exact": 0, "Prefix": 1}
 
 
 def match_rank(match: Match) -> tuple[Any, ...]:
-    """Sort key of matches: exact identities, then the longest prefixes, then none; a server name before none."""
+    """Return the key that sorts client matches from the most to the least specific.
+
+    Exact SPIFFE IDs come first, then prefixes with the longest first, then matches without an ID. In a tie, a match
+    with a server name comes first.
+    """
     spiffe, sni = match.get("spiffeID"), match.get("sni")
     identity = (2, 0, "") if spiffe is None else _spiffe_rank(spiffe)
     return (*identity, (1, "") if sni is None else (0, sni.get("value", "")))
@@ -102,7 +114,7 @@ def _spiffe_rank(spiffe: Mapping[str, str]) -> tuple[int, int, str]:
 
 
 def inbound_rules(kind: str, policies: Sequence[Item]) -> InboundRules:
-    """Inbound rules of the given policies of one kind, all of which select the endpoint."""
+    """Collect and sort the inbound rules of policies of one kind, all of which select the same inbound or listener."""
     return InboundRules(kind, tuple(_rules(sort_inbound(_entries(kind, policies)))))
 
 
@@ -114,6 +126,7 @@ def _entries(kind: str, policies: Sequence[Item]) -> Iterator[Entry]:
 
 
 def _field(kind: str, policy: Item) -> str:
+    """Return the name of the list that holds a policy's inbound rules: "rules", or "from" where that is equivalent."""
     return "rules" if policy.spec.get("rules") or kind not in FROM_AS_RULES else "from"
 
 

@@ -1,8 +1,10 @@
-"""Conditions on the tags of clients for `from` elements, of which the last one that matches decides (ADR 67).
+"""Converts a `from` list, in which the last matching element wins, into conditions on client tags (ADR 67).
 
-`chosen_clients` answers "for which clients is the deciding element one of these?" with a condition of O(n log n) size
-and O(log n) depth. `small_alternatives` returns Kuma's combinations of tags if there are few; they are used instead
-where they mean the same, so that small policies result in the same configuration as in Kuma.
+`chosen_clients` describes the clients for which one of some given elements wins, such as those that allow access. For n
+elements, its result has a size of O(n log n) and a depth of O(log n).
+
+`small_alternatives` returns Kuma's tag combinations if there are few of them. Callers prefer these where they mean the
+same, so that small policies produce the same Envoy configuration as in Kuma.
 """
 
 from __future__ import annotations
@@ -27,7 +29,13 @@ from mesh.policy.merging.subset import (
 
 
 class Clients(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The clients that match `tags`, one of `any_of` if there are any, and none of `unless`."""
+    """A condition on a client's tags. A client meets it if it satisfies all three fields.
+
+    Attributes:
+        tags: The client must have all of these tags.
+        any_of: The client must meet at least one of these conditions, unless there are none.
+        unless: The client must match none of these selectors.
+    """
 
     tags: Subset = ()
     any_of: tuple[Clients, ...] = ()
@@ -35,15 +43,21 @@ class Clients(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def chosen_clients(selectors: Sequence[Subset], is_chosen: Sequence[bool]) -> list[Clients]:
-    """Conditions of which a client meets at least one if the last selector that it matches is a chosen one.
+    """Return conditions that together match the clients whose last matching selector is a chosen one.
 
-    A later selector is an exception to the earlier chosen ones that it overlaps. If these are many, it is an exception
-    to all earlier ones. That differs only for a client with several values for one key, who is then excluded.
+    A selector that is not chosen becomes an exception to the earlier chosen ones that it overlaps. If there are more
+    than EXCEPTION_COPIES_MAX of those, it becomes one shared exception to all earlier selectors. That only makes a
+    difference for a client with several values for one tag key, which is then excluded.
+
+    Args:
+        selectors: The tags that each `from` element selects, in ascending precedence.
+        is_chosen: For each selector, whether its clients are wanted, for example because its action is Allow.
     """
     last = {pair: at for at, pair in enumerate(zip(selectors, is_chosen, strict=True))}
     chosen: list[tuple[Subset, list[Subset]]] = []
     index = Overlaps()
-    shared: dict[int, list[Subset]] = {}  # by the number of chosen selectors before them
+    shared: dict[int, list[Subset]] = {}  # Keyed by the number of chosen selectors that precede them.
+    # A selector for all clients that is not chosen overrides everything before it.
     for at in sorted(at for at in last.values() if at > last.get(((), False), -1)):
         subset = selectors[at]
         if is_chosen[at]:
@@ -60,9 +74,12 @@ def chosen_clients(selectors: Sequence[Subset], is_chosen: Sequence[bool]) -> li
 
 
 def _nested(runs: Sequence[tuple[list[Clients], list[Subset]]]) -> list[Clients]:
-    """Runs of conditions, each followed by exceptions to it and to all earlier runs.
+    """Combine groups of conditions into a tree of logarithmic depth, so that they share their exceptions.
 
-    The first half of the runs shares the exceptions of the second half, and so on within each half.
+    The first half of the groups shares all exceptions of the second half, and so on within each half.
+
+    Args:
+        runs: Consecutive groups of conditions, each with the exceptions that apply to it and to all earlier groups.
     """
     if len(runs) <= 1:
         return [Clients(any_of=tuple(run), unless=tuple(unless)) for run, unless in runs]
@@ -72,7 +89,7 @@ def _nested(runs: Sequence[tuple[list[Clients], list[Subset]]]) -> list[Clients]
 
 
 def small_alternatives(selectors: Sequence[Subset]) -> list[Alternative] | None:
-    """Kuma's combinations of tags; None if they are too many to be worth computing."""
+    """Return the tag combinations that Kuma lists for these selectors, or None if that takes too many steps."""
     try:
         return alternatives(selectors, Steps(COMBINED_STEPS_MAX))
     except TooManySubsets:
@@ -82,9 +99,9 @@ def small_alternatives(selectors: Sequence[Subset]) -> list[Alternative] | None:
 def are_exact(
     alternatives: Sequence[Alternative], selectors: Sequence[Subset], is_chosen: Sequence[bool]
 ) -> bool:
-    """Return whether the alternatives that a chosen selector decides admit the same clients as `chosen_clients`.
+    """Return whether Kuma's tag combinations for the chosen selectors match the same clients as `chosen_clients`.
 
-    They do if each of them negates a tag of every later selector that overrides the deciding one.
+    They do if each combination negates a tag of every later selector that overrides the combination's winning one.
     """
     others = {selectors[at]: at for at, chosen in enumerate(is_chosen) if not chosen}
     return all(
@@ -97,7 +114,7 @@ def are_exact(
 
 
 def are_disjoint(alternatives: Sequence[Alternative]) -> bool:
-    """Return whether a client with one value for each key matches at most one of the alternatives."""
+    """Return whether a client with one value for each tag key can match at most one of these tag combinations."""
     tags = [
         (set(subset), set(map(_negation, subset)), tuple(tag for tag in subset if not tag.negated))
         for subset, _ in alternatives

@@ -20,7 +20,10 @@ from mesh.work import spend
 
 
 def merge_patch(target: Any, patch: Any) -> Any:
-    """Apply one RFC 7396 patch.  Neither argument is changed; unchanged parts are shared."""
+    """Return the result of applying a JSON merge patch (RFC 7396), except that `append…` lists are concatenated.
+
+    Neither argument is modified, but the result shares the unchanged parts with them.
+    """
     if not isinstance(patch, Mapping):
         return patch
     result = dict(target) if isinstance(target, Mapping) else {}
@@ -41,7 +44,11 @@ def collects(key: str) -> bool:
 
 
 def merge_configs(kind: str, configs: Sequence[PolicyConfig]) -> list[PolicyConfig]:
-    """Merge policy configs, least important first, into one; for MeshHTTPRoute, into one per hostname."""
+    """Merge policy configs that are given in ascending precedence.
+
+    Returns:
+        A list with one merged config or, for MeshHTTPRoute, one for each host name. It is empty if `configs` is.
+    """
     if not configs:
         return []
     if kind == "MeshHTTPRoute":
@@ -65,6 +72,10 @@ def _merge_routes(configs: Sequence[PolicyConfig]) -> list[PolicyConfig]:
 
 
 def _merge_route_rules(lists: Sequence[Sequence[Mapping[str, Any]]]) -> list[PolicyConfig]:
+    """Merge the rule lists of MeshHTTPRoutes, given in ascending precedence, into one with the highest first.
+
+    Rules with equal `matches` become one rule with a merged `default`.
+    """
     defaults: dict[str, Any] = {}
     for rules in lists:
         for rule in rules:
@@ -91,9 +102,9 @@ _MATCH_FIELDS = {
 
 
 def hash_matches(matches: Sequence[Mapping[str, Any]]) -> str:
-    """Return the name of a list of route matches: base64 of SHA-256 over its JSON in declaration order.
+    """Return the identifier of a route rule's `matches`: the base64-encoded SHA-256 hash of their JSON.
 
-    The rules API returns it (`httpMatches`), so the field order is fixed here.
+    The inspection API exposes this hash under `httpMatches`, so the order of the JSON fields is fixed here.
     """
     spend(5 + 5 * len(matches))
     canonical = [_canonical_match(match) for match in matches]

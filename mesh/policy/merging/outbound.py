@@ -1,8 +1,8 @@
-"""Outbound rules: one merged policy config for each destination to which an element of `to` refers.
+"""Merges the `to` lists of policies into one config for each destination that they refer to.
 
-There are rules only for the targets of policies, not for every destination: a rule for the mesh is
-one rule, and the look-up falls back from section to resource to mesh.  Each rule is already merged over its
-less specific parents, so a look-up takes at most three dictionary reads.
+Only destinations that a policy refers to get a rule, and a config for the whole mesh is a single rule. A lookup falls
+back from the port to the service, and then to the mesh. Each rule already includes the less specific ones, so a lookup
+takes at most three dictionary reads.
 """
 
 from __future__ import annotations
@@ -23,11 +23,14 @@ from mesh.work import spend
 
 @dataclass(frozen=True, eq=False)
 class Rule:
-    """The merged policy config for one destination.
+    """The result of merging policy elements: the effective config for a destination, an inbound or a whole proxy.
 
-    `configs` has one element; for MeshHTTPRoute, one per hostname.  `origins` are the contributing
-    elements, least important first.  `by_matches` maps each merged route (by the hash of its matches)
-    to the most important policy that wrote it.
+    Attributes:
+        configs: The merged config. For MeshHTTPRoute, there is one for each host name.
+        origins: The policies and list indexes that contributed, in ascending precedence.
+        entries: The elements that were merged, in the same order.
+        by_matches: For MeshHTTPRoute, the element with the highest precedence that defines each route rule. The key is
+            the hash of the rule's `matches`.
     """
 
     configs: tuple[PolicyConfig, ...]
@@ -37,32 +40,41 @@ class Rule:
 
     @property
     def config(self) -> PolicyConfig:
-        """The only policy config of the rule."""
+        """The merged config. For MeshHTTPRoute, which may have one for each host name, use `configs`."""
         return self.configs[0]
 
 
 @dataclass(frozen=True, eq=False)
 class ResourceRule(Rule):
-    """A rule for one destination."""
+    """A merged outbound rule, together with the service, port, route or Mesh that it applies to."""
 
     destination: Destination = field(kw_only=True)
 
 
 @dataclass(frozen=True, eq=False)
 class OutboundRules:
-    """All `to` rules of one kind, by the KRI of the destination (with its section, if any)."""
+    """The merged `to` rules of one policy kind for a proxy.
+
+    Attributes:
+        rules: The rules by the Kuma resource identifier (KRI) of their destination, including its section name.
+    """
 
     kind: str
     mesh: str
     rules: Mapping[str, ResourceRule]
 
     def config_for(self, destination: str, section: str = "") -> ResourceRule | None:
-        """Return the rule for a destination KRI: of its section, else of the resource, else of the mesh."""
+        """Return the most specific rule for a destination: that of its port, its resource or the mesh, or else None.
+
+        Args:
+            destination: The destination's KRI. A section name in it is ignored.
+            section: The port's section name, or "" for the resource as a whole.
+        """
         keys = lookup_keys(self.mesh, destination, section)
         return next((self.rules[key] for key in keys if key in self.rules), None)
 
     def config_for_route(self, route: str, destination: str, section: str = "") -> ResourceRule | None:
-        """Return the rule for a MeshHTTPRoute KRI, else the one for the destination it routes."""
+        """Return the rule for the MeshHTTPRoute with this KRI or, if it has none, the rule for its destination."""
         return self.rules.get(with_section(route, "")) or self.config_for(destination, section)
 
     def __iter__(self) -> Iterator[ResourceRule]:
@@ -73,7 +85,7 @@ class OutboundRules:
 
 
 def lookup_keys(mesh: str, destination: str, section: str = "") -> Iterator[str]:
-    """Yield the keys under which the rule for a destination may be, most precise first."""
+    """Yield the KRIs under which a destination's rule may be stored: those of its port, its resource and the mesh."""
     if section:
         yield with_section(destination, section)
     yield with_section(destination, "")
@@ -81,7 +93,10 @@ def lookup_keys(mesh: str, destination: str, section: str = "") -> Iterator[str]
 
 
 def outbound_rules(reader: Reader, kind: str, mesh: str, policies: Sequence[Item]) -> OutboundRules:
-    """Merge the `to` lists of the given policies of one kind (least important first)."""
+    """Merge the `to` lists of policies of one kind, given in ascending precedence, into a rule for each destination.
+
+    Policies whose top-level targetRef is a MeshHTTPRoute are skipped.
+    """
     whole_mesh: list[tuple[int, Entry]] = []
     by_resource: dict[str, list[tuple[int, Entry, str]]] = {}
     destinations: dict[str, Destination] = {}
@@ -110,7 +125,7 @@ def _resource_rule(kind: str, destination: Destination, entries: Sequence[Entry]
 
 
 def merge_entries(kind: str, entries: Sequence[Entry]) -> Rule:
-    """Merge sorted elements into one rule, with their origins."""
+    """Merge policy elements, given in ascending precedence, into one rule that records their origins."""
     spend(4 * len(entries))
     entries = without_replaced(kind, entries)
     configs = merge_configs(kind, [entry.config for entry in entries])
@@ -133,7 +148,7 @@ def outbound_entries(policies: Sequence[Item]) -> Iterator[Entry]:
 
 
 def element_config(kind: str, element: Mapping[str, object]) -> PolicyConfig:
-    """Return the policy config of one list element.  Routes have rules instead of a default."""
+    """Return the config in one element of a policy's list: its `default` or, for a route, its rules."""
     if kind == "MeshHTTPRoute":
         config: PolicyConfig = {"rules": element.get("rules") or []}
         hostnames = element.get("hostnames")

@@ -1,4 +1,4 @@
-"""Policies with a single `default`, which configure the proxy as a whole."""
+"""Merges the policies that configure a proxy as a whole with one top-level `default`, such as MeshTrace."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from mesh.policy.values import MESH, Entry, Item, Source, target_of
 
 
 def single_rule(kind: str, policies: Sequence[Item]) -> Rule | None:
-    """Merge the defaults of the given policies (least important first); None if there is none."""
+    """Merge the top-level `default`s of policies that are given in ascending precedence; None if none has one."""
     entries = [
         Entry(Source(policy.meta), target_of(policy), MESH, dict(policy.spec["default"]))
         for policy in policies

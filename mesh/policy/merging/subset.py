@@ -1,13 +1,15 @@
-"""Rules by tags of the peer: `from` selectors, and `to` selectors of old service names.
+"""Computes tag-based rules: those for `from` selectors, and for `to` selectors of services defined by tags.
 
-Each selector is a set of tags, and selectors may overlap (`version: v1` and `env: prod`).  Kuma lists
-alternatives instead.  Selectors that overlap pairwise form one group (a maximal clique), since a client can match all
-of them only if no two contradict each other.  Within a group, each combination of present and absent tags is one
-alternative, with the merged configs of all selectors that contain it.  Alternatives that no selector contains are
-dropped.
+A *selector* is a set of tags. Two selectors *overlap* if one client can match both, like `version: v1` and `env: prod`.
+Kuma expands selectors into a list of *alternatives*, and this module reproduces that list:
 
-The number of groups and of alternatives is exponential, so the work is counted in `Steps`. Envoy's configuration does
-not depend on them: see last_match.py (ADR 67).
+1. Selectors that overlap pairwise form a group (a maximal clique), since one client can match all of them.
+2. Within a group, each combination of present and absent tags is an alternative. Its config is the merge of the configs
+   of all selectors that match it.
+3. Alternatives that no selector matches are dropped.
+
+The numbers of groups and alternatives can grow exponentially, so `Steps` limits the work. Envoy's configuration does
+not rely on this expansion: see last_match.py (ADR 67).
 """
 
 from __future__ import annotations
@@ -33,18 +35,27 @@ MATCHES_TAG = "__rule-matches-hash__"
 
 
 class TooManySubsets(ValueError):
-    """Listing the rules by tags takes more steps than allowed."""
+    """The error raised when listing the tag combinations of policy selectors exceeds the step limit."""
 
 
 class Steps:
-    """The work that is left for listing rules by tags. Several lists may share it."""
+    """A work budget for listing tag-based rules, which several listings can share.
+
+    Attributes:
+        limit: The most steps that may be taken. A step examines or lists one tag or policy element.
+        spent: The steps that were counted so far.
+    """
 
     def __init__(self, limit: int = INSPECT_STEPS_MAX) -> None:
         self.limit = limit
         self.spent = 0
 
     def spend(self, count: int) -> None:
-        """Count steps before they are taken, also for the budget of the running task. Raises TooManySubsets."""
+        """Charge upcoming steps to this budget, and to that of the running task (`mesh.work`).
+
+        Raises:
+            TooManySubsets: The total exceeds this budget's limit.
+        """
         self.spent += count
         if self.spent > self.limit:
             raise TooManySubsets(
@@ -54,6 +65,8 @@ class Steps:
 
 
 class Tag(NamedTuple):
+    """A condition on one tag: a client or destination must have this value or, if `negated`, must not have it."""
+
     key: str
     value: str
     negated: bool = False
@@ -64,7 +77,13 @@ Subset = tuple[Tag, ...]
 
 @dataclass(frozen=True, eq=False)
 class SubsetRule:
-    """The merged policy config for clients (or destinations) whose tags are in `subset`."""
+    """The merged policy config for the clients or destinations that have certain tags.
+
+    Attributes:
+        subset: The tag conditions, all of which must hold.
+        rule: The merged rule, with its source policies.
+        config_index: The index of the config in `rule.configs`. Only MeshHTTPRoute has several, one for each host name.
+    """
 
     subset: Subset
     rule: Rule
@@ -76,34 +95,53 @@ class SubsetRule:
 
 
 class Alternative(NamedTuple):
-    """One combination of present and absent tags. positions: of the selectors that contain it, ascending."""
+    """One combination of present and absent tags, with the selectors that match it.
+
+    Attributes:
+        subset: The tag conditions, which are negated for absent tags.
+        positions: The indexes of the matching selectors, in ascending order.
+    """
 
     subset: Subset
     positions: list[int]
 
 
 def from_subset_rules(kind: str, entries: Sequence[Entry], steps: Steps | None = None) -> list[SubsetRule]:
-    """Rules of `from` elements, in the order of their policies and lists, most positive tags first.
+    """Return one merged rule for each tag combination of `from` elements, with the most required tags first.
 
-    Raises TooManySubsets if there are too many combinations.
+    Args:
+        entries: The elements, in the order of their policies and then of their lists.
+
+    Raises:
+        TooManySubsets: There are too many combinations.
     """
     return _rules(kind, entries, alternatives([subset_of(each.target) for each in entries], steps or Steps()))
 
 
 def to_subset_rules(kind: str, entries: Sequence[Entry], steps: Steps | None = None) -> list[SubsetRule]:
-    """Rules of `to` elements by service name, the elements as in `from_subset_rules`.
+    """Return the merged rules of the `to` elements that select destinations by service name or tags.
 
-    Unlike among resources, an element for the service does not take precedence over one for the mesh: later policies
-    do, and later elements of a policy. Negations appear if several tag keys are involved. Raises TooManySubsets."""
+    Later elements win. Unlike with MeshService resources, an element for one service has no precedence over one for the
+    whole mesh. The rules only contain negated tags if the selectors use more than one tag key.
+
+    Args:
+        entries: The elements, in the order of their policies and then of their lists.
+
+    Raises:
+        TooManySubsets: There are too many combinations.
+    """
     entries = [entry for entry in entries if entry.target["kind"] in _SUBSET_KINDS]
     keys = {tag.key for entry in entries for tag in subset_of(entry.target)}
     return (from_subset_rules if len(keys) > 1 else selector_rules)(kind, entries, steps or Steps())
 
 
 def selector_rules(kind: str, entries: Sequence[Entry], steps: Steps | None = None) -> list[SubsetRule]:
-    """One rule for each distinct selector, most tags first: the config for a peer that has these tags and no others.
+    """Return one merged rule for each distinct selector, with the most tags first.
 
-    Raises TooManySubsets, but only with `steps`.
+    Each rule has the config for a client or destination that has exactly the selector's tags.
+
+    Raises:
+        TooManySubsets: `steps` was given, and its limit is exceeded.
     """
     entries = [entry for entry in entries if entry.target["kind"] in _SUBSET_KINDS]
     positions = _positions([subset_of(entry.target) for entry in entries])
@@ -124,7 +162,7 @@ _SUBSET_KINDS = frozenset({"Mesh", "MeshSubset", "MeshService", "MeshServiceSubs
 
 
 def subset_of(target: TargetRef) -> Subset:
-    """Return the tags for which a targetRef of an old kind stands."""
+    """Return the sorted tags that a targetRef selects. A service's name becomes its `kuma.io/service` tag."""
     tags = {Tag(key, value) for key, value in (target.get("tags") or {}).items()}
     if target["kind"] in ("MeshService", "MeshServiceSubset"):
         tags.add(Tag(SERVICE_TAG, target.get("name") or ""))
@@ -132,7 +170,11 @@ def subset_of(target: TargetRef) -> Subset:
 
 
 def expand_routes(reader: Reader, policies: Sequence[Item]) -> list[Entry]:
-    """`to` elements, where a policy for a MeshHTTPRoute has one element per rule of that route."""
+    """Return the `to` elements of policies, as input for tag-based rules.
+
+    If a policy's top-level targetRef is a MeshHTTPRoute, its elements are repeated for each rule of that route. The
+    elements of any other producer policy are dropped unless they name a service in its namespace.
+    """
     entries: list[Entry] = []
     for policy in policies:
         top = target_of(policy)
@@ -147,6 +189,7 @@ def expand_routes(reader: Reader, policies: Sequence[Item]) -> list[Entry]:
 
 
 def _route_targets(route: Item) -> list[TargetRef]:
+    """Return a targetRef for each rule of a MeshHTTPRoute, which identifies the rule by the pseudo tag MATCHES_TAG."""
     targets: list[TargetRef] = []
     for element in elements(route, "to"):
         destination = element["targetRef"]
@@ -160,7 +203,7 @@ def _route_targets(route: Item) -> list[TargetRef]:
 
 
 def _rules(kind: str, entries: Sequence[Entry], alternatives: Iterable[Alternative]) -> list[SubsetRule]:
-    # Subset rules have policies as origins, not elements of policies.
+    # Tag-based rules name whole policies as their origins, so the indexes of the elements are dropped.
     entries = [Entry(Source(each.source.meta), each.top, each.target, each.config) for each in entries]
     merged = (
         (subset, merge_entries(kind, [entries[at] for at in positions])) for subset, positions in alternatives
@@ -169,6 +212,7 @@ def _rules(kind: str, entries: Sequence[Entry], alternatives: Iterable[Alternati
 
 
 def _positions(selectors: Sequence[Subset]) -> dict[Subset, list[int]]:
+    """Return, for each distinct selector, the indexes at which it occurs."""
     positions: dict[Subset, list[int]] = {}
     for at, subset in enumerate(selectors):
         positions.setdefault(subset, []).append(at)
@@ -176,7 +220,11 @@ def _positions(selectors: Sequence[Subset]) -> dict[Subset, list[int]]:
 
 
 def alternatives(selectors: Sequence[Subset], steps: Steps) -> list[Alternative]:
-    """Return the combinations of tags that Kuma lists for some selectors, in its order. Raises TooManySubsets."""
+    """Return the combinations of present and absent tags that Kuma lists for these selectors, in Kuma's order.
+
+    Raises:
+        TooManySubsets: The limit of `steps` is exceeded.
+    """
     steps.spend(len(selectors))
     positions = _positions(selectors)
     groups = []
@@ -194,14 +242,20 @@ def alternatives(selectors: Sequence[Subset], steps: Steps) -> list[Alternative]
 
 
 def _combinations(tags: Sequence[Tag]) -> list[Subset]:
-    """Each combination of tags and their negations. The first tag changes fastest; the all-positive one is last."""
+    """Return all combinations of tags and their negations.
+
+    The first tag alternates fastest. The combination without any negation comes last.
+    """
     choices = [(tag, tag._replace(negated=True)) for tag in reversed(tags)]
     first, *others = (combination[::-1] for combination in product(*choices))
     return [*others, first]
 
 
 class Overlaps:
-    """An index of selectors. Sets of them are bit masks, in which bit n is the selector that was added as the nth."""
+    """An index of tag selectors that finds those which overlap a given one, meaning that a client can match both.
+
+    Sets of selectors are bit masks, in which bit n stands for the nth selector that was added, counted from 0.
+    """
 
     def __init__(self, selectors: Iterable[Subset] = ()) -> None:
         self._count = 0
@@ -218,7 +272,7 @@ class Overlaps:
             self._by_tag[tag] = self._by_tag.get(tag, 0) | bit
 
     def of(self, subset: Subset) -> int:
-        """Return the selectors that overlap with one: they require no other value for any of its keys."""
+        """Return the bit mask of the indexed selectors that require no different value for any tag key of `subset`."""
         mask = (1 << self._count) - 1
         for tag in subset:
             mask &= ~self._by_key.get(tag.key, 0) | self._by_tag.get(tag, 0)
@@ -226,7 +280,7 @@ class Overlaps:
 
 
 def bits(mask: int) -> Iterator[int]:
-    """Yield the positions of the bits that are set, ascending."""
+    """Yield the positions of the set bits of a mask, in ascending order."""
     while mask:
         lowest = mask & -mask
         yield lowest.bit_length() - 1
@@ -234,8 +288,8 @@ def bits(mask: int) -> Iterator[int]:
 
 
 def _cliques(selectors: Sequence[Subset], steps: Steps) -> Iterator[list[Subset]]:
-    """Maximal groups of pairwise overlapping selectors (Bron and Kerbosch, with pivoting)."""
-    steps.spend(len(selectors) ** 2 >> 11)  # the memory of the masks
+    """Yield the maximal groups of pairwise overlapping selectors, using the Bron-Kerbosch algorithm with pivoting."""
+    steps.spend(len(selectors) ** 2 >> 11)  # The bit masks take quadratic memory.
     index = Overlaps(selectors)
     neighbours = [index.of(subset) & ~(1 << at) for at, subset in enumerate(selectors)]
     waiting = [(0, (1 << len(selectors)) - 1, 0)]
@@ -253,6 +307,6 @@ def _cliques(selectors: Sequence[Subset], steps: Steps) -> Iterator[list[Subset]
 
 
 def overlap(one: Subset, other: Subset) -> bool:
-    """Return whether two selectors require no different values for a key."""
+    """Return whether a client can match both selectors, because they require no different values for a tag key."""
     values = {tag.key: tag.value for tag in one}
     return all(values.get(tag.key, tag.value) == tag.value for tag in other)
