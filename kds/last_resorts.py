@@ -1,16 +1,17 @@
-"""The unreachable instances that Kuma is not offered, because its callers have others (ADR 65).
+"""Hides unreachable service instances from Kuma control planes, as long as callers have other instances (ADR 65).
 
-Kuma's proxies neither prefer other endpoints to unreachable ones nor check them, so they would go on calling a zone
-whose instances are dead. An offer is *unreachable* if all its instances are, or all ingresses of its zone. It is
-withdrawn while each caller that could use it has an instance that is reachable; the last endpoints of a caller always
-stay.
+An unreachable proxy has lost its xDS stream without deregistering, so it may be dead. raftmesh keeps it as a last
+resort. But Kuma's proxies neither prefer other endpoints nor health-check them, so they would keep calling a zone
+whose instances are dead.
 
-| unreachable | Kuma gets | if an instance that is reachable |
-|---|---|---|
-| a set of tags of a ZoneIngress | no such entry | has its service, and the tags that routes and outbounds select |
-| a MeshService | the state Unavailable | is in each MeshMultiZoneService of which it is a member |
+An *offer* is an entry in a ZoneIngress's `availableServices`, or a MeshService. It is unreachable if all its instances
+are, or all ingresses of its zone. It is *withdrawn* from the copy that Kuma gets while every caller that could use it
+has a reachable alternative. So a caller never loses its last endpoints.
 
-Kuma reads that state only for MeshMultiZoneServices, so those who call the MeshService itself keep it.
+- A ZoneIngress entry is omitted if a reachable instance has the same service, and also those of the entry's tags that
+  routes and outbounds select.
+- A MeshService gets the state Unavailable if each MeshMultiZoneService that includes it has a reachable member. Kuma
+  only reads that state for MeshMultiZoneServices, so direct callers of the MeshService are not affected.
 """
 
 from __future__ import annotations
@@ -40,13 +41,22 @@ _READ |= {"MeshService", "MeshMultiZoneService"}
 
 Tags = frozenset[Pair]
 Service = tuple[str, str]
-"""(mesh, name)"""
+"""The mesh and name of a service that is defined by tags."""
 Withdrawn = Mapping[ResourceKey, frozenset[tuple[str, Tags]]]
-"""By ZoneIngress, (mesh, tags) of its entries; a MeshService has none."""
+"""The resources with withdrawn offers.
+
+A ZoneIngress maps to the mesh and tags of each withdrawn entry. A MeshService maps to the empty set.
+"""
 
 
 class _Offers(NamedTuple):
-    """The offers of a ZoneIngress or ZoneServices with instances that are reachable, and those without."""
+    """The `availableServices` entries of one resource, split by whether they have reachable instances.
+
+    Attributes:
+        record: The ZoneIngress, or the ZoneServices resource with entries that did not fit into the ingresses.
+        served: For each service, the tags of the entries that have reachable instances.
+        unserved: For each service, the tags of the entries that have none.
+    """
 
     record: Resource
     served: dict[Service, list[Tags]]
@@ -54,17 +64,24 @@ class _Offers(NamedTuple):
 
 
 class LastResorts:
-    """For one receiver that runs Kuma. receiver, own: the zones of receiver and sender; "" for Global."""
+    """Withdraws unreachable instances from the ZoneIngresses and MeshServices that one Kuma control plane receives.
+
+    Args:
+        receiver: The name of the receiving zone, or "" if the receiver is Global.
+        own: The name of this zone, or "" if this cluster is Global.
+    """
 
     def __init__(self, receiver: str, own: str) -> None:
         self._receiver, self._own = receiver, own
         self._known: WeakKeyDictionary[View, Withdrawn] = WeakKeyDictionary()
-        self._offers: dict[
-            ResourceKey, _Offers
-        ] = {}  # of the last view, so that only changed records are read
+        # The entries in the last view are cached, so that only changed resources are parsed again.
+        self._offers: dict[ResourceKey, _Offers] = {}
 
     def spared(self, source: Resource, view: View) -> Resource:
-        """Return the resource without what is withdrawn; the same object if nothing is."""
+        """Return a resource as Kuma should get it; the same object if none of its offers is withdrawn.
+
+        A ZoneIngress loses its withdrawn entries, and a withdrawn MeshService gets the state Unavailable.
+        """
         if source.kind not in ("ZoneIngress", "MeshService") or source.key not in self._withdrawn(view):
             return source
         if MESH_SERVICE.owns(source):
@@ -74,7 +91,7 @@ class LastResorts:
         return replace(source, spec=msgspec.structs.replace(source.spec, available_services=kept))
 
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
-        """Yield the keys of the resources of which something else is withdrawn after a change."""
+        """Yield the keys of the resources that must be resent, because a change withdraws or restores their offers."""
         if any(key.kind in _READ for key in changes.keys):
             was, now = self._withdrawn(before), self._withdrawn(after)
             yield from (key for key in was.keys() | now.keys() if was.get(key) != now.get(key))
@@ -82,6 +99,7 @@ class LastResorts:
             self._known[after] = self._known[before]
 
     def _withdrawn(self, view: View) -> Withdrawn:
+        """Return all offers that are withdrawn in a view. The result is cached as long as the view exists."""
         if view not in self._known:
             zones = _Zones(view, self._receiver, self._own, self._offers)
             self._offers = {each.record.key: each for found in zones.offers.values() for each in found}
@@ -90,7 +108,16 @@ class LastResorts:
 
 
 class _Zones:
-    """What the zones of one view offer to the callers of a receiver."""
+    """Computes, for one view, which unreachable offers can be withdrawn from one Kuma control plane.
+
+    Args:
+        receiver: The name of the receiving zone, or "" if the receiver is Global.
+        own: The name of this zone, or "" if this cluster is Global.
+        known: The entries that were parsed for an earlier view. They are reused for unchanged resources.
+
+    Attributes:
+        offers: The `availableServices` entries of each enabled zone that has a serving ingress.
+    """
 
     def __init__(self, view: View, receiver: str, own: str, known: Mapping[ResourceKey, _Offers]) -> None:
         self._view, self._receiver, self._own = view, receiver, own
@@ -103,6 +130,7 @@ class _Zones:
             zone: [each for each in ingresses if UNREACHABLE_LABEL not in each.labels]
             for zone, ingresses in self._ingresses.items()
         }
+        # The zones that have at least one reachable ingress.
         self._heard = {zone for zone, ingresses in heard.items() if ingresses}
         records = {zone: list(ingresses or self._ingresses[zone]) for zone, ingresses in heard.items()}
         for part in ZONE_SERVICES.list(view):
@@ -121,7 +149,7 @@ class _Zones:
     # --- services known by tags ---
 
     def entries(self) -> Iterator[tuple[ResourceKey, frozenset[tuple[str, Tags]]]]:
-        """Each ZoneIngress with withdrawn entries, and those."""
+        """Yield the key of each ZoneIngress that has withdrawn entries, with the mesh and tags of those entries."""
         for zone, records in self.offers.items():
             unreachable: dict[Service, set[Tags]] = defaultdict(set)
             for _, served, unserved in records if zone != self._receiver else ():
@@ -135,16 +163,17 @@ class _Zones:
             yield from ((each.key, gone) for each in self._ingresses[zone] if gone)
 
     def _replaced(self, service: Service, unreachable: set[Tags]) -> Iterator[Tags]:
-        """The unreachable offers of a service whose callers all have other instances."""
+        """Yield the tags of a service's unreachable entries for which every caller has a reachable alternative."""
         others = [
             tags
             for zone in self._heard
             for each in self.offers[zone]
             for tags in each.served.get(service, ())
         ]
+        # The receiving zone's own instances count too. Read its Dataplanes, because it may have no ingress.
         for key in self._view.lookup("dataplane_by_service", *service) if self._receiver else ():
             proxy = self._view.get(*key)
-            if proxy is not None and proxy.zone == self._receiver:  # that zone may have no ingress
+            if proxy is not None and proxy.zone == self._receiver:
                 inbounds = proxy.spec.networking.inbound
                 others += [_tags(each) for each in inbounds if each.is_ready and each.service == service[1]]
         for tags in unreachable if others else ():
@@ -153,7 +182,12 @@ class _Zones:
                 yield tags
 
     def _is_selected(self, mesh: str, pair: Pair, tags: Tags) -> bool:
-        """Whether a route or a caller's outbound may select the instances with these tags by one of them."""
+        """Return whether a route or a caller's outbound may use one particular tag to select an entry's instances.
+
+        Args:
+            pair: The key and value of that tag.
+            tags: All tags of the entry.
+        """
         if any(key.kind in ROUTE_KINDS for key in self._view.lookup("by_selected", mesh, *pair)):
             return True
         callers = (
@@ -169,7 +203,10 @@ class _Zones:
     # --- MeshServices ---
 
     def services(self) -> Iterator[ResourceKey]:
-        """Yield the withdrawn MeshServices."""
+        """Yield the keys of the unreachable MeshServices that can be marked Unavailable.
+
+        These belong to at least one MeshMultiZoneService, and each one that they belong to has another usable member.
+        """
         view = self._view
         if not view.count("MeshMultiZoneService"):
             return
@@ -196,12 +233,16 @@ class _Zones:
         yield from replaced - needed
 
     def _is_usable(self, key: ResourceKey) -> bool:
+        """Return whether a MeshService is Available, and in a zone that the receiver's proxies can reach."""
         service = self._view.get(*key)
         is_available = service is not None and service.spec.state == "Available"
         return service is not None and is_available and self._is_reached(key.mesh, service.zone or self._own)
 
     def _is_reached(self, mesh: str, zone: str) -> bool:
-        """Whether the callers have a way to a zone that is not known to be unreachable."""
+        """Return whether the receiver's proxies have a path to a zone.
+
+        They do if it is their own zone, has a reachable ingress, or is enabled and has a serving MeshZoneAddress.
+        """
         if zone == self._receiver or zone in self._heard:
             return True
         addresses = (

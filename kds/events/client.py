@@ -1,4 +1,4 @@
-"""The zone's end of a link: connects to the service of kds/events/server.py."""
+"""The gRPC client with which a zone opens the event stream to Global. The server is in kds/events/server.py."""
 
 from __future__ import annotations
 
@@ -14,11 +14,16 @@ from kds.events.server import METHOD, SERVICE
 
 
 class NotSupported(Exception):
-    """The Global does not know this service: it runs Kuma. Use Kuma's protocol."""
+    """Global does not implement the event stream, because it runs Kuma. The caller should fall back to KDS."""
 
 
 class Ended(Exception):
-    """Global has ended the call. code: the name of the gRPC status; "OK" if it is stopping."""
+    """The gRPC call to Global has ended.
+
+    Attributes:
+        code: The name of the gRPC status. It is "OK" if Global is shutting down.
+        detail: The status message.
+    """
 
     def __init__(self, code: str, detail: str) -> None:
         super().__init__(f"Global has ended the connection: {code}: {detail}")
@@ -26,17 +31,26 @@ class Ended(Exception):
 
 
 async def run(channel: grpc.aio.Channel, link: EventLink, metadata: Sequence[tuple[str, str]] = ()) -> None:
-    """Exchange events over `channel`, as long as this replica leads the zone; cancel it to end that.
+    """Exchange events with Global until the call fails or the task is cancelled. This never returns normally.
 
-    metadata: the zone's token, for example. Raises NotSupported, Ended, and what EventLink.run raises.
+    The zone's leader runs this, and cancels it when it loses leadership.
+
+    Args:
+        metadata: The gRPC metadata of the call, such as the zone's token.
+
+    Raises:
+        NotSupported: Global runs Kuma.
+        Ended: The call has ended with any other status.
+        Exception: The errors of `EventLink.run` are passed on.
     """
     method: Any = channel.stream_stream(f"/{SERVICE}/{METHOD}", None, None)
     call = method(metadata=tuple(metadata))
     try:
-        # Global speaks first. If the call is refused while something is written, gRPC loses the status.
+        # Wait for Global's first message: if the call is refused during a write, gRPC loses the status.
         if hello := await call.read():
             await link.run(_messages(call, hello), call.write)
-    except (grpc.aio.AioRpcError, asyncio.InvalidStateError):  # the latter: written after the end
+    except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        # The call has ended, and its status is raised below. A write after the end raises InvalidStateError.
         pass
     finally:
         if not call.done():
@@ -46,7 +60,7 @@ async def run(channel: grpc.aio.Channel, link: EventLink, metadata: Sequence[tup
 
 async def _messages(call: Any, first: bytes) -> AsyncIterator[bytes]:
     yield first
-    while message := await call.read():  # an empty one, like EOF, is none of ours
+    while message := await call.read():  # The protocol has no empty messages, so one counts as EOF.
         yield message
 
 

@@ -1,8 +1,8 @@
-"""The sender's part of a comparison: which resources does the receiver lack, have otherwise, or have too many?
+"""The sender's side of a comparison, which finds the resources that are missing, outdated or obsolete at the receiver.
 
-The receiver begins with the digests of everything. Where these differ, the sender asks for those of smaller ranges,
-then for their contents (see kds/events/digests.py). It compares one state of the log, a persistent view; events after
-that are sent when the comparison has ended.
+The receiver begins by sending the checksums of the whole hash range (kds/events/digests.py). Where they differ, the
+sender requests the checksums of smaller ranges, and finally lists of their resources. The sender compares an immutable
+snapshot of its resources. Later events are sent after the comparison has ended.
 """
 
 from __future__ import annotations
@@ -24,9 +24,18 @@ Copy = Callable[[ResourceKey, View], Resource | None]
 
 
 class Comparison:
-    """copy: the copy of a resource in a view, or None if it does not travel. index: of the compared state.
+    """The sender's state during one comparison of its resources with the receiver's copies.
 
-    may_end: see Sender.
+    Args:
+        id: The number of the comparison, which the receiver's responses must repeat.
+        view: The snapshot of the local resources that is compared.
+        copy: Returns a resource in the form in which it is sent, or None if it is not sent to this receiver.
+        with_status: Whether the status of resources is compared too.
+        may_end: Takes the snapshot's log index, and returns False as long as the Compared frame must be delayed.
+
+    Attributes:
+        index: The log index of the snapshot.
+        done: Whether `next` has returned the final Compared frame.
     """
 
     def __init__(
@@ -46,15 +55,15 @@ class Comparison:
         self._items: list[digests.Item] = []
         self._own: digests.Digests | None = None
         self._received: deque[Digests | Contents] = deque()
-        self._asked = 1  # ranges without a response; the receiver begins unasked
-        self._ask: deque[tuple[Range, bool]] = deque()  # whether the contents are needed
+        self._asked = 1  # The number of unanswered ranges. The receiver sends the first without a request.
+        self._ask: deque[tuple[Range, bool]] = deque()  # The flag is True for contents, False for checksums.
         self._first: deque[ResourceKey] = deque()
         self._send: deque[ResourceKey] = deque()
         self._absent: list[int] = []
         self._taken = 0
 
     def received(self, frame: Digests | Contents) -> None:
-        """Answers to an earlier comparison are ignored, and so are more answers than there were questions."""
+        """Queue the receiver's checksums or resource lists, unless they are unrequested or from an old comparison."""
         if frame.id == self._id and len(self._received) < self._asked:
             self._received.append(frame)
 
@@ -64,7 +73,11 @@ class Comparison:
         return taken
 
     def next(self) -> list[Frame] | None:
-        """See Sender.next."""
+        """Do a few milliseconds of the comparison, and return the frames to send.
+
+        An empty list means that the caller must call again. None means that the comparison is waiting, for the receiver
+        or for `may_end`.
+        """
         if self._own is None:
             return self._read()
         if self._received:
@@ -80,7 +93,7 @@ class Comparison:
         return [Compared(self.index)]
 
     def _read(self) -> list[Frame]:
-        """Convert the next resources."""
+        """Convert and hash the next SLICE resources, and build the checksum index after the last. Return no frames."""
         read = 0
         for resource in islice(self._unread, SLICE):
             read += 1
@@ -94,6 +107,7 @@ class Comparison:
         return []
 
     def _look(self, frame: Digests | Contents) -> None:
+        """Compare one response of the receiver with the local checksums or resources."""
         assert self._own is not None
         for start, bits, first, second in frame.ranges:
             self._asked -= 1
@@ -104,6 +118,7 @@ class Comparison:
                 self._compare_sums(self._own, part, total, count)
 
     def _compare_sums(self, own: digests.Digests, part: Range, total: int, count: int) -> None:
+        """If a range's checksums differ, queue a request for details, or all its resources if the receiver has none."""
         if own.sum(part) == total and own.count(part) == count:
             return
         if count == 0:
@@ -113,11 +128,16 @@ class Comparison:
         self._ask.append((part, contents))
 
     def _compare_contents(self, own: digests.Digests, part: Range, theirs: dict[int, int]) -> None:
+        """Queue a range's resources that differ at the receiver, and record those that only the receiver has.
+
+        Args:
+            theirs: The receiver's fingerprints by key hash. This dictionary is modified.
+        """
         self._queue(item.key for item in own.items(part) if theirs.pop(item.hash, None) != item.fingerprint)
         self._absent.extend(theirs)
 
     def _queue(self, keys: Iterable[ResourceKey]) -> None:
-        """The identity of Global goes first, then the meshes: what is in them means nothing without them."""
+        """Queue resources for sending: Global's cluster ID first, then Meshes, on which the others depend."""
         for key in keys:
             if key.kind == IDENTITY.kind:
                 self._first.appendleft(key)

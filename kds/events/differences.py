@@ -1,4 +1,7 @@
-"""The receiver's part of a comparison: answers the sender's questions, and collects what the sender lacks."""
+"""The receiver's side of a comparison, which resynchronizes two clusters (the sender's side is comparison.py).
+
+It answers the sender's requests for checksums, and decides whether to delete the resources that the sender lacks.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +22,19 @@ from mesh.view import View
 
 
 class Differences:
-    """The resources in `view` that the sender decides about. index: of that state.
+    """The receiver's state during one comparison of its copies with the sender's resources.
 
-    current: see Compare.
+    Args:
+        view: The snapshot of the local resources that is compared.
+        rules: Tell which local resources the sender owns. Only these are compared.
+        asked_by: The frame with which the sender began the comparison.
+        to_global: Whether the receiver is Global.
+
+    Attributes:
+        index: The local log index of the compared snapshot.
+        sender_index: The log index of the sender's snapshot.
+        current: The zones with which a restored Global has caught up, so that its copies of their resources are up to
+            date.
     """
 
     def __init__(self, view: View, rules: IncomingRules, asked_by: Compare, *, to_global: bool) -> None:
@@ -37,23 +50,36 @@ class Differences:
         self._sent_kinds: set[str] = set()
 
     def asked(self, frame: Ask) -> None:
-        """Raises ProtocolError."""
+        """Queue the sender's request for the checksums or contents of hash ranges.
+
+        Raises:
+            ProtocolError: The request has too many ranges, or too many requests are unanswered.
+        """
         if len(self._asked) >= QUESTIONS_MAX or len(frame.digests) + len(frame.contents) > RANGES_MAX:
             raise ProtocolError("ask: too many ranges without a response")
         self._asked.append(frame)
 
     def note(self, frame: frames.Differences) -> None:
-        """Note which resources the sender lacks, and of which kinds it has any that differ."""
+        """Record the resources that the sender lacks, and the kinds of which it has sent new or changed resources."""
         self._sent_kinds.update(change.kind for change in frame.changes if change.kind in KINDS)
         if self._own is not None:
             self._absent.update(key for each in frame.absent if (key := self._own.find(each)) is not None)
 
     def forget_deleted(self, get: Callable[[ResourceKey], Resource | None]) -> None:
-        """Do not decide about resources that are gone already, such as private keys that public ones have replaced."""
+        """Drop the resources that no longer exist locally from the candidates for deletion.
+
+        An example is a private signing key that was deleted when its public key arrived.
+
+        Args:
+            get: Returns a local resource as it will be after the pending writes, or None.
+        """
         self._absent = set(filter(get, self._absent))
 
     def next(self) -> list[Frame] | None:
-        """Return the next response; [] if there is more to do, None if nothing was asked."""
+        """Return the response to the sender's next request, or None if no request is waiting.
+
+        While the local resources are still being hashed, the result is an empty list, and the caller must call again.
+        """
         if self._own is None:
             return self._read()
         if not self._asked:
@@ -71,6 +97,7 @@ class Differences:
         return responses
 
     def _read(self) -> list[Frame]:
+        """Hash the next SLICE local resources, and build the checksum index after the last one. Return no frames."""
         read = 0
         for resource in islice(self._unread, SLICE):
             read += 1
@@ -88,11 +115,15 @@ class Differences:
         *,
         is_outdated: bool,
     ) -> list[ResourceKey]:
-        """Return what is to be deleted. The other deletions are added to `hold`.
+        """Return the keys of the resources that the sender lacks and that can be deleted without further confirmation.
 
-        view: the present state. held: kinds that were held before.
-        allowed: how many deletions of each kind the operator has allowed.
-        is_outdated: this cluster was restored, so any number of its copies may be gone.
+        Args:
+            view: The current local resources.
+            hold: Receives the other deletions, which must wait for an operator.
+            held: The kinds whose deletions were already held before this comparison.
+            allowed: How many deletions of each kind the operator has confirmed.
+            is_outdated: Whether this cluster was restored from a backup. Then many of its copies may be obsolete, so
+                their number is no sign that the sender has lost data.
         """
         present = Counter(item.key.kind for item in self._own.items()) if self._own is not None else Counter()
         by_kind: dict[str, list[Resource]] = {}
@@ -111,6 +142,7 @@ class Differences:
             deletion_check.count(
                 kind, present=present[kind], missing=len(missing), received=left, is_empty=is_empty
             )
+        # Meshes come last, because their deletion must wait if that of any other kind does.
         for kind in sorted(by_kind, key=lambda kind: kind == "Mesh"):
             keys = [stored.key for stored in by_kind[kind]]
             if deletion_check.holds(kind, by_kind[kind], view, allowed.get(kind, 0)):
@@ -120,15 +152,20 @@ class Differences:
         return delete
 
     def _is_certain(self, stored: Resource) -> bool:
-        """Whether the zone that a resource comes from is known not to have it."""
+        """Return whether a resource's absence at the sender cannot be due to data loss, so that deleting it is safe.
+
+        That holds if it is derived from pods, or belongs to a zone with which a restored Global has caught up.
+        """
         return follows_pods(stored) or (not self._to_global and zone_of(stored) in self.current)
 
 
 def _sums(own: digests.Digests, part: Range) -> tuple[int, int, tuple[int, ...], tuple[int, ...]]:
+    """Return a range's entry in a Digests frame: start, bits, and the checksums and counts of its subranges."""
     parts = tuple(part.parts())
     return (*part, tuple(own.sum(each) for each in parts), tuple(own.count(each) for each in parts))
 
 
 def _items(own: digests.Digests, part: Range) -> tuple[int, int, tuple[int, ...], tuple[int, ...]]:
+    """Return a range's entry in a Contents frame: start, bits, and its resources' key hashes and fingerprints."""
     items = own.items(part)
     return (*part, tuple(item.hash for item in items), tuple(item.fingerprint for item in items))

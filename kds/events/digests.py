@@ -1,9 +1,10 @@
-"""Finds what differs between two sets of resources, with few bytes if little differs.
+"""Computes range checksums, with which two clusters find their differing resources without sending all of them.
 
-Each resource has a key hash and a fingerprint of its key and content, both of 64 bits. Both sides sort their
-resources by key hash, so that a range of hashes names a part of the set, and compare the sums of the fingerprints in
-a range. If a sum differs, the range is divided in sixteen; a short one is listed. N differences among M resources
-cost about N * log16(M) * 16 sums, and none cost sixteen.
+Each resource has a hash of its key, and a *fingerprint* of its key and content. Both have 64 bits. Both sides sort
+their resources by key hash, and compare the sums of the fingerprints in a range of hashes. If the sums differ, the
+range is split into sixteen, until it is small enough to list.
+
+Finding N differences among M resources takes about N * log16(M) * 16 sums. Equal sets take sixteen.
 """
 
 from __future__ import annotations
@@ -27,12 +28,13 @@ _MODULUS = 1 << BITS
 
 
 class Range(NamedTuple):
-    """The hashes from `start` to start + 2**bits."""
+    """The range of 2**bits consecutive key hashes that begins at `start`."""
 
     start: int
     bits: int
 
     def parts(self) -> Iterator[Range]:
+        """Return the sixteen equal subranges of this range, in ascending order."""
         bits = self.bits - PART_BITS
         return (Range(self.start + (part << bits), bits) for part in range(PARTS))
 
@@ -41,7 +43,13 @@ EVERYTHING = Range(0, BITS)
 
 
 class Item(NamedTuple):
-    """One resource: hash and fingerprint, and its key."""
+    """The summary by which a resource is compared with the peer's copy.
+
+    Attributes:
+        hash: The 64-bit hash of the resource's key, which decides the range that it belongs to.
+        fingerprint: The 64-bit hash of its key and content.
+        key: The key under which the resource can be looked up locally.
+    """
 
     hash: int
     fingerprint: int
@@ -49,12 +57,17 @@ class Item(NamedTuple):
 
 
 def key_hash(key: ResourceKey) -> int:
+    """Return the 64-bit hash of a resource's kind, mesh and name."""
     return _hash("\0".join(key).encode())
 
 
 @lru_cache(maxsize=FINGERPRINTS_MAX)
 def item(resource: Resource, *, with_status: bool) -> Item:
-    """with_status: whether the status is copied; otherwise, the receiver has its own."""
+    """Return a resource's key hash and fingerprint. The result is cached.
+
+    Args:
+        with_status: Whether the fingerprint covers the status. Pass False if the receiver computes its own status.
+    """
     if not with_status and resource.status is not None:
         resource = replace(resource, status=None)
     name = "\0".join(resource.key).encode()
@@ -66,7 +79,7 @@ def _hash(data: bytes) -> int:
 
 
 class Digests:
-    """A set of resources, for comparison."""
+    """A set of resource fingerprints, sorted by key hash, that gives the checksum of any hash range in O(log n)."""
 
     def __init__(self, items: Iterable[Item]) -> None:
         self._items = sorted(items)
@@ -76,7 +89,7 @@ class Digests:
         return len(self._items)
 
     def sum(self, part: Range = EVERYTHING) -> int:
-        """Return the sum of the fingerprints in a range; equal for equal sets."""
+        """Return a range's checksum: the sum of its fingerprints modulo 2**64, which is equal for equal resources."""
         start, end = self._bounds(part)
         return (self._sums[end] - self._sums[start]) % _MODULUS
 
@@ -89,6 +102,7 @@ class Digests:
         return self._items[start:end]
 
     def find(self, hash: int) -> ResourceKey | None:
+        """Return the key of the resource with this key hash, or None if there is none."""
         at = bisect_left(self._items, hash, key=_hash_of)
         return self._items[at].key if at < len(self._items) and self._items[at].hash == hash else None
 

@@ -1,28 +1,30 @@
-"""The messages of a link between two clusters of raftmesh, as bytes.
+"""The wire format of the event stream between two raftmesh clusters.
 
-A message is one flag byte and a part of a msgpack array of frames. A frame is the pair (name, map of fields). The
-flags say whether more parts follow, and whether the message has frames of the sender of events, which use up its
-credit. Releases of different age understand each other by three rules, which recorded conversations of older releases
-check (tests/fixtures/zone-link-*.json):
+A *message* is a msgpack array of frames, and a *frame* is a pair of a name and a map of fields. A message is sent in
+one or more parts, each of which begins with a flag byte. The flags say whether more parts follow, and whether the
+message counts against the flow-control window, as those of the sender do.
 
-- a frame with an unknown name is ignored, and so is an unknown field;
-- a new field has a default with which an older sender's frame means what it meant;
-- a feature that the peer must know is named in Hello.features, and used only if the peer named it, too.
+Each cluster is the *sender* of its own events, and the *receiver* of its peer's:
 
-The receiver of events is called receiver, their sender is called sender. Both clusters are both.
+    both      Hello              is the first frame in each direction
+    receiver  Resume             says where to resume, or requests a comparison
+    sender    Commit             carries the events of one log index
+    sender    Bookmark           reports progress without events
+    receiver  Applied            acknowledges events, which frees the flow-control window
+    receiver  Refused            reports events that were rejected
+    sender    Compare            begins a comparison of all resources (kds/events/digests.py)
+    receiver  Digests, Contents  give the checksums of hash ranges, or list their resources
+    sender    Ask                requests more checksums or lists
+    sender    Differences        carries the resources that differ
+    sender    Compared           ends the comparison
+    receiver  Holding            reports the changes that await an operator's confirmation
+    sender    Confirmed          forwards that confirmation from Global to the zone
 
-    both      Hello                       first frame of each direction
-    receiver  Resume                      where to go on; sent again to ask for a comparison
-    sender    Commit, Bookmark            the events of one log index; progress without events
-    receiver  Applied                     what is written, which is also the credit for more
-    receiver  Refused                     events that it could not use
-    sender    Compare                     the position cannot be resumed: find the differences
-    receiver  Digests, Contents           sums of ranges; the resources of a range
-    sender    Ask, Differences, Compared  ranges to look into; what differs; the end
-    receiver  Holding                     what it keeps until the operator confirms
-    sender    Confirmed                   Global only: the operator has confirmed that
+Three rules keep releases compatible. Tests check them against recorded conversations (tests/fixtures/zone-link-*.json).
 
-The comparison: see kds/events/digests.py.
+- Unknown frames and unknown fields are ignored.
+- A new field has a default that preserves the meaning of an older release's frames.
+- A feature that needs the peer's support is named in `Hello.features`, and only used if the peer has named it too.
 """
 
 from __future__ import annotations
@@ -35,23 +37,26 @@ from kds.events.limits import HELLO_BYTES_MAX, MESSAGE_BYTES_MAX, PART_BYTES
 from mesh.records.links import Allowed, Held
 
 PROTOCOL = 1
-# Raised when kds/rules send other copies than before, so that receivers compare once. 1: public keys for tokens.
+# Increment this when kds/rules changes what is sent, so that each receiver compares its copies once.
+# Version 1 sends the public keys that verify tokens.
 RULES = 1
 _MORE, _COUNTED = 1, 2
 
 
 class ProtocolError(Exception):
-    """The peer sent something that no release sends. The stream must be closed."""
+    """The peer has violated the protocol, so the stream must be closed."""
 
 
 class Frame(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """The base of all frames."""
+    """The base class of all frames of the event stream."""
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One event: the copy of a resource, as mesh.documents.codec.encode_value has it, or None if it was deleted.
+    """One event: the creation, update or deletion of a resource, under the key with which it is sent to the receiver.
 
-    version: the index that wrote the resource in the sender's log; 0 if unknown.
+    Attributes:
+        value: The resource as encoded by `mesh.documents.codec.encode_value`, or None if it was deleted.
+        version: The index of the sender's log entry that wrote the resource, or 0 if it is unknown.
     """
 
     kind: str
@@ -62,9 +67,18 @@ class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Hello(Frame, frozen=True):
-    """The sender of this frame. zone: the name of the link's zone. kinds: those that it can store.
+    """The first frame in each direction, with which a cluster introduces itself.
 
-    rules: see RULES.
+    Attributes:
+        protocol: The version of the wire format.
+        cluster: The ID of the cluster's log, which changes with each restore (`EventLink.log_id`).
+        zone: The name of the link's zone, which must be the same in both directions.
+        release: The cluster's software version.
+        replica: The name of the replica that serves the connection.
+        window_bytes: The flow-control window: how many unacknowledged bytes the peer may send.
+        kinds: The resource kinds that the cluster can store.
+        features: The optional protocol features that it supports.
+        rules: The version of its rules for converting the resources that it sends (RULES).
     """
 
     protocol: int
@@ -79,9 +93,12 @@ class Hello(Frame, frozen=True):
 
 
 class Resume(Frame, frozen=True):
-    """All events up to `index` of `cluster` are applied; "" and 0 if there are none.
+    """The receiver's request for the events after its position, or for a comparison of all resources.
 
-    compare: the receiver does not know whether it has everything, see Position in kds/events/position.py.
+    Attributes:
+        cluster: The ID of the sender's log that the position belongs to, or "" if there is no position yet.
+        index: The index in that log up to which all events are applied, or 0.
+        compare: Whether the receiver needs a comparison, even if the sender could resume at the position.
     """
 
     cluster: str = ""
@@ -90,7 +107,12 @@ class Resume(Frame, frozen=True):
 
 
 class Commit(Frame, frozen=True):
-    """All events of one log index; atomic. time_ms: when the sender committed it."""
+    """The events of one entry of the sender's log, which the receiver applies in one transaction if they fit.
+
+    Attributes:
+        index: The entry's index in the sender's log.
+        time_ms: When the sender committed the entry, in Unix milliseconds.
+    """
 
     index: int
     changes: tuple[Change, ...]
@@ -98,30 +120,43 @@ class Commit(Frame, frozen=True):
 
 
 class Bookmark(Frame, frozen=True):
-    """There are no other events up to `index`. Sent regularly, so that a dead connection is noticed."""
+    """The sender's notice that it has sent all events up to a log index. It also serves as a heartbeat."""
 
     index: int
 
 
 class Applied(Frame, frozen=True):
-    """Everything up to `index` is written. bytes: the sum of the sender's messages that were taken since the start."""
+    """The receiver's acknowledgement of events, which also frees space in the flow-control window.
+
+    Attributes:
+        index: The index in the sender's log up to which all events are applied.
+        bytes: The total size of the sender's messages that the receiver has processed on this connection.
+    """
 
     index: int
     bytes: int
 
 
 class Refused(Frame, frozen=True):
-    """Events that the receiver could not use, with a clause why, e.g. of a kind that its release does not know."""
+    """The receiver's report of events that it has rejected, for example because it does not know their kind.
+
+    Attributes:
+        events: The kind, mesh and name of each rejected resource, and the reason.
+    """
 
     events: tuple[tuple[str, str, str, str], ...]
 
 
 class Compare(Frame, frozen=True):
-    """Events up to `index` follow as differences. id: returned in Digests and Contents.
+    """The frame with which the sender begins a comparison of all resources, instead of sending past events.
 
-    restored: the sender's log is not the one that the position belongs to, or an older state of it; what differs is
-    held (kds/rules/held_changes.py). current: the zones with which Global has caught up since its restore.
-    permitted: see Position.
+    Attributes:
+        id: The number of the comparison, which the receiver repeats in its Digests and Contents frames.
+        index: The log index of the sender's snapshot that is compared.
+        restored: Whether the receiver's position is not in the sender's log, because it belongs to another log or lies
+            beyond its end. If the receiver had a position, it holds the differences (kds/rules/held_changes.py).
+        current: The zones with which Global has caught up since it was restored.
+        permitted: The index of Global's log entry that last changed the zone's permissions (kds/takeover.py).
     """
 
     id: int
@@ -132,43 +167,70 @@ class Compare(Frame, frozen=True):
 
 
 class Digests(Frame, frozen=True):
-    """The sums of the sixteen parts of each range: (start, bits, sums, counts)."""
+    """The receiver's checksums of hash ranges, from which the sender finds the subranges that differ.
+
+    Attributes:
+        id: The number of the comparison.
+        ranges: For each range, its start and bits, and the checksums and resource counts of its sixteen subranges.
+    """
 
     id: int
     ranges: tuple[tuple[int, int, tuple[int, ...], tuple[int, ...]], ...]
 
 
 class Contents(Frame, frozen=True):
-    """All resources of each range: (start, bits, hashes of the keys, fingerprints)."""
+    """The receiver's list of all its resources in some hash ranges.
+
+    Attributes:
+        id: The number of the comparison.
+        ranges: For each range, its start and bits, and the key hashes and fingerprints of its resources.
+    """
 
     id: int
     ranges: tuple[tuple[int, int, tuple[int, ...], tuple[int, ...]], ...]
 
 
 class Ask(Frame, frozen=True):
-    """Ranges whose digests or contents are needed: (start, bits)."""
+    """The sender's request for details about the hash ranges that differ. Each range is a pair (start, bits).
+
+    Attributes:
+        digests: The ranges for which the sender needs the checksums of the subranges.
+        contents: The ranges for which it needs the list of resources.
+    """
 
     digests: tuple[tuple[int, int], ...] = ()
     contents: tuple[tuple[int, int], ...] = ()
 
 
 class Differences(Frame, frozen=True):
-    """Resources that the receiver lacks or has otherwise, and the hashes of those that the sender does not have."""
+    """A batch of the differences that the sender has found in a comparison.
+
+    Attributes:
+        changes: The resources that the receiver lacks, or has with different content.
+        absent: The key hashes of the receiver's resources that the sender does not have.
+    """
 
     changes: tuple[Change, ...] = ()
     absent: tuple[int, ...] = ()
 
 
 class Compared(Frame, frozen=True):
-    """All differences are sent: the receiver is at `index` when it has applied them."""
+    """The end of a comparison. Once the receiver has applied all differences, its position is `index`."""
 
     index: int
 
 
 class Holding(Frame, frozen=True):
-    """What the receiver holds. Sent when it has compared its resources with the sender's log, and after each change.
+    """The receiver's report of the changes that it does not apply until an operator confirms them.
 
-    roots, notice, revoked: see LinkStatus.
+    It is sent once the receiver is in sync with the sender's current log, and again whenever the held changes differ.
+
+    Attributes:
+        held: A summary of the held changes and deletions for each kind.
+        roots: For each mesh whose Mesh or Secrets a zone holds, the CA certificates (PEM) that the zone trusts.
+        notice: The reason why Global accepts no resources from the zone, or "".
+        revoked: The zone's list of revoked zone tokens, while it holds a GlobalSecret. A restored Global recovers lost
+            revocations from it (cp/restore/lost_revocations.py).
     """
 
     held: tuple[Held, ...] = ()
@@ -178,7 +240,7 @@ class Holding(Frame, frozen=True):
 
 
 class Confirmed(Frame, frozen=True):
-    """The operator has confirmed on Global what the zone holds."""
+    """Global's notice to a zone that an operator has confirmed changes which the zone holds."""
 
     allowed: Allowed
 
@@ -205,7 +267,11 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def encode_message(frames: Iterable[Frame], *, counted: bool) -> list[bytes]:
-    """Return one message, in parts. counted: it has frames of the sender of events."""
+    """Encode frames as one message, and return its parts, each of which is sent as one gRPC message.
+
+    Args:
+        counted: Whether the message counts against the flow-control window, as the frames of a sender do.
+    """
     data = _encode([(_NAMES[type(frame)], frame) for frame in frames])
     flags = _COUNTED if counted else 0
     cuts = range(0, len(data), PART_BYTES)
@@ -216,9 +282,12 @@ def encode_message(frames: Iterable[Frame], *, counted: bool) -> list[bytes]:
 
 
 class Decoder:
-    """Joins parts, and decodes the frames. Until `trusted` is called, messages must be short.
+    """Reassembles messages from their parts, and decodes their frames.
 
-    counted_bytes: the sum of all messages with frames of the sender of events.
+    Until `trusted` is called, a message may have at most HELLO_BYTES_MAX bytes.
+
+    Attributes:
+        counted_bytes: The total size of the received parts that count against the flow-control window.
     """
 
     def __init__(self) -> None:
@@ -228,12 +297,14 @@ class Decoder:
         self.counted_bytes = 0
 
     def trusted(self) -> None:
+        """Raise the size limit of messages to MESSAGE_BYTES_MAX, once the peer's Hello frame has been accepted."""
         self._bytes_max = MESSAGE_BYTES_MAX
 
     def feed(self, part: bytes) -> Iterator[Frame]:
-        """Yield the frames of the message that this part completes; none if it is not complete.
+        """Add one part of a message, and return an iterator over the message's frames. It is empty until the last part.
 
-        Raises ProtocolError, also while the frames are read.
+        Raises:
+            ProtocolError: The message is too large or malformed. The iterator may raise this too.
         """
         self._bytes += len(part)
         if self._bytes > self._bytes_max:
@@ -257,6 +328,7 @@ class Decoder:
 
 
 def _frames(raw: list[tuple[str, msgspec.Raw]]) -> Iterator[Frame]:
+    """Decode frames one by one. Skip those with unknown names, which a newer release may send."""
     for name, body in raw:
         decoder = _DECODERS.get(name)
         if decoder is not None:

@@ -1,7 +1,7 @@
-"""A link over a connection: moves the messages, writes the transactions, and arms one timer.
+"""Runs the event protocol (session.py) over one connection: it does the network I/O, the log writes and the timer.
 
-The task that reads never waits for the one that sends, nor for the log; so two clusters that both have much to send
-cannot block each other.
+Reading, sending and writing to the log are separate tasks. The reading task never waits for the other two, so two
+clusters that both have much to send cannot deadlock.
 """
 
 from __future__ import annotations
@@ -37,9 +37,15 @@ ACTOR = "mesh-system:zone-link"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
-    """This cluster, as its links use it. release: of this control plane. replica: this one's name.
+    """The parts of the local control plane that a link to another cluster needs.
 
-    roots: see Session.
+    Attributes:
+        store: The Raft log to which received resources are written.
+        live: The current view of the local resources, with their recent history.
+        id: The ID of the local Raft cluster.
+        release: The software version of this control plane.
+        replica: The name of this replica.
+        roots: Returns the CA certificates, in PEM, that the proxies of a mesh trust.
     """
 
     store: Store
@@ -51,10 +57,17 @@ class Cluster:
 
 
 class EventLink:
-    """The link between Global and one zone, over one connection. Implements `kds.link.Link`.
+    """One connection between Global and a zone, which syncs resources in both directions. Implements `kds.link.Link`.
 
-    zone: the name of the zone; on Global the authenticated one. is_global: whether this cluster is Global.
-    notice: see Session. preconditions: what must hold for every write of the peer; the link ends when one fails.
+    Args:
+        cluster: The local control plane.
+        zone: The zone's name. On Global, it must be the authenticated name.
+        is_global: Whether the local cluster is Global.
+        notice: On Global, the reason why it accepts no resources from this zone, or "" if it accepts them.
+        preconditions: Conditions that are added to every transaction of received changes. If one fails, the link ends.
+
+    Attributes:
+        session: The protocol state. It is None until `run` has created it.
     """
 
     session_type = Session
@@ -71,15 +84,18 @@ class EventLink:
     ) -> None:
         self._notice, self._preconditions = notice, preconditions
         self._cluster, self._zone, self._is_global = cluster, zone, is_global
-        self._wake = asyncio.Event()  # something has happened
-        self._may_write = asyncio.Event()  # and the session has processed it
+        self._wake = asyncio.Event()  # Wakes the sending task after a message, a commit or a write.
+        self._may_write = asyncio.Event()  # Wakes the writing task after the sending task has run.
         self.session: Session | None = None
 
     async def run(self, messages: AsyncIterator[bytes], send: Callable[[bytes], Awaitable[None]]) -> None:
-        """Exchange events until the peer ends the connection.
+        """Exchange events until the peer ends the connection. Errors of `messages` and `send` are passed on.
 
-        Raises ProtocolError, Silent and Superseded (kds.events), StoreError if this replica has no quorum, and what
-        `messages` and `send` raise.
+        Raises:
+            ProtocolError: The peer has violated the protocol.
+            Silent: The peer has sent nothing for SILENCE_S seconds.
+            Superseded: Another replica has taken over the link, or it was removed or must be reopened.
+            StoreError: The local log is unavailable, for example because this replica has no quorum.
         """
         clock = asyncio.get_running_loop().time
         log_id = await self.log_id()
@@ -100,23 +116,29 @@ class EventLink:
             unsubscribe()
 
     async def forget_position(self) -> None:
-        """Let the next link compare all resources, because another protocol writes the copies now."""
+        """Delete the stored position in the peer's log, so that the next event stream begins with a full comparison.
+
+        Call this when the link falls back to Kuma's protocol, which changes the copies without updating the position.
+        """
         key = Key(*LINK_POSITION.key(self._zone))
         if self._cluster.live.view.get(*key) is not None:
             await self._submit(Txn((Delete(key),)))
 
     @property
     def is_connected(self) -> bool:
-        """See Link."""
+        """Whether the peer's Hello frame has arrived, which shows that it supports this protocol."""
         return self.session is not None and self.session.peer is not None
 
     @property
     def is_complete(self) -> bool:
-        """See Link. What is held is part of the position, which is read when the peer has introduced itself."""
+        """Whether `status` includes all changes that await an operator's confirmation.
+
+        They are stored with the position, which is read as soon as the peer's Hello frame arrives.
+        """
         return self.is_connected
 
     def status(self) -> LinkStatus:
-        """See Link."""
+        """Return the link's positions, lag, problems and held changes, as `raftmesh zone status` shows them."""
         session = self.session
         known = LinkStatus(self._zone, protocol="events", replica=self._cluster.replica)
         if session is None or session.peer is None or session.sender is None or session.receiver is None:
@@ -150,14 +172,17 @@ class EventLink:
         )
 
     async def _become_current(self) -> None:
-        """Wait until the view has everything that was committed before."""
+        """Wait until the local view includes every write that was committed before this call."""
         committed = await self._cluster.store.read_index(timeout_s=WRITE_TIMEOUT_S)
         while not await self._cluster.live.wait_for(committed, VIEW_WAIT_S):
             log.info("zone %s: waiting for this replica's view", self._zone)
 
     async def log_id(self) -> str:
-        """The identity of the log, which positions name. The cluster's id does not suffice: a control plane without
-        certificates has the same one after it was started with an empty disk, or restored from a backup."""
+        """Return an ID for the local log's history since its last restore. Create and store one if there is none.
+
+        The peer stores this ID with its position, to detect that the log was replaced. The cluster ID alone does not
+        suffice: a control plane without certificates keeps it after a restore, or after a start with an empty disk.
+        """
         await self._become_current()
         live = self._cluster.live
         while True:
@@ -168,6 +193,7 @@ class EventLink:
             await live.wait_for(outcome.index, VIEW_WAIT_S)
 
     def _follow(self, _view: View, _changes: Changes, commit: Commit | None) -> None:
+        """Wake the sending task after a change of the local view, unless the sender can skip that commit."""
         sender = self.session.sender if self.session is not None else None
         if sender is None or commit is None or not sender.skip(commit):
             self._wake.set()
@@ -175,12 +201,14 @@ class EventLink:
     # --- the three tasks -------------------------------------------------------------------------
 
     async def _read(self, session: Session, messages: AsyncIterator[bytes]) -> None:
+        """Pass each incoming message to the session."""
         clock = asyncio.get_running_loop().time
         async for message in messages:
             session.received(message, clock())
             self._wake.set()
 
     async def _send(self, session: Session, send: Callable[[bytes], Awaitable[None]]) -> None:
+        """Send the session's outgoing messages, whenever something changes or its timer expires."""
         clock = asyncio.get_running_loop().time
         while True:
             self._wake.clear()
@@ -199,6 +227,7 @@ class EventLink:
                     await self._wake.wait()
 
     async def _write(self, session: Session) -> None:
+        """Commit the session's transactions to the local log, one at a time, and report their outcomes to it."""
         while True:
             self._may_write.clear()
             processed = session.processed
@@ -212,7 +241,8 @@ class EventLink:
                     raise Superseded(f"the link of zone {self._zone!r} was removed or replaced")
                 session.written(outcome)
                 self._wake.set()
-                # The next transaction needs this view. If nothing was written, no subscriber is notified of it.
+                # The next transaction needs a view at this index. Wait for it here, because subscribers are not
+                # notified of a transaction that wrote nothing.
                 await self._cluster.live.wait_for(outcome.index, VIEW_WAIT_S)
             if session.processed != processed:
                 self._wake.set()

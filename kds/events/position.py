@@ -1,8 +1,8 @@
-"""The position of a receiver: the last event of the peer that it has applied.
+"""Reads a receiver's *position*: the index in the peer's log up to which it has applied all events.
 
-It is a record in the receiver's own log, written in the same transaction as the events, and only if it has not changed
-since they were requested. So an event is applied exactly once, even if the receiver crashes, if the response of its log
-is lost, or if two replicas receive the same events.
+The position is a record in the receiver's own log. It is written in the same transaction as the events, on the
+condition that no other writer has changed it. So each event is applied exactly once, even if the receiver crashes, the
+response to a write is lost, or two replicas receive the same events.
 """
 
 from __future__ import annotations
@@ -16,12 +16,18 @@ from mesh.view import View
 
 
 def read(reader: Reader, zone: str) -> tuple[Position, int]:
-    """Return the position and the version of its record; 0 if there is none. An unreadable one means to start again."""
+    """Return the stored position of a zone's link, and the version of its record, which is 0 if there is no record.
+
+    A missing or unreadable record yields the empty position, which causes a full comparison.
+    """
     return LINK_POSITION.get(reader, zone) or Position(), LINK_POSITION.version(reader, zone)
 
 
 def current_zones(view: View) -> tuple[str, ...]:
-    """Return the zones with which a restored Global has caught up; none if it was not restored."""
+    """Return the zones with which Global has caught up since its last restore; none if it was never restored.
+
+    Global has caught up with a zone once it has completed a comparison, and holds none of that zone's changes.
+    """
     zones = (each.name for each in ZONE.list(view)) if epoch_of(view.index) else ()
     positions = ((zone, read(view, zone)[0]) for zone in zones if is_current(view, LINK_POSITION.key(zone)))
     return tuple(zone for zone, each in positions if not each.incomplete and not each.held)

@@ -1,15 +1,19 @@
-"""The side of a link that writes the events into its own log. Sans-io: it returns transactions and frames.
+"""The receiving side of the event stream, which turns the peer's events into transactions for the local log. No I/O.
 
-Events, and the position after them, are one transaction (kds/events/position.py). One is written at a time, and what
-arrives meanwhile is joined in the next one, so the rate does not depend on the latency of the log. The next is made
-from a view that includes the previous one: what is already there is not written again. So a commit that was written in
-part, because it exceeds a transaction, can be received again.
+Events are written in one transaction with the new position (kds/events/position.py). Only one transaction is in flight
+at a time, and the events that arrive meanwhile are batched into the next, so throughput does not depend on the log's
+latency. Each transaction is planned against a view that includes the previous one, and skips what is already stored. So
+it is safe to receive a commit again that was too large for one transaction, and was only partly written.
 
-A deletion comes from the event of a deletion, or from a comparison. The latter is held and reported if it is suspicious
-(kds/apply/deletions.py). An event that deletes a mesh with proxies is not applied: the receiver asks for a
-comparison instead, which holds the mesh and its contents. If the sender's log was restored, other differences are held,
-too (kds/rules/held_changes.py). Only their summary is stored, so each connection begins with a comparison while
-anything is held, and so does a confirmation.
+Some changes are *held*, which means that they wait for an operator's confirmation:
+
+- Deletions that a comparison finds are held if they suggest that the sender has lost data (kds/apply/deletions.py).
+- An event that deletes a Mesh with proxies is not applied. The receiver requests a comparison instead, which holds the
+  deletion of the Mesh and its contents.
+- If the sender was restored from a backup, other differences are held too (kds/rules/held_changes.py).
+
+Only a summary of the held changes is stored. So while there are any, each new connection and each confirmation starts a
+comparison, which finds them again.
 """
 
 from __future__ import annotations
@@ -43,37 +47,48 @@ from mesh.view import View
 from raftstore.limits import MIB, TXN_BYTES_MAX, TXN_WRITES_MAX
 from raftstore.types import Delete, Key, Outcome, Precondition, Txn, VersionIs, Write
 
-# A commit of the sender is one transaction here if the log accepts that. The position needs some of it.
+# A received commit is only split if it exceeds the log's limits for a transaction, less some room for the position.
 _TXN_WRITES_MAX, _TXN_BYTES_MAX = TXN_WRITES_MAX - 1, TXN_BYTES_MAX - MIB
 
 
 class State(Enum):
-    """What a receiver does with the frames of the sender. A comparison leads through these states in their order."""
+    """The state of a receiver, which decides how it handles the sender's frames.
 
-    FOLLOWING = auto()  # it applies events
-    AWAITING_COMPARISON = (
-        auto()
-    )  # the same, but a comparison is requested, or its first frame is in the queue
-    SKIPPING = (
-        auto()
-    )  # it drops events, because one must not be applied, until the requested comparison begins
-    COMPARING = auto()  # it responds to the sender's questions, and applies differences
-    CONCLUDING = auto()  # it writes the result of the comparison
+    A comparison passes through the states in this order, though it may omit some, and then returns to FOLLOWING.
+    """
+
+    # The receiver applies events.
+    FOLLOWING = auto()
+    # It still applies events, but a comparison was requested, or its Compare frame is queued.
+    AWAITING_COMPARISON = auto()
+    # One event must not be applied, so it drops all events until the requested comparison begins.
+    SKIPPING = auto()
+    # It answers the sender's requests for checksums, and applies differences.
+    COMPARING = auto()
+    # It writes the result of the comparison.
+    CONCLUDING = auto()
 
 
 class Superseded(Exception):
-    """Another replica applies the events of this link, or the link no longer exists."""
+    """The connection is obsolete, and must be closed.
+
+    Another replica has taken over the link, the link was removed, or a finished upgrade has enabled new kinds.
+    """
 
 
 class _Queued(NamedTuple):
-    """end_bytes: the sum of the sender's messages up to the one with this frame."""
+    """A received frame that waits to be processed.
+
+    Attributes:
+        end_bytes: The total size of the sender's messages, up to and including the one with this frame.
+    """
 
     frame: Frame
     end_bytes: int
 
 
 class _Step(NamedTuple):
-    """A transaction, and the position that it writes."""
+    """A planned transaction, with the position that is stored together with its writes."""
 
     writes: Sequence[Write]
     preconditions: Sequence[Precondition]
@@ -81,14 +96,24 @@ class _Step(NamedTuple):
 
 
 class Receiver:
-    """Applies the events of the peer.
+    """Plans the transactions that store a peer's events, and the frames that respond to the peer.
 
-    zone: the name of the link's zone. peer: the peer's cluster id. releases: of this cluster and the peer.
-    to_global: whether the peer is the zone.
-    index: all events up to it are applied. last: the index of the last one, which does not change while there are none.
-    processed: the number of frames that left the queue.
-    processed_bytes: the size of their messages, which is the sender's credit.
-    refused: the last events that could not be used, with the reason. refused_count: all since the last comparison.
+    Args:
+        rules: Decide which resources the peer may write, and how they are stored.
+        zone: The name of the link's zone.
+        peer: The ID of the peer's log.
+        releases: The software versions of this cluster and of the peer. If they have changed, a comparison is needed.
+        to_global: Whether this cluster is Global.
+
+    Attributes:
+        hold: Tracks the changes that await an operator's confirmation.
+        index: The index in the peer's log up to which all events are applied.
+        last: The index of the last applied event or comparison. Unlike `index`, it does not advance with bookmarks.
+        received: The number of writes that were committed for the peer on this connection.
+        processed: The number of frames that were taken from the queue.
+        processed_bytes: The total size of their messages, which is acknowledged to the sender for flow control.
+        refused: The most recently rejected resources, each with the reason.
+        refused_count: The number of rejections since the last comparison began.
     """
 
     differences_type = Differences
@@ -100,25 +125,27 @@ class Receiver:
         self._rules, self._zone, self._peer, self._releases = rules, zone, peer, releases
         self._to_global = to_global
         self._stored = Position()
-        self._version = 0  # of the position's record
+        self._version = 0  # The version of the stored position's record.
         self._state = State.FOLLOWING
-        # The next transaction must be made from a view with this index; None until the last one has an outcome.
+        # The log index that the view must reach before the next transaction is planned. None while one is in flight.
         self._after: int | None = 0
         self._queue: deque[_Queued] = deque()
-        self._taken: list[_Queued] = []  # the frames that `_steps` writes
+        self._taken: list[_Queued] = []  # The frames behind `_steps`, which are requeued after a conflict.
         self._steps: deque[_Step] = deque()
-        self._differences: Differences | None = None  # while COMPARING and CONCLUDING
-        self._refusals: list[Refused] = []  # of the batch that is being made
-        self._compared_index = -1  # of this cluster's state in the last comparison
+        self._differences: Differences | None = None  # Set while COMPARING and CONCLUDING.
+        self._refusals: list[Refused] = []  # The rejections in the batch that is being planned.
+        self._compared_index = -1  # The local log index of the snapshot in the last completed comparison.
         self._responses: list[Frame] = []
-        self._is_outdated = False  # this cluster was restored, and has not compared since
-        self._arrived = self._passed_on = Allowed()  # confirmed on Global: before and during its comparison
-        self._allowed = Allowed()  # confirmed when the comparison began
-        self._allowed_version = 0  # of the record of that
-        self._permitted = 0  # according to the last comparison that began
+        self._is_outdated = False  # Whether this cluster was restored, and has not compared since.
+        # A confirmation from Global waits in `_arrived`, and moves to `_passed_on` for the comparison that uses it.
+        self._arrived = self._passed_on = Allowed()
+        self._allowed = Allowed()  # The operator's confirmations when the comparison began.
+        self._allowed_version = 0  # The version of the local confirmation record at that time.
+        self._permitted = 0  # The field `permitted` of the latest Compare frame.
         self.hold = self.hold_type(from_global=not to_global)
-        self._has_deferred = False  # since the last comparison began
-        self._last = 0  # the last event that was taken from the queue
+        # Whether a resource was rejected for the zone's quota or a name conflict since the last comparison began.
+        self._has_deferred = False
+        self._last = 0  # The log index of the last event that was taken from the queue.
         self.index = self.last = 0
         self.received = 0
         self.processed = 0
@@ -128,22 +155,22 @@ class Receiver:
 
     @property
     def held(self) -> tuple[Held, ...]:
-        """Differences that wait for the operator."""
+        """The stored summary of the changes that await an operator's confirmation, with one entry for each kind."""
         return self._stored.held
 
     @property
     def is_settled(self) -> bool:
-        """Whether `held` is about the present log of the sender."""
+        """Whether `held` is up to date: the position is in the peer's current log, and no comparison is pending."""
         return self._stored.cluster == self._peer and self._state is State.FOLLOWING
 
     # --- frames --------------------------------------------------------------------------------
 
     def begin(self, view: View) -> None:
-        """Read the position from the local log, and ask for what follows."""
+        """Load the stored position, and queue a Resume frame that requests the later events or a comparison."""
         self._stored, self._version = position.read(view, self._zone)
         self.index = self._last = self.last = self._stored.index
         stored = self._stored
-        # After a restore, the events since the position would lead through states that others have left behind.
+        # After a local restore, replaying the events since the position would pass through obsolete states.
         self._is_outdated = bool(self._version) and not is_current(view, LINK_POSITION.key(self._zone))
         is_other = stored.cluster != "" and stored.releases != self._releases
         compare = (
@@ -154,11 +181,18 @@ class Receiver:
         self._responses.append(self._resume(compare=compare))
 
     def confirm(self, confirmed: Allowed) -> None:
-        """Accept what the operator has confirmed on Global."""
+        """Record an operator's confirmation of held changes, which Global has forwarded to this zone."""
         self._arrived = confirmed
 
     def frame(self, frame: Frame, end_bytes: int) -> None:
-        """Process a frame of the sender."""
+        """Queue a frame from the sender. An Ask frame bypasses the queue, and goes to the running comparison.
+
+        Args:
+            end_bytes: The total size of the sender's messages, up to and including the one with this frame.
+
+        Raises:
+            ProtocolError: The sender has requested too many hash ranges.
+        """
         if isinstance(frame, frames.Ask):
             if (differences := self._open_comparison) is not None:
                 differences.asked(frame)
@@ -170,7 +204,10 @@ class Receiver:
             self._queue.append(_Queued(frame, end_bytes))
 
     def answers(self, view: View) -> list[Frame] | None:
-        """Return the next frames for the sender; [] if there is more to do, None if there is nothing."""
+        """Return the next frames for the sender: an empty list if the caller must call again, None if there are none.
+
+        This also requests a comparison once held changes are confirmed, or the name of a rejected resource is free.
+        """
         if self._responses:
             responses, self._responses = self._responses, []
             return responses
@@ -191,15 +228,19 @@ class Receiver:
         return self._differences if self._state is State.COMPARING else None
 
     def _has_all_writes(self, view: View) -> bool:
+        """Return whether no transaction is in flight, and the view includes the last one."""
         return self._after is not None and view.index >= self._after
 
     def _confirmed(self, view: View) -> Allowed:
+        """Return the confirmation that is stored locally, combined with the one that Global has forwarded."""
         here, there = read_allowed(view, self._zone), self._passed_on
         return Allowed(there.deletions | here.deletions, there.changes | here.changes)
 
     def has_compared(self, index: int) -> bool:
-        """Whether the result of a comparison with this cluster's state at `index`, or a later one, is written. Asks the
-        sender for a comparison if none is under way."""
+        """Return whether a comparison has completed whose local snapshot was at this log index or later.
+
+        If not, request one from the sender, unless one is already pending.
+        """
         if self._compared_index < index and self._state is State.FOLLOWING:
             self._ask_for_comparison()
         return self._compared_index >= index
@@ -214,9 +255,10 @@ class Receiver:
     # --- transactions --------------------------------------------------------------------------
 
     def next_write(self, view: View) -> Txn | None:
-        """Return the next transaction without a request id; None if there is none, or if `view` lacks the previous one.
+        """Return the next transaction for the local log. The caller must submit it, and pass its outcome to `written`.
 
-        Its outcome must be passed to `written`.
+        The transaction has no request ID yet. The result is None if there is nothing to write, or if the view does not
+        include the previous transaction yet.
         """
         if not self._has_all_writes(view):
             return None
@@ -234,12 +276,16 @@ class Receiver:
         )
 
     def written(self, outcome: Outcome) -> None:
-        """Raises Superseded."""
+        """Process the outcome of the transaction from `next_write`: advance the position, or replan after a conflict.
+
+        Raises:
+            Superseded: Another replica has changed the stored position.
+        """
         self._after = outcome.index
         if outcome.failed_precondition == 0:
             raise Superseded("another replica applies the events of this link")
         if outcome.failed_precondition is not None:
-            # Another writer has changed one of the resources, such as a controller its status, or a proxy has joined.
+            # A concurrent write conflicts, such as a status update or a proxy's registration. Plan these frames again.
             self._steps.clear()
             self._queue.extendleft(reversed(self._taken))
             if self._state is State.CONCLUDING:
@@ -260,12 +306,13 @@ class Receiver:
                     self._ask_for_comparison()
 
     def _next_steps(self, view: View) -> list[_Step]:
+        """Take one batch of frames from the queue, and return the transactions that apply them."""
         batch = Batch(view, self._rules, self.hold)
         index = self.index
         while self._queue and not _is_full(batch):
             frame = self._queue[0].frame
             if isinstance(frame, frames.Compare) and batch.units:
-                break  # the comparison must include them
+                break  # Commit the pending writes first, so that the comparison's snapshot includes them.
             if isinstance(frame, frames.Differences | frames.Compared) and not self._is_enough():
                 break
             self._taken.append(queued := self._queue.popleft())
@@ -299,9 +346,11 @@ class Receiver:
         index: int,
         current: Collection[str] | None = None,
     ) -> None:
-        """Decode the events of one commit, or differences, and add them to the batch.
+        """Decode the changes in a Commit or Differences frame, and add their writes to the batch.
 
-        index: of the sender's log. current: for differences instead of events, see Compare.
+        Args:
+            index: The index of the commit, or of the compared snapshot, in the sender's log.
+            current: For a Differences frame, the zones with which a restored Global has caught up. None for a Commit.
         """
         for change in changes:
             key = ResourceKey(change.kind, change.mesh, change.name)
@@ -322,7 +371,13 @@ class Receiver:
     def _age_of(
         self, version: int, index: int, current: Collection[str] | None, new: Resource, _: Resource | None
     ) -> Age:
-        """version: of the copy in the sender's log; an earlier release sends none. Other arguments: see `_apply`."""
+        """Determine whether a received resource was written after the sender's last restore from a backup.
+
+        Args:
+            version: The index of the sender's log entry that wrote the resource, or 0 if the sender did not tell.
+            index: The index of the commit, or of the compared snapshot, in the sender's log.
+            current: In a comparison, the zones with which a restored Global has caught up. None for a live event.
+        """
         is_event = current is None
         is_new = epoch_of(version) == epoch_of(index) if version else is_event or not epoch_of(index)
         is_of_current_zone = self._rules.sends_meshes and zone_of(new) in (current or ())
@@ -330,9 +385,9 @@ class Receiver:
 
     def _begin_comparison(self, frame: frames.Compare, view: View) -> None:
         self._state, self._has_deferred = State.COMPARING, False
-        self.refused, self.refused_count = {}, 0  # what still differs is sent again
+        self.refused, self.refused_count = {}, 0  # The sender resends whatever still differs.
         self._permitted = frame.permitted
-        # A confirmation is for the differences from one log, not from that of another restore.
+        # A confirmation only covers the log that the operator reviewed, not one that was restored since.
         self._allowed = Allowed() if frame.restored else self._confirmed(view)
         self._allowed_version = CONFIRMATION.version(view, self._zone)
         is_behind = self._stored.behind or (frame.restored and self._stored.cluster != "")
@@ -340,20 +395,25 @@ class Receiver:
         self._differences = self.differences_type(view, self._rules, frame, to_global=self._to_global)
 
     def _deletes_mesh_in_use(self, commit: frames.Commit, view: View) -> bool:
+        """Return whether a commit from Global deletes a Mesh that still has proxies in this zone."""
         deleted = (
             ResourceKey(each.kind, each.mesh, each.name) for each in commit.changes if each.value is None
         )
         return self._rules.sends_meshes and bool(meshes_in_use(deleted, view))
 
     def _planned(self, batch: Batch, index: int) -> list[_Step]:
-        """The transactions of a batch of events up to `index`."""
+        """Return the transactions that store a batch and, outside a comparison, advance the position to `index`.
+
+        If nothing else has changed, the position only advances in memory, until it is UNWRITTEN_INDEXES_MAX ahead.
+        """
         if self._state is State.COMPARING:
             after = msgspec.structs.replace(self._stored, incomplete=True)
             return self._divided(batch.units, after) if batch.units else []
         after = msgspec.structs.replace(
             self._stored, has_deferred=self._stored.has_deferred or self._has_deferred
         )
-        if self._compared_index >= 0 or self._state is State.FOLLOWING:  # events may have settled differences
+        # The events may have resolved held differences, so update their summary.
+        if self._compared_index >= 0 or self._state is State.FOLLOWING:
             self.hold.end()
             after = msgspec.structs.replace(after, held=self.hold.summary(), behind=self.hold.is_behind)
         if batch.units or after != self._stored or index - self._stored.index >= UNWRITTEN_INDEXES_MAX:
@@ -363,12 +423,19 @@ class Receiver:
         return []
 
     def _divided(self, units: Iterable[Unit], after: Position) -> list[_Step]:
-        """Only the last transaction moves the position. Until then, the events are received again after a crash."""
+        """Split writes into transactions within the log's limits, of which only the last stores the new position.
+
+        So after a crash between two of them, the events are received again.
+        """
         *parts, last = list(transactions(units, _TXN_WRITES_MAX, _TXN_BYTES_MAX)) or [Unit([], [])]
         before = msgspec.structs.replace(self._stored, incomplete=after.incomplete or self._stored.incomplete)
         return [*(_Step(*part, before) for part in parts), _Step(*last, after)]
 
     def _end_of_comparison(self, batch: Batch, view: View, index: int) -> list[_Step]:
+        """Return the final transactions of a comparison, with its deletions, its held changes and the new position.
+
+        They also delete the operator's confirmation that the comparison has used.
+        """
         again, used = False, []
         if (differences := self._differences) is not None:
             self._state = State.CONCLUDING
@@ -379,7 +446,8 @@ class Receiver:
             )
             for key in delete:
                 batch.remove(key)
-            # With a mesh go the copies that Global still has in it, from a zone that holds the deletion.
+            # Deleting a Mesh also deletes copies that Global may still have in it, from a zone that holds the
+            # deletion. Another comparison fetches them again.
             again = any(key.kind == "Mesh" for key in delete)
             record = CONFIRMATION.stored(view, self._zone)
             if record is not None and record.version == self._allowed_version:
@@ -394,11 +462,12 @@ class Receiver:
         return self._divided([*batch.units, *used], after)
 
     def _is_enough(self) -> bool:
-        """Whether the differences in the queue should be written: all of them at once, unless they are too many."""
+        """Return whether to write the queued differences now: the comparison has ended, or they fill a transaction."""
         size = self._queue[-1].end_bytes - self.processed_bytes
         return size >= WRITE_BYTES_MAX or any(isinstance(each.frame, frames.Compared) for each in self._queue)
 
     def _report(self) -> None:
+        """Record the batch's rejected resources for the link's status, and queue a Refused frame for the sender."""
         refusals, self._refusals = self._refusals, []
         if not refusals:
             return
@@ -407,10 +476,11 @@ class Receiver:
         some = tuple(truncate_problem(*each.key, each.reason) for each in refusals[:PROBLEMS_MAX])
         newest = ((ResourceKey(*each[:3]), each[3]) for each in some)
         self.refused = dict([*self.refused.items(), *newest][-PROBLEMS_MAX:])
-        if len(self._responses) < PROBLEMS_MAX:  # otherwise the peer does not read them
+        # A peer that does not read its responses must not make this queue grow without limit.
+        if len(self._responses) < PROBLEMS_MAX:
             self._responses.append(frames.Refused(some))
 
 
 def _is_full(batch: Batch) -> bool:
-    """Whether the next events belong into another transaction."""
+    """Return whether a batch must take no more events, because it has reached a size limit or deletes a Mesh."""
     return batch.deletes_mesh or len(batch.changes) >= WRITES_MAX or batch.size >= WRITE_BYTES_MAX

@@ -1,4 +1,4 @@
-"""The method with which a zone of raftmesh renews its token at Global. The token is in the metadata."""
+"""The gRPC method with which a raftmesh zone renews its token at Global. The call's metadata carries the token."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from kds.port import CallRefused
 METHOD = "RenewToken"
 RENEW = f"/{SERVICE}/{METHOD}"
 TIMEOUT_S = 30.0
-# The status for a valid token that Global cannot renew. It is also that of a Global without this method.
+# The gRPC status for a valid token that Global cannot renew. A Global that lacks this method returns it too.
 NOT_RENEWABLE = "UNIMPLEMENTED"
 
 
 class Renewed(msgspec.Struct, frozen=True):
-    """The response to a request for renewal.
+    """Global's response to a zone's request to renew its token.
 
     Attributes:
-        token: The token to use from now on; the same one before half of its lifetime.
-        due_in_s: When to ask again.
+        token: The token to use from now on. It is the current one if less than half of its lifetime has passed.
+        due_in_s: The number of seconds after which the zone should ask again.
         replicas: The KDS URLs of Global's replicas; empty if they are unknown.
     """
 
@@ -34,7 +34,12 @@ class Renewed(msgspec.Struct, frozen=True):
 
 
 def register(server: grpc.aio.Server, renew: Callable[[Any], Awaitable[Renewed]], report: Report) -> None:
-    """Add the method to a server that has not started yet. renew: gets the call's context; raises CallRefused."""
+    """Add the token renewal method to a gRPC server that has not started yet.
+
+    Args:
+        renew: Takes the call's gRPC context and returns the response, or raises CallRefused.
+        report: Is called with the context and the error when a call is refused.
+    """
 
     async def handle(requests: Any, context: Any) -> bytes:
         try:
@@ -44,12 +49,18 @@ def register(server: grpc.aio.Server, renew: Callable[[Any], Awaitable[Renewed]]
             await context.abort(grpc.StatusCode[refused.code], refused.detail)
             raise
 
-    handler = grpc.stream_unary_rpc_method_handler(handle)  # so that gRPC reads no request
+    # With a streaming handler, gRPC does not read the request body, which is not needed.
+    handler = grpc.stream_unary_rpc_method_handler(handle)
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, {METHOD: handler}),))
 
 
 async def ask(channel: grpc.aio.Channel, metadata: Sequence[tuple[str, str]]) -> Renewed:
-    """Ask for the renewal of the token in `metadata`. Raises CallRefused; see NOT_RENEWABLE."""
+    """Ask Global to renew the zone token in `metadata`, and return its response.
+
+    Raises:
+        CallRefused: The call failed, or the response is invalid. The code is NOT_RENEWABLE if Global cannot renew this
+            token.
+    """
     method: Any = channel.unary_unary(RENEW, None, None)
     try:
         return msgspec.json.decode(

@@ -1,10 +1,10 @@
-"""The side of a link that has the events. Sans-io: it reads the local view and its history, and returns frames.
+"""The sending side of the event stream, which turns the commits in the local log into frames for the peer. No I/O.
 
-Nothing is kept for a receiver but a position: the frames are made from the log when the receiver has room for them, so
-a slow or absent one costs nothing. What a change of one resource means for the receiver is the difference between the
-copies before and after it, as kds/rules convert them.
+The sender does not queue events. It keeps a position, and builds frames from the log's history when the receiver has
+room for them, so a slow or disconnected receiver causes no backlog in memory. For each commit, it converts the affected
+resources before and after the change (kds/rules), and sends the difference.
 
-If the log does not contain the position any more, or if that belongs to another log, the resources are compared
+If the receiver's position has been compacted or belongs to another log, all resources are compared instead
 (kds/events/comparison.py).
 """
 
@@ -31,25 +31,37 @@ from raftstore.types import Key
 
 
 class Sender:
-    """Sends the events after the receiver's position.
+    """Produces the frames that bring a receiver up to date: the events after its position, or a full comparison.
 
-    position: everything up to this index is sent. last, acknowledged: the index of the last event that was sent, and
-    of the last one that is applied; they do not change while nothing is sent.
-    withheld: resources that the receiver cannot use, with the reason.
-    may_end: whether a comparison of the state at an index may end now.
-    oldest: the oldest position that may be resumed, whatever the history has. current: see Compare.
+    Args:
+        live: The current view of the local resources, with their recent history.
+        rules: Decide which resources are sent, and convert them for the receiver.
+        cluster: The ID of the local log.
+        to_global: Whether the receiver is Global.
+
+    Attributes:
+        position: The local log index up to which all events have been sent.
+        last: The log index of the last event that was sent. Unlike `position`, it does not advance without events.
+        acknowledged: The log index of the last event that the receiver has applied.
+        sent: The number of resource changes that were sent on this connection.
+        comparisons: The number of comparisons that have begun on this connection.
+        withheld: The resources that are not sent because the receiver cannot use them, each with the reason.
+        may_end: Takes the log index of a comparison's snapshot, and returns whether that comparison may end now.
+        oldest: The oldest position at which a receiver may resume, even if the history reaches further back.
+        current: Returns the zones with which a restored Global has caught up.
+        permitted: On Global, the index of the log entry that last changed the zone's permissions.
     """
 
     def __init__(self, live: LiveViews, rules: OutgoingRules, cluster: str, *, to_global: bool) -> None:
         self._live, self._rules, self._cluster = live, rules, cluster
-        self._with_status = to_global  # a zone computes the status of copies itself
+        self._with_status = to_global  # A zone computes the status of its copies itself.
         self._wanted: Resume | None = None
         self._confirmed = False
         self._following = False
         self._comparison: Comparison | None = None
-        self._bookmark = 0  # the last index that the receiver was told
+        self._bookmark = 0  # The last log index that was sent in a Commit or Bookmark frame.
         self._bookmark_at = 0.0
-        self._unacknowledged: deque[tuple[int, float]] = deque()  # index of a commit, and when it was sent
+        self._unacknowledged: deque[tuple[int, float]] = deque()  # Each commit's index and sending time.
         self.comparisons = 0
         self.may_end: Callable[[int], bool] = lambda index: True
         self.oldest = 0
@@ -58,11 +70,11 @@ class Sender:
         self.position = 0
         self.last = self.acknowledged = 0
         self.sent = 0
-        self.permitted = 0  # see Position
+        self.permitted = 0
         self.withheld: dict[ResourceKey, str] = {}
 
     def received(self, frame: Frame) -> None:
-        """Process a frame of the receiver."""
+        """Process a frame from the receiver: a request to resume, an acknowledgement, or a response in a comparison."""
         match frame:
             case Resume():
                 self._wanted, self._comparison, self._following = frame, None, False
@@ -74,7 +86,10 @@ class Sender:
                 self._comparison.received(frame)
 
     def next(self, now: float) -> list[Frame] | None:
-        """Return the next frames, a few milliseconds of work; [] if there is more to do, None if there is nothing."""
+        """Do a few milliseconds of work, and return the frames to send.
+
+        An empty list means that the caller must call again. None means that there is nothing to send for now.
+        """
         if self._wanted is not None:
             return self._start(self._wanted)
         if self._comparison is not None:
@@ -87,9 +102,9 @@ class Sender:
             return self._begin_comparison(restored=False)
 
     def skip(self, commit: LogCommit) -> bool:
-        """Pass over the newest commit if it concerns no zone, and everything before it is sent. Returns whether it did.
+        """Advance past a new commit that has nothing for zones, if all earlier ones are sent. Return whether it did.
 
-        Most commits of Global are insights of one zone: the links of the others need not even wake up.
+        Most of Global's commits are insights from one zone. Skipping them saves waking the links of all other zones.
         """
         if self._with_status or not self._following:
             return False
@@ -108,42 +123,46 @@ class Sender:
 
     @property
     def has_more_current(self) -> bool:
-        """Whether Global has caught up with further zones since its last comparison, which has ended."""
+        """Whether no comparison is running, and a restored Global has caught up with more zones since the last one."""
         return self._following and not set(self.current(self._live.view)) <= set(self._current)
 
     def compare_again(self) -> None:
-        """Compare the resources instead of sending the next events."""
+        """Start a new comparison of all resources, as if the receiver had requested one."""
         self.received(Resume(self._cluster, self.position, compare=True))
 
     @property
     def lag_events(self) -> int:
-        """The number of log entries that are not sent yet, or not acknowledged."""
+        """The receiver's lag: the number of unacknowledged commits, plus the log indexes after `position`."""
         behind = self._live.index - self.position if self._following else 0
         return len(self._unacknowledged) + behind
 
     def lag_s(self, now: float) -> float:
-        """For how long the oldest of them has been waiting."""
+        """Return how many seconds ago the oldest unacknowledged commit was sent, or 0 if there is none."""
         return now - self._unacknowledged[0][1] if self._unacknowledged else 0.0
 
     def due(self) -> float:
-        """When `next` must be called at the latest."""
+        """Return the time at which the next Bookmark frame is due, or infinity while no events are being streamed."""
         return self._bookmark_at + BOOKMARK_S if self._following else float("inf")
 
     # --- the position ----------------------------------------------------------------------
 
     @property
     def awaits_view(self) -> bool:
-        """Whether the receiver knows a later event than this replica. Then the view must include all that was committed
-        before `confirm` is called: only after that it is certain that the log has lost the event."""
+        """Whether the sender is paused because the receiver's position is ahead of this replica's view.
+
+        Either the view is lagging, or the log has lost entries. To tell which, the caller must wait until the view
+        includes all committed writes, and then call `confirm`.
+        """
         wanted = self._wanted
         is_ahead = wanted is not None and wanted.cluster == self._cluster and wanted.index > self._live.index
         return is_ahead and not self._confirmed
 
     def confirm(self) -> None:
-        """See awaits_view."""
+        """Record that the view is up to date, so that a receiver which is still ahead proves a loss of log entries."""
         self._confirmed = True
 
     def _start(self, wanted: Resume) -> list[Frame] | None:
+        """Handle a Resume frame: stream the events after its position if possible, and begin a comparison otherwise."""
         if self.awaits_view:
             return None
         self._wanted = None
@@ -154,6 +173,7 @@ class Sender:
         return []
 
     def _follow(self, index: int) -> None:
+        """Begin to stream the events after a log index."""
         self.position = self._bookmark = self.last = self.acknowledged = index
         self._following = True
         self._bookmark_at = float("-inf")
@@ -181,6 +201,11 @@ class Sender:
     # --- events ----------------------------------------------------------------------------
 
     def _events(self, now: float) -> list[Frame] | None:
+        """Return Commit frames for the next log entries, and a Bookmark frame if one is due.
+
+        Raises:
+            Compacted: The history no longer reaches back to the position.
+        """
         frames: list[Frame] = []
         size = steps = 0
         for before, entry in islice(self._live.history.oldest_first(self.position), SLICE):
@@ -205,18 +230,22 @@ class Sender:
         return frames if frames or steps == SLICE else None
 
     def _changes(self, before: View, after: View, keys: Iterable[tuple[str, str, str]]) -> Iterator[Change]:
-        """What the receiver sees of a commit: deletions first, as a name may pass to another resource."""
+        """Yield the changes that one commit causes for the receiver.
+
+        Deletions come first, because the commit may pass a name from one resource to another.
+        """
         changed = Changes(frozenset(ResourceKey(*key) for key in keys), frozenset())
         copies = changed_copies(self._rules, before, after, changed)
         if self.withheld:
             for key in self.withheld.keys() & set(self._rules.affected(before, after, changed)):
-                self._copy(key, after)  # forgets the reason if it no longer applies
+                self._copy(key, after)  # This clears the entry in `withheld` if it no longer applies.
         self.withheld.update((each.key, each.reason) for each in copies.withheld)
         there = {copy.key for copy in copies.copies}
         yield from (Change(*key) for key in copies.removed if key not in there)
         yield from (Change(*copy.key, encode_value(copy), copy.version) for copy in copies.copies)
 
     def _copy(self, key: ResourceKey, view: View) -> Resource | None:
+        """Return a resource as it is sent to the receiver, or None if it is not sent. This also updates `withheld`."""
         resource = view.get(*key)
         copy = self._rules.convert(resource, view) if resource is not None else None
         if isinstance(copy, Withheld):
@@ -227,6 +256,7 @@ class Sender:
 
 
 def _is_unshared(key: Key) -> bool:
+    """Return whether a key belongs to a kind or link record that Global never sends to zones."""
     return key.kind in UNSHARED_KINDS or LINK_POSITION.matches(key) or LINK_STATUS.matches(key)
 
 

@@ -1,4 +1,4 @@
-"""The service of Global to which zones of raftmesh connect. It shares the port and the server of Kuma's services."""
+"""Global's gRPC service for the event streams of raftmesh zones. It shares its server and port with Kuma's KDS."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from raftstore.errors import StoreError
 SERVICE = "raftmesh.zones.v1.ZoneLinks"
 METHOD = "Exchange"
 
-# Authenticates a call, and returns the link with the zone as a context that lasts as long as the call.
-# Raises CallRefused when it is entered. The argument is the call's context (grpc.aio.ServicerContext).
+# Takes a call's grpc.aio.ServicerContext, and returns a context manager that provides the zone's link for the duration
+# of the call. Entering it authenticates the zone, and may raise CallRefused.
 Admit = Callable[[Any], AbstractAsyncContextManager[EventLink]]
-# Gets the context of a call that ends from this side, and why.
+# Is called with the gRPC context and the error when Global refuses or aborts a call.
 Report = Callable[[Any, CallRefused], None]
 
 
 def register(server: grpc.aio.Server, admit: Admit, report: Report = lambda *_: None) -> None:
-    """Add the service to a server that has not started yet."""
+    """Add the event stream service to a gRPC server that has not started yet."""
 
     async def exchange(messages: AsyncIterator[bytes], context: Any) -> None:
         refused = await _served(messages, context.write, context, admit)
@@ -42,7 +42,7 @@ def register(server: grpc.aio.Server, admit: Admit, report: Report = lambda *_: 
 async def _served(
     messages: AsyncIterator[bytes], send: Callable[[bytes], Awaitable[None]], context: Any, admit: Admit
 ) -> CallRefused | None:
-    """Serve a call. Returns why it ends; None if the zone has ended it."""
+    """Serve a zone's event stream. Return the error with which to abort the call, or None if the zone ended it."""
     try:
         async with admit(context) as link:
             await link.run(messages, send)

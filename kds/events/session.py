@@ -1,9 +1,13 @@
-"""Both directions of a link between two clusters: introduction, credit and silence. Sans-io.
+"""The state machine of one event stream connection: its handshake, flow control and heartbeats. No I/O.
 
-session.received(message, now)      a message of the peer
-session.next(now)                   the next messages for it; call again until it returns None
-session.next_write()                a transaction for the local log; its outcome goes to session.written
-session.due()                       when `next` must be called, even if nothing happens
+A session combines a sender and a receiver, one for each direction. The caller (link.py) drives it with these methods:
+
+    session.received(message, now)  processes a message from the peer
+    session.next(now)               returns the next messages for the peer; call it until it returns None
+    session.next_write()            returns a transaction for the local log; pass its outcome to `session.written`
+    session.due()                   returns the time at which `next` must be called even if nothing happens
+
+All times are in seconds on a monotonic clock.
 """
 
 from __future__ import annotations
@@ -42,18 +46,26 @@ _FROM_RECEIVER = (frames.Resume, frames.Applied, frames.Refused, frames.Digests,
 
 
 class Silent(Exception):
-    """The peer has sent nothing for so long that the connection is dead."""
+    """The peer has sent nothing for SILENCE_S seconds, not even a heartbeat, so the connection is considered dead."""
 
 
 class Session:
-    """One connection.
+    """The protocol state of one connection between a zone and Global, for both directions.
 
-    zone: the name of the zone, on both sides. is_global: whether this cluster is Global.
-    cluster, release, replica: this cluster's id, its release, and the name of the replica.
-    peer: how the other cluster has introduced itself; None before that. Then sender and receiver exist, too.
-    holding: what the peer holds; None until it has said so.
-    notice: set before the first message if Global takes nothing from the zone: the reason.
-    roots: returns the CA certificates (PEM) that the proxies of a mesh trust.
+    Args:
+        live: The current view of the local resources, with their recent history.
+        zone: The name of the link's zone, which is the same on both sides.
+        is_global: Whether this cluster is Global.
+        cluster: The ID of this cluster's log.
+        release: This cluster's software version.
+        replica: The name of this replica.
+
+    Attributes:
+        peer: The peer's Hello frame. Until it has arrived, this is None, and so are `sender` and `receiver`.
+        holding: The peer's latest report of the changes that await confirmation there, or None before the first.
+        notice: The reason why Global accepts no resources from the zone, or "". Set it before the first message.
+        roots: Returns the CA certificates, in PEM, that the proxies of a mesh trust.
+        refused: The resources that the peer has most recently rejected, each with the reason.
     """
 
     sender_type = Sender
@@ -80,8 +92,8 @@ class Session:
         self._decoder = Decoder()
         self._heard_at = self._sent_at = self._looked_at = now
         self._sent_bytes = 0
-        self._credit_bytes = 0  # what the peer has processed of them
-        self._told = (0, 0)  # the last Applied
+        self._credit_bytes = 0  # How many of the sent bytes the peer has acknowledged.
+        self._told = (0, 0)  # The index and bytes of the last Applied frame that was sent.
         self._told_holding: frames.Holding | None = None
         self._told_confirmed = Allowed()
         self.holding: frames.Holding | None = None
@@ -90,10 +102,14 @@ class Session:
         self.peer: Hello | None = None
         self.sender: Sender | None = None
         self.receiver: Receiver | None = None
-        self.refused: dict[tuple[str, str, str], str] = {}  # by the peer
+        self.refused: dict[tuple[str, str, str], str] = {}
 
     def received(self, message: bytes, now: float) -> None:
-        """Raises ProtocolError."""
+        """Process one gRPC message from the peer, and pass its frames to the sender or the receiver.
+
+        Raises:
+            ProtocolError: The message is malformed, precedes the Hello frame, or violates flow control.
+        """
         self._heard_at = now
         counted_bytes = self._decoder.counted_bytes
         for frame in self._decoder.feed(message):
@@ -116,17 +132,21 @@ class Session:
                 self.receiver.frame(frame, self._decoder.counted_bytes)
 
     def next(self, now: float) -> list[bytes] | None:
-        """Return the next messages, a few milliseconds of work; [] if there is more to do, None if there is nothing.
+        """Do a few milliseconds of work, and return the gRPC messages to send to the peer.
 
-        Raises Silent or Superseded.
+        An empty list means that the caller must call again. None means that there is nothing to do for now.
+
+        Raises:
+            Silent: The peer has sent nothing for SILENCE_S seconds.
+            Superseded: A finished upgrade has enabled new kinds, which only a new connection can announce.
         """
         if self._disabled_kinds and self._disabled_kinds != disabled_kinds(self._live.view):
             raise Superseded("the upgrade is finished; a new connection subscribes to the new kinds")
         if not self._greeted:
             self._greeted = True
             return encode_message([self._hello], counted=False)
-        # `due` asks for a call at least every BOOKMARK_S. If none came, this process did not run, e.g. because the
-        # machine slept, and has not read what the peer has sent.
+        # `due` requests a call at least every BOOKMARK_S. After a longer gap, this process was paused, for example
+        # by a suspended machine, and could not read. That time must not count as silence of the peer.
         self._heard_at += max(0.0, now - self._looked_at - BOOKMARK_S)
         self._looked_at = now
         if is_due(self._heard_at + SILENCE_S, now):
@@ -135,9 +155,10 @@ class Session:
             return None
         if self.holding is not None and self.holding.held and self.sender.has_more_current:
             self.sender.compare_again()
-        events = self.sender.next(now) if self._has_credit() else None  # may need a response first
+        # While the flow-control window is full, the peer must acknowledge events before more are sent.
+        events = self.sender.next(now) if self._has_credit() else None
         if events and isinstance(events[0], frames.Compare):
-            self.refused = {}  # what still differs is refused again
+            self.refused = {}  # The comparison resends these, and the peer rejects again what is still invalid.
         responses = self.receiver.answers(self._live.view)
         if news := self._news(self.receiver):
             responses = [*(responses or ()), *news]
@@ -157,30 +178,35 @@ class Session:
         return messages
 
     def next_write(self) -> Txn | None:
-        """Return the next transaction for the local log, without a request id.
+        """Return the next transaction for the local log, without a request ID, or None if there is nothing to write.
 
-        Frames may be processed without one. So if `processed` has changed, `next` must be called.
+        This may process frames even if it returns None. So call `next` afterwards whenever `processed` has changed.
         """
         return self.receiver.next_write(self._live.view) if self.receiver is not None else None
 
     @property
     def processed(self) -> int:
-        """The number of received events and other frames of the peer that are processed."""
+        """The number of the peer's frames that the receiver has taken from its queue."""
         return self.receiver.processed if self.receiver is not None else 0
 
     def written(self, outcome: Outcome) -> None:
-        """Raises Superseded."""
+        """Process the outcome of the transaction that `next_write` returned.
+
+        Raises:
+            Superseded: Another replica has changed the stored position.
+        """
         assert self.receiver is not None
         self.receiver.written(outcome)
 
     def due(self) -> float:
-        """When `next` must be called at the latest."""
+        """Return the time by which `next` must be called, to send a heartbeat or to detect a dead connection."""
         bookmark = self.sender.due() if self.sender is not None and self._has_credit() else float("inf")
         return min(bookmark, self._sent_at + BOOKMARK_S, self._heard_at + SILENCE_S)
 
     # --- inside --------------------------------------------------------------------------------
 
     def _introduced(self, hello: Hello) -> None:
+        """Check the peer's Hello frame, and create the sender and the receiver."""
         if self.peer is not None:
             raise ProtocolError("hello: sent twice")
         if hello.zone != self._zone:
@@ -207,19 +233,20 @@ class Session:
             self.receiver.begin(self._live.view)
         if self._is_global:
             self.sender.current = position.current_zones
-            # If Global's log does not reach back, a mesh may have been deleted there and created again, without what
-            # the zone has in it. The zone has not changed that, so no event would bring it back.
+            # In the events that the zone has missed, Global may have deleted and recreated a mesh, and so lost its
+            # copies of the zone's resources in it. The zone would not resend them, since they have not changed there.
+            # So Global only ends its own comparison after one in the other direction.
             if not self.notice:
                 self.sender.may_end = self.receiver.has_compared
-            # The zone chooses its position. Older events would be filtered by older permissions, or have Secrets that
-            # were deleted before the zone was taken over.
+            # A zone can claim any position, so limit how far back it may resume. Older events would be filtered by
+            # outdated permissions, or contain Secrets that were deleted before the zone was taken over.
             self.sender.permitted = ZONE_PERMISSIONS.version(self._live.view, self._zone)
             self.sender.oldest = max(
                 self.sender.permitted, ZONE_TAKEOVER.version(self._live.view, self._zone)
             )
 
     def _news(self, receiver: Receiver) -> list[Frame]:
-        """The frames about held differences that the peer does not have yet."""
+        """Return the Holding and Confirmed frames that update the peer about held changes and their confirmation."""
         news: list[Frame] = []
         view, told = self._live.view, self._told_holding
         if (receiver.is_settled or self.notice) and (told is None or told.held != receiver.held):
@@ -239,12 +266,15 @@ class Session:
 
     @property
     def zone_roots(self) -> dict[str, str]:
-        """See LinkStatus.roots."""
+        """The CA certificates (PEM) that the zone trusts, for each mesh whose Mesh or Secrets have held changes."""
         of_zone = self.holding if self._is_global else self._told_holding
         return of_zone.roots if of_zone is not None else {}
 
     def _bounded(self, frame: frames.Holding) -> frames.Holding:
-        """As much as fits into a record. A zone only speaks for the meshes whose CAs it gets anyway."""
+        """Return the peer's Holding frame, truncated so that it fits into the link's status record.
+
+        CA certificates are only kept for existing meshes that the zone may use, whose CAs it receives anyway.
+        """
         view, roots, size = self._live.view, {}, 0
         permissions = permissions_of(view, self._zone)
         for mesh, pem in frame.roots.items():
@@ -256,6 +286,7 @@ class Session:
         return frames.Holding(tuple(held.values()), roots, notice, frame.revoked[-REVOKED_CHARS_MAX:])
 
     def _answered(self, sender: Sender, frame: Frame) -> None:
+        """Record the acknowledged bytes or rejections in a frame of the peer, and pass the frame to the sender."""
         if isinstance(frame, Applied):
             self._credit_bytes = frame.bytes
         if isinstance(frame, frames.Refused):
@@ -265,5 +296,6 @@ class Session:
         sender.received(frame)
 
     def _has_credit(self) -> bool:
+        """Return whether the peer's flow-control window has room for another message."""
         window = self.peer.window_bytes if self.peer is not None else 0
         return self._sent_bytes - self._credit_bytes < max(window, 1)
