@@ -1,10 +1,11 @@
-"""Backup and restore of a whole store, as one file.
+"""Backs up a whole store to one file, and restores a new cluster from such a file.
 
-A backup has the format of a snapshot (raftstore/state/snapshot.py) and contains everything up to one index,
-including the request ids. `restore` creates from it a data directory for each replica of a *new* cluster.
-Records keep their versions. The log continues RESTORE_EPOCH_GAP above the backup's index, so that no index is
-used twice, even if the old cluster wrote more entries after the backup. The cluster id and the voters are new,
-so that a replica of the old cluster that still runs cannot join.
+A backup has the format of a snapshot (raftstore/state/snapshot.py). It contains the state at one log index, including
+the request IDs that deduplicate writes. `restore` creates a data directory from it for each replica of a *new* cluster.
+
+Records keep their versions. The new log continues RESTORE_EPOCH_GAP above the backup's index, so that no index is used
+twice, even if the old cluster wrote more entries after the backup. The cluster ID and the voters are new, so that a
+replica of the old cluster that is still running cannot join.
 """
 
 from __future__ import annotations
@@ -38,9 +39,12 @@ _READ_BYTES = 1 << 20
 
 
 async def stream(replica: Replica) -> AsyncIterator[bytes]:
-    """Yield the bytes of a backup of a running replica, with all writes that were acknowledged before the call.
+    """Yield the chunks of a backup of a running replica, with all writes that were acknowledged before the call.
 
-    The state is immutable, so later writes neither wait for the backup nor appear in it. Raises Unavailable.
+    The backup reads an immutable state, so later writes neither wait for it nor appear in it.
+
+    Raises:
+        Unavailable: The replica cannot reach a leader with a quorum.
     """
     await replica.read_index()
     node, state = replica.core.node, _without_members(replica.core.machine.state)
@@ -55,9 +59,13 @@ async def stream(replica: Replica) -> AsyncIterator[bytes]:
 
 
 def backup(path: Path | str, header: Header, state: State) -> int:
-    """Write the backup file and return its size in bytes. Blocks. Raises DiskFull, DiskFailed.
+    """Write a state to a backup file, and return the file's size in bytes. This blocks on disk I/O.
 
-    An existing file is replaced only when the new one is complete.
+    An existing file is only replaced once the new one is complete.
+
+    Raises:
+        DiskFull: There is no space for the file.
+        DiskFailed: Writing failed for another reason.
     """
     path = Path(path)
     try:
@@ -69,7 +77,13 @@ def backup(path: Path | str, header: Header, state: State) -> int:
 
 
 def read_backup(path: Path | str) -> Snapshot:
-    """Read and verify a backup. Blocks. Raises Corrupt, WrongDataDir, DiskFailed."""
+    """Read a backup file, verify its checksums, and return its contents. This blocks on disk I/O.
+
+    Raises:
+        Corrupt: The file is damaged or incomplete.
+        WrongDataDir: This build does not support the backup's cluster version.
+        DiskFailed: The file cannot be read.
+    """
     reader = SnapshotReader(str(path))
     try:
         with Path(path).open("rb") as file:
@@ -78,7 +92,7 @@ def read_backup(path: Path | str) -> Snapshot:
     except OSError as error:
         raise DiskFailed(f"reading backup {path}: {error.strerror or error}") from error
     snapshot = reader.finish()
-    # Only backups are checked. In a data directory, the log after an older snapshot raises the version.
+    # Snapshots in a data directory get no such check, because the log entries after them may raise the version.
     check_not_obsolete(reader.cluster_version, str(path))
     return snapshot
 
@@ -92,22 +106,32 @@ def restore(
     voters: Iterable[str],
     without: Iterable[Key] = (),
 ) -> Header:
-    """Make `data_dir` the data directory of `node_id` in a new cluster that starts from a backup.
+    """Create one replica's data directory for a new cluster that starts from a backup. This blocks on disk I/O.
 
-    Call it for every voter, with only `node_id` and `data_dir` different. Returns the header of the new
-    cluster's first snapshot. Blocks.
+    Call it for every voter, with the same arguments except for `node_id` and `data_dir`.
 
     Args:
-        without: The records that are left out.
+        path: The backup file.
+        cluster_id: The ID of the new cluster. It must differ from that in the backup, except for a single replica
+            without TLS.
+        voters: The node IDs of all voters of the new cluster.
+        without: The keys of the records that are not restored.
 
-    Raises WrongDataDir if the directory already contains a log or a snapshot, if `cluster_id` is that of the
-    backup, or if `node_id` is not a voter; and the errors of read_backup.
+    Returns:
+        The header of the new cluster's first snapshot.
+
+    Raises:
+        WrongDataDir: The directory already has a log or a snapshot, the cluster ID is that of the backup, `node_id` is
+            not a voter, or this build does not support the backup.
+        Corrupt: The backup is damaged or incomplete.
+        DiskFailed: The backup cannot be read, or the directory cannot be written.
     """
     voters = tuple(sorted(voters))
     if node_id not in voters:
         raise WrongDataDir(f"node {node_id!r} is not among the voters {', '.join(voters)}")
     snapshot = read_backup(path)
-    alone = voters == (node_id,) and cluster_id == node_id  # without TLS, so no other replica can connect
+    # A single replica without TLS may keep its cluster ID, because no other replica can connect to it.
+    alone = voters == (node_id,) and cluster_id == node_id
     if cluster_id == snapshot.header.cluster_id and not alone:
         raise WrongDataDir(
             f"{path} was made by cluster {cluster_id!r}: choose another cluster id for the restored one "
@@ -122,7 +146,7 @@ def restore(
         with DataDir.open(data_dir, cluster_id=cluster_id, node_id=node_id) as directory:
             if any(directory.snapshot_path.iterdir()) or any(directory.wal_path.iterdir()):
                 raise WrongDataDir(f"{data_dir} is not empty: restore into a new directory")
-            directory.set_aside()  # a replica must not start from an incomplete directory
+            directory.set_aside()  # Mark the directory as incomplete, in case the restore is interrupted.
             start_from(directory, header, state, term=header.term)
             directory.recovered()
     except OSError as error:
@@ -131,7 +155,10 @@ def restore(
 
 
 def _without_members(state: State) -> State:
-    """`state` without the replicas of the old cluster, and the join tokens that earlier releases kept beside them."""
+    """Return a state without the store's own records, such as the cluster's members, but with its cluster version.
+
+    This also drops the join tokens that earlier releases kept among those records.
+    """
     records = state.records
     for record in list(state.scan(Scope(OWN_KIND))):
         if record.key != VERSION_KEY:

@@ -1,8 +1,10 @@
-"""The client of a worker process: a Store over the Unix socket of server.py.
+"""The client with which a worker process uses its replica's store, over the Unix socket that server.py serves.
 
-The store process may restart at any time. Requests then wait for it until their deadline: writes are sent again
-with the same request id, in order, and a feed resumes after the last index that it delivered. If that index has
-been compacted, a feed that began with a snapshot gets a new snapshot; one that began at an index raises Compacted.
+The store process may restart at any time. Pending requests then wait for it until their deadlines, and are resent in
+order. Writes keep their request IDs, so they are applied only once.
+
+A feed resumes after the last index that it delivered. If that index has been compacted, a feed that began with a
+snapshot gets a new snapshot, and one that began at an index raises Compacted.
 """
 
 from __future__ import annotations
@@ -29,17 +31,25 @@ from raftstore.types import OLDEST, FeedItem, Outcome, SnapshotEnd, SnapshotStar
 log = logging.getLogger(__name__)
 
 PROTOCOL = 1
-RECONNECT_S = 0.05  # a refused connection to a local socket costs next to nothing
+RECONNECT_S = 0.05  # No back-off is needed, because a failed connection to a local socket is cheap.
 CHECKSUM_S_MAX = 120.0
 
 
 def _ignore(*_: object) -> None:
-    """The callback of a connection until its user sets one."""
+    """Do nothing. This is the default for a connection's callbacks."""
 
 
 @dataclass(slots=True)
 class _Request:
-    """One request without a response. sent: whether it was written to a connection."""
+    """A request that is waiting for the store's response.
+
+    Attributes:
+        op: The name of the operation, such as "submit".
+        frame: The encoded request, which is kept for resending.
+        done: Receives the result or the error.
+        deadline: The event loop's time at which the request fails, in seconds.
+        sent: Whether the request was ever written to a connection, so that the store may have executed it.
+    """
 
     op: str
     frame: bytes
@@ -49,7 +59,14 @@ class _Request:
 
 
 class _Connection(asyncio.Protocol):
-    """One connection to the service. on_value gets each value in order; on_end is called when it closes."""
+    """One connection to the store's socket, which checks the store's hello and decodes the frames after it.
+
+    Attributes:
+        hello: Resolves to the replica's node ID and cluster ID when the hello has arrived.
+        closed: Is set when the connection has closed.
+        on_value: Is called with each decoded frame after the hello, in order.
+        on_end: Is called when the connection closes.
+    """
 
     def __init__(self) -> None:
         self.hello: asyncio.Future[tuple[str, str]] = asyncio.get_running_loop().create_future()
@@ -77,7 +94,7 @@ class _Connection(asyncio.Protocol):
         self.on_end()
         if not self.hello.done():
             self.hello.set_exception(ConnectionError("the store closed the connection"))
-            self.hello.exception()  # retrieved here, because asyncio logs it if no task waits for it
+            self.hello.exception()  # Mark it as retrieved, or asyncio logs it if no task awaits it.
 
     def write(self, *frames: bytes) -> None:
         if self._wire is not None:
@@ -103,7 +120,10 @@ class _Connection(asyncio.Protocol):
 
 
 class SocketStore:
-    """A Store (see raftstore/port.py) over the socket at `path`. Connects on first use."""
+    """An implementation of `raftstore.port.Store` that sends each request to the store process over a Unix socket.
+
+    It connects on first use, and reconnects automatically. It also implements the interfaces `Operable` and `Workers`.
+    """
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -113,13 +133,21 @@ class SocketStore:
         self._unsent: list[int] = []
         self._connection: _Connection | None = None
         self._node = ""
-        self._greeted = asyncio.Event()  # the store has sent its node id
+        self._greeted = asyncio.Event()  # Set once the store has sent its node ID.
         self._connecting: asyncio.Task[None] | None = None
         self._flush_due = self._closed = False
 
     # --- Store ------------------------------------------------------------------------------------
 
     async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
+        """Commit a transaction, and return its outcome. A missing request ID or `via` replica is filled in.
+
+        Raises:
+            Unavailable: The store cannot be reached, or has no quorum.
+            UnknownOutcome: The transaction was sent, but it is unknown whether it was applied.
+            Overloaded: Too many requests are pending.
+            TooLarge: The transaction exceeds a limit of the store.
+        """
         if not self._node and not txn.via:
             await self._wait_for_hello(timeout_s)
         number = next(self._numbers)
@@ -130,9 +158,19 @@ class SocketStore:
         return codec.outcome_from_wire(await self._ask(number, ("submit", timeout_s, data), timeout_s))
 
     async def read_index(self, *, timeout_s: float = 5.0) -> int:
+        """Return the log index that the applied state must reach for a read to be linearizable (Raft's ReadIndex)."""
         return int(await self._ask(next(self._numbers), ("read", timeout_s), timeout_s))
 
     async def feed(self, after: int | None = None) -> AsyncIterator[FeedItem]:
+        """Yield the applied commits and bookmarks until the client is closed, resuming after restarts of the store.
+
+        Args:
+            after: The log index after which to begin. With None, the feed begins with a snapshot of the current state,
+                and with OLDEST, with one of the oldest retained state.
+
+        Raises:
+            Compacted: The feed began at an index, and the next entries are no longer in the log.
+        """
         position, in_snapshot, from_snapshot = after, False, after in (None, OLDEST)
         while not self._closed:
             try:
@@ -148,8 +186,8 @@ class SocketStore:
                 if not from_snapshot:
                     raise
                 position = None
-            await asyncio.sleep(RECONNECT_S)  # the store may accept connections and close them immediately
-            if in_snapshot:  # it is incomplete, so start again
+            await asyncio.sleep(RECONNECT_S)  # Avoid a busy loop if the store closes each connection at once.
+            if in_snapshot:  # The snapshot is incomplete, so request a new one.
                 position, in_snapshot = after if from_snapshot else None, False
 
     async def checksum(self) -> Checksum:
@@ -163,6 +201,7 @@ class SocketStore:
         return status_from_wire(await self._ask(next(self._numbers), ("status",), 5.0))
 
     async def close(self) -> None:
+        """Close the connection for requests, and fail all pending requests with Unavailable."""
         self._closed = True
         if self._connecting is not None:
             self._connecting.cancel()
@@ -176,40 +215,61 @@ class SocketStore:
     # --- Workers (see raftstore/port.py) ----------------------------------------------------------
 
     async def query_workers(self, query: bytes) -> dict[str, tuple[bytes, ...]]:
+        """Send a query to the workers of all replicas, and return the responses that arrive in time, by replica ID."""
         return dict(await self._ask(next(self._numbers), ("query", query), limits.QUERY_PEER_S + 1))
 
     async def answer_queries(self, answer: Callable[[bytes], bytes]) -> None:
+        """Answer the queries of all workers with `answer`, until the task is cancelled or the client is closed."""
         while not self._closed:
             async with aclosing(self._one_stream(("queries",))) as values:
                 async for value in values:
                     match value:
                         case (int(number), "query", bytes(query)):
                             body = ("answer", number, answer(query))
-                            with suppress(StoreError):  # the worker that asked reports the missing answer
+                            with suppress(StoreError):  # The querying worker reports the missing answer.
                                 await self._ask(next(self._numbers), body, limits.QUERY_WORKER_S)
             await asyncio.sleep(RECONNECT_S)
 
     # --- administration ---------------------------------------------------------------------------
 
     async def transfer(self, to: str) -> None:
-        """See raftstore.replica.administration.Admin, also for the methods below."""
+        """Transfer leadership to the replica with this ID, and return once it is the leader.
+
+        Raises:
+            Refused: The leader could not complete the transfer.
+            Unavailable: No leader is known, or the store cannot be reached.
+        """
         await self._ask(next(self._numbers), ("transfer", to), 15.0)
 
     async def add(self, node_id: str, address: str, voter: bool = True, replaces: str = "") -> str:
+        """Add a replica to the cluster. Return a description of the steps that are still pending, or "" if none are.
+
+        Args:
+            address: The new replica's Raft address, as "host:port".
+            voter: Whether it becomes a voter once it has caught up. Otherwise it stays an observer.
+            replaces: The ID of a lost member that the same transaction removes, or "".
+        """
         body = ("add", node_id, address, voter, replaces)
         return str(await self._ask(next(self._numbers), body, 15.0))
 
     async def promote(self, node_id: str) -> str:
+        """Make an observer a voter once it has caught up. Return a description of the pending steps, or ""."""
         return str(await self._ask(next(self._numbers), ("promote", node_id), 15.0))
 
     async def remove(self, node_id: str) -> str:
+        """Remove a member from the cluster. Return a description of the pending steps, or ""."""
         return str(await self._ask(next(self._numbers), ("remove", node_id), 15.0))
 
     async def snapshot(self) -> int:
+        """Make the replica write a snapshot and compact its log. Return the snapshot's log index."""
         return int(await self._ask(next(self._numbers), ("snapshot",), 300.0))
 
     async def backup(self) -> AsyncIterator[bytes]:
-        """The bytes of a backup (raftstore/service/backup.py). Raises Unavailable, also if the connection breaks."""
+        """Yield the chunks of a backup of the whole store (raftstore/service/backup.py).
+
+        Raises:
+            Unavailable: The store cannot be reached or has no quorum, or the connection broke before the last chunk.
+        """
         async with aclosing(self._one_stream(("backup",))) as values:
             async for value in values:
                 match value:
@@ -224,7 +284,11 @@ class SocketStore:
     # --- requests ---------------------------------------------------------------------------------
 
     async def _wait_for_hello(self, timeout_s: float) -> None:
-        """Wait for the replica's id, which the first write needs. Callers continue in the order of their calls."""
+        """Wait for the store's hello, whose replica ID the first write needs. Callers resume in calling order.
+
+        Raises:
+            Unavailable: The hello did not arrive in time.
+        """
         self._start()
         try:
             async with asyncio.timeout(timeout_s):
@@ -234,17 +298,19 @@ class SocketStore:
                 raise Unavailable(f"the store at {self.path} cannot be reached") from None
 
     def _start(self) -> None:
+        """Start the task that maintains the connection, unless it is running. Raise Unavailable after `close`."""
         if self._closed:
             raise Unavailable("the store's client is closed")
         if self._connecting is None:
             self._connecting = asyncio.get_running_loop().create_task(self._stay_connected())
 
     async def _ask(self, number: int, body: tuple[Any, ...], timeout_s: float) -> Any:
+        """Send a request under a unique number, and return the result in the store's response, or raise its error."""
         self._start()
         if len(self._requests) >= limits.REQUESTS_WAITING_MAX:
             raise Overloaded(f"{len(self._requests)} requests are waiting; retry later")
         loop = asyncio.get_running_loop()
-        # The store reports a timeout itself; the later deadline here is for a store that does not run.
+        # The store reports timeouts itself. This slightly later deadline covers a store that is down or hangs.
         request = _Request(body[0], _frame(number, body), loop.create_future(), loop.time() + timeout_s + 0.5)
         self._requests[number] = request
         self._unsent.append(number)
@@ -259,8 +325,10 @@ class SocketStore:
             self._requests.pop(number, None)
 
     def _timed_out(self, request: _Request) -> None:
-        """Fail a request at its deadline. If it was not sent although the store is connected, this process is
-        overloaded."""
+        """Fail a request that has reached its deadline, with an error that tells whether it may have been applied.
+
+        If the request was never sent although the store is connected, this process is overloaded.
+        """
         if request.sent and request.op == "submit":
             self._fail(request, UnknownOutcome("the store did not respond in time"))
         elif self._connection is None:
@@ -293,6 +361,7 @@ class SocketStore:
         self._connection.write(*frames)
 
     def _answered(self, value: Value) -> None:
+        """Complete the pending request that a response belongs to. Raise ValueError if the response is malformed."""
         match value:
             case (int(number), "ok", result):
                 request = self._requests.get(number)
@@ -306,7 +375,7 @@ class SocketStore:
                 raise ValueError("malformed response")
 
     async def _stay_connected(self) -> None:
-        """Keep one connection for requests. After a reconnect, send those without a response again, in order."""
+        """Keep one connection open for requests. After each reconnect, resend the unanswered requests in order."""
         while True:
             try:
                 connection = await self._connect(self._answered)
@@ -322,7 +391,11 @@ class SocketStore:
             await asyncio.sleep(RECONNECT_S)
 
     async def _connect(self, on_value: Callable[[Value], None]) -> _Connection:
-        """A connection after the hello; it may already be closed again. Raises OSError."""
+        """Open a connection to the store, and return it once the hello has arrived. It may have closed again by then.
+
+        Raises:
+            OSError: The connection failed, or closed before the hello.
+        """
         loop = asyncio.get_running_loop()
         connection = _Connection()
         connection.on_value = on_value
@@ -330,7 +403,7 @@ class SocketStore:
             await loop.create_unix_connection(lambda: connection, self.path)
             self._node, _ = await connection.hello
         except BaseException:
-            connection.abort()  # e.g. if cancelled before the hello
+            connection.abort()  # Do not leak the socket, for example if the task is cancelled before the hello.
             raise
         self._greeted.set()
         return connection
@@ -338,14 +411,21 @@ class SocketStore:
     # --- the feed ---------------------------------------------------------------------------------
 
     async def _one_feed(self, after: int | None) -> AsyncIterator[FeedItem]:
-        """Items until the connection ends. Raises Compacted."""
+        """Yield feed items from one connection until it closes.
+
+        Raises:
+            Compacted: The entries after the requested index are no longer in the log.
+        """
         async with aclosing(self._one_stream(("feed", after))) as values:
             async for value in values:
                 yield _item(value)
 
     async def _one_stream(self, request: tuple[Any, ...]) -> AsyncGenerator[Value]:
-        """Send a request on a separate connection; yield all values that the store sends, until it closes."""
-        inbox: asyncio.Queue[Value] = asyncio.Queue()  # None: the connection is closed
+        """Send a streaming request on a new connection, and yield the store's frames until that connection closes.
+
+        Nothing is yielded if the store cannot be reached. Reading pauses while the consumer is too far behind.
+        """
+        inbox: asyncio.Queue[Value] = asyncio.Queue()  # None marks the end of the connection.
         connection: _Connection | None = None
 
         def take(value: Value) -> None:
@@ -359,7 +439,7 @@ class SocketStore:
             await asyncio.sleep(RECONNECT_S)
             return
         connection.on_end = lambda: inbox.put_nowait(None)
-        if connection.closed.is_set():  # before on_end was set
+        if connection.closed.is_set():  # It closed before `on_end` was set, so no end marker would arrive.
             return
         connection.write(_frame(0, request))
         try:
@@ -372,7 +452,11 @@ class SocketStore:
 
 
 def _frame(number: int, body: tuple[Any, ...]) -> bytes:
-    """Encode a request. It is encoded when it is made, so that an invalid one fails alone. Raises Refused."""
+    """Encode a request as a frame. This happens before it is queued, so that an invalid request fails no others.
+
+    Raises:
+        Refused: The request is too large, or cannot be encoded.
+    """
     try:
         return encode((number, *body), limits.SOCKET_FRAME_BYTES_MAX)
     except FrameError as error:
@@ -380,6 +464,7 @@ def _frame(number: int, body: tuple[Any, ...]) -> bytes:
 
 
 def _item(value: Value) -> FeedItem:
+    """Decode a frame of a feed into its item, or raise the error that the frame reports."""
     match value:
         case (int(), "item", item):
             return codec.item_from_wire(item)

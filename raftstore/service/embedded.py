@@ -1,8 +1,8 @@
-"""A cluster with one replica in this process: the default, with the same Store interface.
+"""The default store: a single-replica cluster that runs inside the control plane's own process.
 
-It is a complete replica with the same log on disk and the same guarantees, but without peers, sockets and
-certificates. It can become the first member of a larger cluster: start a store process with TLS and the same
-`cluster_id` on its data directory, and add the others.
+It is a complete replica with the same on-disk log and the same guarantees, but without peers, sockets or certificates.
+It can become the first member of a larger cluster: start a store process on its data directory, with TLS and the same
+`cluster_id`, and add the other replicas.
 """
 
 from __future__ import annotations
@@ -20,14 +20,20 @@ LEADER_WITHIN_S = 10.0
 
 
 class EmbeddedStore:
-    """A Store (see raftstore/port.py). Create it with `EmbeddedStore.open`."""
+    """An implementation of `raftstore.port.Store` that calls a replica in this process. Create it with `open`."""
 
     def __init__(self, replica: Replica) -> None:
         self.replica = replica
 
     @classmethod
     async def open(cls, config: StoreConfig) -> EmbeddedStore:
-        """Returns when the store accepts writes. Raises the errors of Replica.start."""
+        """Start the replica, and return the store once it accepts writes.
+
+        Raises:
+            BadConfig: The configuration lists other replicas.
+            Unavailable: The replica has not become the leader within LEADER_WITHIN_S seconds.
+            StoreError: `Replica.start` failed, for example because the data directory is locked or corrupt.
+        """
         if config.others():
             raise BadConfig(
                 "peers: must be empty for an embedded store, which is a cluster of one; run a store process instead"
@@ -42,7 +48,7 @@ class EmbeddedStore:
 
     @property
     def failed(self) -> asyncio.Future[None]:
-        """Gets the error that ended the store; the process should then exit too."""
+        """A future that fails with the error that stops the replica. The process should then exit."""
         return self.replica.failed
 
     async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
@@ -58,7 +64,7 @@ class EmbeddedStore:
         return await self.replica.checksum()
 
     def backup(self) -> AsyncIterator[bytes]:
-        """Yield the bytes of a backup (raftstore/service/backup.py)."""
+        """Yield the chunks of a backup of the whole store (raftstore/service/backup.py)."""
         return stream(self.replica)
 
     async def status(self) -> Status:

@@ -1,7 +1,7 @@
-"""The server of a replica's worker processes, on a Unix socket. The client is client.py.
+"""Serves a replica's store to its worker processes on a Unix socket. The client is in client.py.
 
-The frames are those of raftstore/net/frames.py. The server first sends ("hello", protocol, node, cluster).
-A connection then carries either requests, which are answered in any order:
+The protocol uses the frames of raftstore/net/frames.py. The server first sends ("hello", protocol, node, cluster). A
+connection can then carry requests (left), whose responses (right) may come in any order:
 
     (id, "submit", timeout_s, transaction)    (id, "ok", outcome)
     (id, "read", timeout_s)                   (id, "ok", index)
@@ -9,24 +9,20 @@ A connection then carries either requests, which are answered in any order:
     (id, "checksum")                          (id, "ok", (index, sum))
     (id, "query", bytes)                      (id, "ok", {member: (bytes, ...)})
     (id, "answer", number, bytes)             (id, "ok", None)
-    (id, "transfer" | "add" | "promote" | ..., argument, ...)
-                                              (id, "error", name, message, details)
+    (id, "transfer" | "add" | "promote" | "remove" | "snapshot", argument, ...)
+                                              (id, "ok", result)
 
-or, after (id, "feed", after or None), the items of a feed, until either side closes it:
+A request that fails gets (id, "error", name, message, details). Alternatively, a connection carries one stream:
 
-    (id, "item", item)
+    (id, "feed", after or None)    (id, "item", item) for each feed item, until either side closes the connection
+    (id, "backup")                 (id, "chunk", bytes) for each chunk, and then (id, "ok", "end")
+    (id, "queries")                (number, "query", bytes) for each worker's query, which needs an "answer" request
 
-or, after (id, "backup"), the chunks of a backup and an end:
+Feed readers have no queues of their own: a slow reader only has a position in the shared feed, and the socket's buffer
+provides backpressure.
 
-    (id, "chunk", bytes)                      (id, "ok", "end")
-
-or, after (id, "queries"), the queries of all workers, each to be answered by an "answer" request:
-
-    (number, "query", bytes)
-
-There is no queue per reader: a slow reader has a position in the feed's list, and the socket's buffer applies
-back-pressure. Only the user of the process can open the socket (mode 0600), and that user can also read the data
-directory; so there are limits, but no authentication.
+The server enforces limits, but does not authenticate clients. Only the process's user can open the socket (mode 0600),
+and that user can read the data directory anyway.
 """
 
 from __future__ import annotations
@@ -57,7 +53,7 @@ PROTOCOL = 1
 
 
 class Service:
-    """Listens at `path` for one replica."""
+    """The Unix socket server through which worker processes use one replica."""
 
     def __init__(self, replica: Replica, path: str) -> None:
         self.replica = replica
@@ -67,7 +63,10 @@ class Service:
         self._item: tuple[int, FeedItem | None, bytes] = (0, None, b"")
 
     def item_frame(self, number: int, item: FeedItem) -> bytes:
-        """One feed item as a frame. The last one is cached, so that a commit is encoded once for all readers."""
+        """Encode a feed item as a frame for the request with this number.
+
+        The latest frame is cached, so that a commit is encoded only once for all readers.
+        """
         known, last, frame = self._item
         if item is not last or number != known:
             value = (number, "item", codec.item_to_wire(item))
@@ -76,7 +75,11 @@ class Service:
         return frame
 
     async def start(self) -> None:
-        """Raises AddressInUse if the path cannot be bound. The socket of a process that has ended is replaced."""
+        """Start listening on the socket. A stale socket file from a process that has ended is replaced.
+
+        Raises:
+            AddressInUse: The path cannot be bound.
+        """
         loop = asyncio.get_running_loop()
         try:
             listening = _bind(self._path)
@@ -85,6 +88,7 @@ class Service:
             raise AddressInUse(f"socket {self._path}: {error.strerror or error}") from error
 
     async def close(self) -> None:
+        """Stop listening, close all connections, and delete the socket file."""
         if self._server is not None:
             self._server.close()
         for connection in list(self._connections):
@@ -100,7 +104,7 @@ class Service:
 
 
 class Connection(asyncio.Protocol):
-    """One worker's connection."""
+    """The server's side of one connection from a worker, which passes requests to the replica and sends responses."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -178,6 +182,7 @@ class Connection(asyncio.Protocol):
                 self._query_request(value)
 
     def _query_request(self, value: Value) -> None:
+        """Handle a request that belongs to the queries between workers. Raise FrameError for any other request."""
         match value:
             case (int(number), "query", bytes(query)):
                 self._spawn(self._do(number, self._query(query)))
@@ -194,6 +199,7 @@ class Connection(asyncio.Protocol):
         return await self._replica.queries.ask((member.id for member in members), query)
 
     def _pass_query(self, number: int, query: bytes) -> None:
+        """Forward a query to this connection's worker, or drop it if the worker is not keeping up with its socket."""
         if self._writable.is_set():
             self._send((number, "query", query))
 
@@ -204,6 +210,7 @@ class Connection(asyncio.Protocol):
             self._answer(number, error)
 
     async def _do(self, number: int, work: Awaitable[object]) -> None:
+        """Await an operation, and send its result or its StoreError as the response to a request."""
         try:
             self._answer(number, await work)
         except StoreError as error:
@@ -216,7 +223,7 @@ class Connection(asyncio.Protocol):
                 if self._wire is None:
                     return
                 self._send_frame(self._service.item_frame(number, item))
-            self.close()  # the store is closing; the client reconnects to the next process
+            self.close()  # The store is shutting down. The client reconnects once it has restarted.
         except StoreError as error:
             self._answer(number, error)
 
@@ -263,6 +270,7 @@ class Connection(asyncio.Protocol):
         self._out.clear()
 
     def _spawn(self, work: Any) -> None:
+        """Handle a request in a task that ends with the connection. Raise FrameError if too many are running."""
         if len(self._tasks) >= limits.REQUESTS_WAITING_MAX:
             raise FrameError("too many unanswered requests")
         task = asyncio.ensure_future(work)
@@ -279,7 +287,7 @@ class Connection(asyncio.Protocol):
 
 
 def _bind(path: Path) -> socket.socket:
-    """A listening socket at `path`, created with mode 0600."""
+    """Return a non-blocking Unix socket that listens at `path`, which only the process's user can open (mode 0600)."""
     listening = socket.socket(socket.AF_UNIX)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -299,7 +307,7 @@ def _bind(path: Path) -> socket.socket:
 
 
 def _unlink_if_dead(path: Path) -> None:
-    """Delete a socket without a listener, which a killed process has left."""
+    """Delete a socket file if no process listens on it, as after a process was killed."""
     with socket.socket(socket.AF_UNIX) as probe:
         try:
             probe.connect(str(path))

@@ -1,9 +1,9 @@
-"""The main program of a store process: one replica, its socket for workers, and a graceful stop.
+"""The main program of a store process, which runs one Raft replica and serves it to workers on a Unix socket.
 
     python -m raftstore.service.store_process --config-json '{"node_id": "n1", ...}'
 
-On SIGTERM and SIGINT it transfers leadership, completes pending writes and exits with 0. An error that ends it
-is reported in one line on standard error and by the exit status:
+On SIGTERM or SIGINT, it transfers leadership, completes pending writes and exits with status 0. A fatal error is
+reported in one line on standard error. The exit statuses are:
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ SWITCH_INTERVAL_S = 0.0005
 
 
 class Exit(IntEnum):
-    """The exit status of the process. 78 is EX_CONFIG: a restart would fail in the same way."""
+    """The exit statuses of a store process. BAD_CONFIG is EX_CONFIG of sysexits.h: a restart would fail again."""
 
     STOPPED = 0
     BUG = 70  # EX_SOFTWARE
@@ -61,6 +61,7 @@ _EXITS: tuple[tuple[type[StoreError], Exit], ...] = (
 
 
 def exit_of(error: BaseException) -> Exit:
+    """Return the exit status for a fatal error. An unexpected error yields BUG."""
     return next((code for kind, code in _EXITS if isinstance(error, kind)), Exit.BUG)
 
 
@@ -73,10 +74,14 @@ async def run_store(
     replica_type: type[Replica] = Replica,
     make_service: MakeService = Service,
 ) -> None:
-    """Run a replica until SIGTERM or SIGINT, or until `stop` is set.
+    """Run a replica until SIGTERM or SIGINT arrives or `stop` is set, and then shut it down gracefully.
 
-    make_service(replica, socket_path): creates the server for workers.
-    Raises the errors of Replica.start, and the error that ended the replica.
+    Args:
+        make_service: Takes the replica and the socket path, and returns the server for workers. It is not called if the
+            configuration has no socket path.
+
+    Raises:
+        StoreError: The replica or its socket could not start, or the replica failed while it was running.
     """
     stop = stop or asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -117,7 +122,7 @@ async def transfer_leadership(replica: Replica) -> None:
 
 
 def run(config: StoreConfig, make_service: MakeService = Service) -> Exit:
-    """run_store on uvloop; errors become one line on standard error and an exit status."""
+    """Run a store on uvloop until it stops, and return its exit status. Report a fatal error on standard error."""
     try:
         uvloop.run(run_store(config, make_service=make_service))
     except StoreError as error:
@@ -137,8 +142,8 @@ def report(node_id: str, error: BaseException) -> None:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run a store alone, and return its exit status."""
-    import click  # the store of a control plane imports this module, and has no arguments
+    """Parse the command line, run a standalone store process, and return its exit status."""
+    import click  # Imported late, because a control plane's store uses this module without a command line.
 
     @click.command(help="Run one replica of the event log.")
     @click.option("--config-json", required=True, help="raftstore.settings.StoreConfig as JSON")

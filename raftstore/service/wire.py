@@ -1,4 +1,4 @@
-"""Errors and statuses as tuples, for the socket between a store and its workers."""
+"""Converts errors and the replica's status to tuples and back, for the socket between a store and its workers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _PLAIN: dict[str, type[StoreError]] = {t.__name__: t for t in (UnknownOutcome, T
 
 
 def error_to_wire(error: StoreError) -> tuple[str, str, tuple[object, ...]]:
-    """(name, message, details). An error that a client cannot handle is sent as StoreError."""
+    """Encode an error as (class name, message, details). Classes that clients do not handle become StoreError."""
     match error:
         case Unavailable():
             return "Unavailable", error.reason, (error.leader,)
@@ -33,7 +33,11 @@ def error_to_wire(error: StoreError) -> tuple[str, str, tuple[object, ...]]:
 
 
 def error_from_wire(name: object, message: object, details: object) -> StoreError:
-    """Return the inverse of error_to_wire. Raises ValueError for other shapes."""
+    """Rebuild the error that `error_to_wire` encoded.
+
+    Raises:
+        ValueError: The arguments are not an encoded error.
+    """
     match name, message, details:
         case "Unavailable", str(reason), ((None | str()) as leader,):
             return Unavailable(reason, leader)
@@ -47,12 +51,17 @@ def error_from_wire(name: object, message: object, details: object) -> StoreErro
 
 
 def status_to_wire(status: Status) -> tuple[object, ...]:
+    """Encode a replica's status as a tuple of its fields, with a nested tuple for each member."""
     *plain, members, reason = astuple(status)
     return (*plain, tuple(tuple(member) for member in members), reason)
 
 
 def status_from_wire(wire: object) -> Status:
-    """Raises ValueError."""
+    """Rebuild the status that `status_to_wire` encoded.
+
+    Raises:
+        ValueError: The argument is not an encoded status.
+    """
     if not isinstance(wire, tuple) or len(wire) != len(fields(Status)):
         raise ValueError("malformed status")
     named: dict[str, Any] = dict(zip((f.name for f in fields(Status)), wire, strict=True))
