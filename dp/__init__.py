@@ -1,5 +1,4 @@
-"""The data-plane runner: bootstraps and supervises the Envoy beside one service.
+"""Implements the data-plane runner (`raftmesh dp run`), which bootstraps and supervises the Envoy beside a service.
 
-The runner has no knowledge of policies. It requests a bootstrap from any control plane and starts Envoy with it. From
-then on Envoy connects to the control planes itself, or, with a cache, through the runner (dp/cache).
+Begin with runner.py, which starts Envoy, and then read services.py, which starts DNS, access logs and metrics.
 """

@@ -1,4 +1,5 @@
-"""Kubernetes as a source of resources and as a place to run (docs/kubernetes/README.md, ADR 106).
+"""Integrates the control plane with Kubernetes: it syncs objects, injects sidecars and runs replicas as a StatefulSet.
 
-The control plane loads this package, through `components`, only with the setting `environment: kubernetes`.
+Begin with components.py, which a worker only loads with the setting `environment: kubernetes`, and then read source/
+(see also docs/kubernetes/README.md and ADR 106).
 """

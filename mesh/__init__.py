@@ -1,1 +1,4 @@
-"""The model of a mesh: kinds of resources, their validation, policies, and the view. Without I/O and clock."""
+"""Defines the resources of a service mesh, validates them, and computes which policies apply to each proxy.
+
+Begin with resource.py for the form of a resource, view.py for a snapshot of all of them, and kinds/ for their fields.
+"""

@@ -1,6 +1,6 @@
-"""The last configuration of a proxy, for an Envoy that starts while all control planes are away (ADR 36).
+"""Caches a proxy's last accepted xDS configuration, so that Envoy can start while no control plane answers (ADR 36).
 
 Envoy <--xDS--> Relay <--xDS--> a control plane
-                  | what Envoy accepted; it is sent again if no control plane answers
+                  | the resources that Envoy accepted, which are replayed if no control plane answers
                 Mirror <--> Cache <--> an encrypted file
 """

@@ -1,1 +1,1 @@
-"""Learns the replicas of the control plane while the proxy runs, and passes them on to Envoy (ADR 193)."""
+"""Polls the control plane for the addresses of its replicas, and passes them to the running Envoy (ADR 193)."""

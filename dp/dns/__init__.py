@@ -1,1 +1,1 @@
-"""Answers queries for the names of the mesh, and forwards all others to the host's name servers."""
+"""Runs a proxy's DNS server, which resolves mesh host names and forwards other queries to the host's resolvers."""

@@ -1,1 +1,4 @@
-"""One Envoy: started or taken over, supervised, and asked through its admin interface."""
+"""Manages the Envoy process: it starts or adopts Envoy, drains it, and replaces it without failing requests.
+
+It also adjusts Envoy's bootstrap, and provides a client for its admin interface.
+"""

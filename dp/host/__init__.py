@@ -1,1 +1,4 @@
-"""A proxy as a service of a host: its user, its files, and its systemd units."""
+"""Installs a proxy as a systemd service on a VM or physical host, with its own user and files.
+
+It also keeps the host's traffic redirection rules and routes in their desired state (ADR 236).
+"""

@@ -1,1 +1,1 @@
-"""Access logs: from Envoy's named pipe to collectors over TCP."""
+"""Forwards Envoy's access logs to TCP collectors or to the runner's output, and limits the size of its log files."""

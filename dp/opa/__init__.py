@@ -1,4 +1,4 @@
-"""Open Policy Agent beside Envoy, for MeshOPA (ADR 125)."""
+"""Runs an Open Policy Agent beside Envoy, and loads the Rego of the proxy's MeshOPA policies into it (ADR 125)."""
 
 from __future__ import annotations
 

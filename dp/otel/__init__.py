@@ -1,1 +1,5 @@
-"""OpenTelemetry collectors as the variables OTEL_* of this host describe them (ADR 35)."""
+"""Forwards a proxy's telemetry to OpenTelemetry collectors (ADR 35).
+
+It combines the control plane's settings with the host's `OTEL_EXPORTER_OTLP_*` variables, whose values are never sent
+to the control plane.
+"""

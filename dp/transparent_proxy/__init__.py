@@ -1,1 +1,1 @@
-"""Redirects the traffic of a host to its Envoy: rules for iptables or nftables, their installation and removal."""
+"""Generates, installs and removes the iptables or nftables rules that redirect a host's or pod's traffic to Envoy."""

@@ -1,1 +1,4 @@
-"""The rules of copying resources between zones and Global: pure functions, used by both protocols."""
+"""Decides which resources are copied between zones and Global, in which form, and which copies a receiver accepts.
+
+The rules do no I/O, and both Kuma's KDS and the native event stream use them.
+"""

@@ -1,1 +1,1 @@
-"""The API server: its objects, requests, watches and Events."""
+"""Provides access to the Kubernetes API server: requests, cached watches, Events, and writes of owned objects."""

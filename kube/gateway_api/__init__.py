@@ -1,14 +1,16 @@
-"""The Gateway API: routes whose parents are Services (ADR 109), and Gateways with their routes (ADR 231).
+"""Translates Gateway API objects into mesh resources, computes their status, and deploys the proxies of Gateways.
 
-objects        the fields that are read, and the watches
-routes         the translators of routes, and their status
-policies       the MeshHTTPRoutes, MeshTCPRoutes and MeshTimeouts of one route
-rules          matches and filters
-services       the Services to which routes refer
-outside        the endpoints of backends that are outside the mesh
-attachment     which listeners of a Gateway admit a route
-gateways       the translators of Gateways and GatewayClasses, and their status
-listeners      the validation of listeners
-certificates   the TLS Secrets of listeners
-deployments    the controller that provides the pods and the Service of a Gateway
+A route's parent can be a Service (ADR 109) or a Gateway (ADR 231).
+
+    objects       declares the fields that are read, and the watches
+    routes        translates routes, and computes their status
+    policies      builds the MeshHTTPRoutes, MeshTCPRoutes and MeshTimeouts of one route
+    rules         converts matches and filters
+    services      finds the Services that routes refer to
+    outside       finds the endpoints of backends that are outside the mesh
+    attachment    decides which listeners of a Gateway admit a route
+    gateways      translates Gateways, and computes their status and that of GatewayClasses
+    listeners     validates listeners
+    certificates  finds and validates the TLS Secrets of listeners
+    deployments   provides the Deployment and the Service of a Gateway
 """

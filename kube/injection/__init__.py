@@ -1,1 +1,4 @@
-"""Adds the sidecar to new pods (ADR 110), and says why a pod has none."""
+"""Decides which new pods get a sidecar, builds the patch that injects it, and explains why a pod has none (ADR 110).
+
+It also publishes the control plane's CA to namespaces, and deploys the pods of MeshGatewayInstances.
+"""

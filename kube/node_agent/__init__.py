@@ -1,1 +1,1 @@
-"""The node agent, which redirects the traffic of pods so that they need no privileges (ADR 224)."""
+"""Implements the node agent, which installs the redirection rules of pods so that they need no privileges (ADR 224)."""

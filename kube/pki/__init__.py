@@ -1,1 +1,1 @@
-"""Certificate authorities that are reached through the API server."""
+"""Lets a cert-manager issuer act as a mesh's certificate authority, through CertificateRequest objects (ADR 230)."""

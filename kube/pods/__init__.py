@@ -1,1 +1,4 @@
-"""From Pods, Services, Nodes and Namespaces to the proxies and services of a zone (ADR 112)."""
+"""Derives a zone's Dataplanes, zone proxies and MeshServices from Pods, Services, Nodes and Namespaces (ADR 112).
+
+It also warns about workloads that behave differently in the mesh, and makes the API requests that verify pod tokens.
+"""

@@ -1,1 +1,4 @@
-"""Replicas that run as a StatefulSet: they form, scale and repair their cluster, and make their certificates."""
+"""Forms, scales and repairs the Raft cluster of control plane replicas that run as a StatefulSet (ADR 115).
+
+It also issues their certificates, expands their volumes, and backs up the cluster's keys in Kubernetes Secrets.
+"""

@@ -1,1 +1,1 @@
-"""The custom resources of Kuma: their definitions, and how each becomes a resource."""
+"""Generates the CustomResourceDefinitions of Kuma's kinds, and converts their objects to mesh resources (ADR 108)."""

@@ -1,1 +1,1 @@
-"""The admission webhooks: their server, and those for custom resources and Secrets."""
+"""Serves the admission webhooks that inject sidecars, and that default and validate custom resources and Secrets."""

@@ -1,9 +1,9 @@
-"""Finds what is wrong with a configuration (ADR 174).
+"""Finds problems in a mesh's configuration, and reports them as diagnostics without refusing any write (ADR 174).
 
-registry.py      how an analyzer is declared; start here
-analyzers/       the analyzers that need only resources; cp/diagnosis has those that need a control plane
-runner.py        runs analyzers on a write, or on all stored resources
-status/          the status of a policy: the proxies that it affects, and its diagnostics
-codes.py         the severity and remedy of each diagnostic code
-topology.py      summaries of proxies and services, which proxy_state.py diagnoses
+registry     defines how an analyzer is declared; begin here
+analyzers/   has the analyzers that only need resources; those that need a control plane are in cp/diagnosis
+runner       runs the analyzers on a write, or on all stored resources
+status/      computes a policy's status: the proxies that it affects, and its diagnostics
+codes        gives the severity and remedy of each diagnostic code
+topology     summarizes proxies and services, which `proxy_state` diagnoses
 """

@@ -1,1 +1,5 @@
-"""Confinement of zones, namespaces, service owners and mesh owners by the effect of their writes (ADR 155)."""
+"""Limits what zones, namespaces, service owners and mesh owners may configure (ADR 155).
+
+It declares the effects of each kind and field, checks them against each owner's allow list, and estimates how much
+proxy memory an owner's policies take.
+"""

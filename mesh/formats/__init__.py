@@ -1,1 +1,4 @@
-"""Parsers for names, durations, templates and YAML: strings in, values or errors out."""
+"""Parses and validates the text formats in resources and settings, such as durations, URLs, Go templates and YAML.
+
+It also loads a process's settings from YAML, environment variables and flags.
+"""

@@ -1,1 +1,4 @@
-"""Facts about one proxy: its identity, its inbounds and outbounds, the services behind it."""
+"""Derives facts about proxies from stored resources, such as their identities, listeners, services and health.
+
+It also holds the rules for the fields that a proxy may register itself, and for switching mTLS on or off in steps.
+"""

@@ -1,11 +1,11 @@
-"""Every type of internal record: the state of the control plane that is in the log, but is no resource of the API.
+"""Declares every type of internal record: control plane state that is in the Raft log, but is not an API resource.
 
     status = LINK_STATUS.get(view, zone)
     write = put_of(LINK_STATUS.resource(status, zone))
 
-A record is stored as a resource of the kind Config, and its type is told by its name (ADR 86). Names and encodings are
-on disk: never change one. A new type may need a feature of the cluster version (ADR 71). With encryption at rest, a
-record is encrypted if it contains a private key or a token (cp/pki/encryption/envelope.py).
+A record is stored as a resource of the kind Config, and its name determines its type (ADR 86). Names and encodings are
+stored on disk, so never change them. A new type may need a feature of the cluster version (ADR 71). With encryption at
+rest, a record is encrypted if it contains a private key or a token (cp/pki/encryption/envelope.py).
 """
 
 from __future__ import annotations

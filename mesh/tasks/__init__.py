@@ -1,1 +1,4 @@
-"""Back-off, rate limits and concurrent jobs. They are here because cp, kds, xds and dp share no other package."""
+"""Provides exponential back-off, token buckets and helpers that run asyncio tasks concurrently.
+
+They are in `mesh` so that cp, kds, xds and dp can all import them.
+"""

@@ -1,1 +1,4 @@
-"""One node's Raft, sans-io: pysyncobj's core and the message filter around it."""
+"""Runs the Raft algorithm for one node, without I/O: leader election, log replication and changes of the voters.
+
+It wraps pysyncobj's implementation in a message filter that enforces Raft's safety rules.
+"""

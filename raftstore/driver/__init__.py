@@ -1,1 +1,4 @@
-"""The driver of the sans-io parts of a replica: the interface, and its implementation with asyncio."""
+"""Gives the I/O-free parts of a replica their clock, timers, network and threads for blocking work.
+
+It defines the driver interface, which the simulator also implements, and the asyncio driver that production uses.
+"""

@@ -1,4 +1,7 @@
-"""The write-ahead log: see wal.py for its use, format.py for its bytes, recovery.py for its rules."""
+"""Stores a replica's Raft entries and votes in a write-ahead log on disk, and recovers them after a restart.
+
+See wal.py for its interface, format.py for the on-disk format, and recovery.py for the handling of damaged files.
+"""
 
 from raftstore.log.disk import Disk, RealDisk
 from raftstore.log.inspect import Line, Report, dump, verify

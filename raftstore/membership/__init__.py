@@ -1,1 +1,4 @@
-"""Members of the cluster: their record, joining, addresses, and readmission after the loss of a disk."""
+"""Adds, promotes and removes the replicas of a cluster, and tracks their addresses.
+
+It also readmits a replica that has lost its disk, without violating that replica's earlier votes and acknowledgements.
+"""

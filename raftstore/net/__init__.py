@@ -1,1 +1,4 @@
-"""Connections between replicas: frames, certificates, mutual TLS."""
+"""Connects the replicas of a cluster over mutual TLS, and frames the messages between them.
+
+It also creates the cluster's certificate authority and the replicas' certificates.
+"""

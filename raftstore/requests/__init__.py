@@ -1,1 +1,1 @@
-"""Writes and linearizable reads, from the request to the response."""
+"""Tracks each write and linearizable read until its response or deadline, and forwards writes to the leader."""

@@ -1,1 +1,4 @@
-"""The state that results from the log: state machine, records, snapshots, and the feed of events."""
+"""Implements the Raft state machine, which applies committed transactions to the stored records.
+
+It also defines the snapshot format, and the feed through which readers follow the changes.
+"""

@@ -1,1 +1,1 @@
-"""The zone's end of a connection to Global."""
+"""Implements a zone's KDS client, which syncs resources with Global and answers its requests about proxies."""

@@ -1,1 +1,4 @@
-"""The analyzers that need only resources. Each module registers its own when it is imported."""
+"""Contains the configuration checks that only need resources, and no running control plane.
+
+Each module registers its analyzers when it is imported.
+"""

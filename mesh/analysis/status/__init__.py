@@ -1,1 +1,1 @@
-"""The computed status of policies, routes and gateways: what they affect, and why they have no effect (ADR 99)."""
+"""Computes the status of a policy, route or gateway: the proxies that it affects, or why it has no effect (ADR 99)."""

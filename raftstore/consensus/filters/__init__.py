@@ -1,1 +1,4 @@
-"""The message filter between pysyncobj's core and the network, which restores Raft's rules."""
+"""Checks every message between pysyncobj and the network, to enforce Raft's rules for elections and replication.
+
+It also implements linearizable reads (ReadIndex).
+"""

@@ -1,1 +1,4 @@
-"""Snapshots of a running replica: when they are taken, and how they travel to a follower."""
+"""Takes snapshots of a running replica, compacts its log, and transfers snapshots to followers that are behind.
+
+On request, it also purges overwritten and deleted values from the disk.
+"""
