@@ -127,8 +127,8 @@ def schema_default(field: mi.Field) -> Any:
 
 
 def description_of(declared: type) -> str:
-    """Return the docstring of a struct as one line of prose."""
-    return " ".join((declared.__dict__.get("__doc__") or "").split())
+    """Return the docstring of a struct as one line of prose, without the heading `Attributes:`."""
+    return " ".join((declared.__dict__.get("__doc__") or "").replace("Attributes:\n", "").split())
 
 
 def meanings(struct: mi.StructType) -> dict[str, str]:

@@ -33,28 +33,29 @@ class Row(NamedTuple):
     variable: str
 
 
-def sections(info: mi.Type = mi.type_info(Config), path: str = "") -> Iterator[tuple[str, str, list[Row]]]:
-    """(path, description, settings) of a section, and of all within it."""
+def sections(
+    info: mi.Type = mi.type_info(Config), path: str = "", description: str = ""
+) -> Iterator[tuple[str, str, list[Row]]]:
+    """Yield the path, description and settings of a section, and of all sections within it.
+
+    Args:
+        description: The section's entry in its parent's docstring, if any. It replaces the section's own summary,
+            which cannot tell apart the sections that share a class.
+    """
     assert isinstance(info, mi.StructType)
     said, rows, inner = meanings(info), [], list[tuple[str, str, list[Row]]]()
     for field in info.fields:
         name = f"{path}.{field.encode_name}".removeprefix(".")
         leaf = SCHEMA.settings.get(name)
+        meaning = said.get(field.encode_name, "")
         if nested := struct_in(field.type, name):
-            inner += sections(*nested)
+            # A list of objects is a setting too, whose meaning is shown in its own row.
+            inner += sections(*nested, "" if leaf else meaning)
         if leaf or not nested:
             default = (leaf.default if leaf.secret else _DEFAULTS[name]) if leaf else field.default
             variable = code(f"RAFTMESH_{leaf.env}") if leaf else ""
-            rows.append(
-                Row(
-                    code(name),
-                    type_text(field.type),
-                    code(default),
-                    said.get(field.encode_name, ""),
-                    variable,
-                )
-            )
-    yield path, said[""], rows
+            rows.append(Row(code(name), type_text(field.type), code(default), meaning, variable))
+    yield path, description or said[""], rows
     yield from inner
 
 

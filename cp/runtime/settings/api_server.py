@@ -11,7 +11,12 @@ from mesh.limits import DEFAULT_BUDGET_MIB
 
 
 class Http(Section, frozen=True):
-    """interface: the address to listen on; `auto` is 127.0.0.1 in the strict security profile, and else 0.0.0.0."""
+    """The API's plain HTTP port.
+
+    Attributes:
+        interface: The IP address to listen on. `auto` means 127.0.0.1 in the strict security profile, and 0.0.0.0
+            otherwise.
+    """
 
     enabled: bool = True
     interface: str = "auto"
@@ -25,7 +30,12 @@ class Http(Section, frozen=True):
 
 
 class Https(Section, frozen=True):
-    """require_client_cert: refuse clients without a certificate of `apiServer.auth.clientCertsDir`."""
+    """The API's HTTPS port.
+
+    Attributes:
+        require_client_cert: Whether to refuse clients that present no certificate trusted by
+            `apiServer.auth.clientCertsDir`.
+    """
 
     enabled: bool = True
     interface: str = "0.0.0.0"
@@ -39,8 +49,14 @@ class Https(Section, frozen=True):
 
 
 class PublicKey(Section, frozen=True):
-    """kid: the id by which tokens name the key. mesh: for tokens of Dataplanes, their mesh. key: as PEM. key_file:
-    instead of `key`."""
+    """A public key that verifies tokens which were signed outside the control plane.
+
+    Attributes:
+        kid: The key ID, by which tokens refer to this key.
+        mesh: The mesh whose tokens this key verifies. It applies only to dataplane tokens.
+        key: The public key (PEM).
+        key_file: A file with the public key, as an alternative to `key`.
+    """
 
     kid: str = ""
     mesh: str = ""
@@ -49,16 +65,24 @@ class PublicKey(Section, frozen=True):
 
 
 class Validator(Section, frozen=True):
-    """use_secrets: accept tokens that a stored signing key has signed. public_keys: accept those of these keys,
-    too."""
+    """The keys with which the signatures of these tokens are verified.
+
+    Attributes:
+        use_secrets: Whether to accept tokens that were signed with a signing key which the control plane stores.
+        public_keys: Additional public keys whose tokens are accepted.
+    """
 
     use_secrets: bool = True
     public_keys: tuple[PublicKey, ...] = ()
 
 
 class TokenAuth(Section, frozen=True):
-    """bootstrap_admin_token: keep a token of an administrator in the GlobalSecret `admin-user-token`.
-    enable_issuer: whether the API issues user tokens."""
+    """The issuing and verification of user tokens.
+
+    Attributes:
+        bootstrap_admin_token: Whether to keep an administrator's token in the GlobalSecret `admin-user-token`.
+        enable_issuer: Whether the API issues user tokens.
+    """
 
     bootstrap_admin_token: bool = True
     enable_issuer: bool = True
@@ -66,7 +90,13 @@ class TokenAuth(Section, frozen=True):
 
 
 class LoginMapping(Section, frozen=True):
-    """group, user: one of them, as the provider names it. member_of: the groups that its tokens get."""
+    """A rule that lets one of the provider's users or groups log in. Set exactly one of `group` and `user`.
+
+    Attributes:
+        group: The name of a group at the provider, whose members may log in.
+        user: The name of a user at the provider, who may log in.
+        member_of: The raftmesh groups that the tokens of these users get.
+    """
 
     group: str = ""
     user: str = ""
@@ -74,12 +104,18 @@ class LoginMapping(Section, frozen=True):
 
 
 class Oidc(Section, frozen=True):
-    """The OpenID Connect provider of `raftmesh login` (docs/security/tokens.md).
+    """The OpenID Connect provider that `raftmesh login` uses (docs/security/tokens.md).
 
-    issuer: its URL; "": no logins. client_id: of a client that may use the device flow. client_secret: "" for a
-    public client. ca_cert_file: "" for the system's CAs. scopes: asked for besides `openid`. username_claim:
-    one that users cannot change. groups_claim: lists the user's groups. mappings: who may log in, and with which
-    groups. token_lifetime: of the token that a login gives.
+    Attributes:
+        issuer: The provider's URL. If empty, logins are disabled.
+        client_id: The ID of an OAuth client that may use the device flow.
+        client_secret: The secret of that client. Leave it empty for a public client.
+        ca_cert_file: The file with the CA certificates that verify the provider. If empty, the system's CAs are used.
+        scopes: The scopes to request in addition to `openid`.
+        username_claim: The claim that contains the user's name. Choose one that users cannot change.
+        groups_claim: The claim that lists the user's groups.
+        mappings: The rules that say who may log in, and which groups they get.
+        token_lifetime: How long the token that a login issues is valid.
     """
 
     issuer: str = ""
@@ -94,10 +130,17 @@ class Oidc(Section, frozen=True):
 
 
 class ApiAuthn(Section, frozen=True):
-    """open_to_network: all clients that can reach the API may read and write without a token, as in Kuma.
-    host_names: further names of this control plane, for requests without a token (docs/adr/0027). type: how clients
-    authenticate. localhost_is_admin: requests to the HTTP port from a loopback address have all rights without a token,
-    as in Kuma; unsafe, since every local user and every relay on the machine can send them (docs/adr/0060)."""
+    """The authentication of API clients.
+
+    Attributes:
+        type: How clients authenticate. With `adminClientCerts`, a client certificate on the HTTPS port identifies a
+            user.
+        localhost_is_admin: Whether requests to the HTTP port from a loopback address have all rights without a token,
+            as in Kuma. This is unsafe, because every local user and every relay on the machine can send such requests
+            (docs/adr/0060).
+        open_to_network: Whether every client that can reach the API may read and write without a token, as in Kuma.
+        host_names: Additional host names of this control plane that requests without a token may use (docs/adr/0027).
+    """
 
     type: Literal["tokens", "adminClientCerts"] = "tokens"
     localhost_is_admin: bool = False
@@ -108,13 +151,24 @@ class ApiAuthn(Section, frozen=True):
 
 
 class ApiAuth(Section, frozen=True):
-    """client_certs_dir: a folder with the certificates (PEM) of clients that the API over TLS trusts."""
+    """The client certificates that the API trusts.
+
+    Attributes:
+        client_certs_dir: The directory with the client certificates that the HTTPS port trusts, as PEM files named
+            `*.pem` or `*.crt`.
+    """
 
     client_certs_dir: str = ""
 
 
 class Gui(Section, frozen=True):
-    """root_url: the public URL of the web page, behind a reverse proxy. base_path: where it is served."""
+    """The web UI.
+
+    Attributes:
+        enabled: Whether the API serves the web UI.
+        root_url: The public URL of the web UI, if it is behind a reverse proxy.
+        base_path: The path at which the web UI is served, below `apiServer.basePath`.
+    """
 
     enabled: bool = True
     root_url: str = ""
@@ -122,7 +176,11 @@ class Gui(Section, frozen=True):
 
 
 class ApiLimits(Limits, frozen=True):
-    """body_timeout: for the body of a request."""
+    """Limits for API clients. They apply to each worker process (docs/operations/limits.md).
+
+    Attributes:
+        body_timeout: How long a client may take to send the request body.
+    """
 
     connections_per_address: Count = 4_000
     idle_timeout: Duration = 120.0
@@ -130,8 +188,15 @@ class ApiLimits(Limits, frozen=True):
 
 
 class ApiServer(Section, frozen=True):
-    """read_only: refuse writes of resources. cors_allowed_domains: patterns of the origins whose pages may use the
-    API. base_path: the prefix of all paths. root_url: the public URL of the API, for links in responses."""
+    """The HTTP API.
+
+    Attributes:
+        read_only: Whether the API refuses to write resources.
+        cors_allowed_domains: Regular expressions for the origins whose web pages may call the API (CORS). A dot without
+            a quantifier matches only a dot.
+        base_path: The prefix of all API paths.
+        root_url: The public URL of the API, which is used for links in responses.
+    """
 
     read_only: bool = False
     cors_allowed_domains: tuple[str, ...] = ()
@@ -146,7 +211,12 @@ class ApiServer(Section, frozen=True):
 
 
 class Subjects(Section, frozen=True):
-    """users: those who have this right (docs/reference/rights.md). groups: those whose members have it."""
+    """The users and groups that have one right.
+
+    Attributes:
+        users: The names of the users who have this right.
+        groups: The groups whose members have this right.
+    """
 
     users: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
@@ -157,6 +227,20 @@ _EVERYONE = Subjects(groups=("mesh-system:unauthenticated", "mesh-system:authent
 
 
 class StaticAccess(Section, frozen=True):
+    """The users and groups that have each right with `access.type: static` (docs/reference/rights.md).
+
+    Attributes:
+        admin_resources: The right to read and write secrets, and to operate the cluster.
+        generate_dp_token: The right to generate dataplane tokens.
+        generate_user_token: The right to generate user tokens.
+        generate_zone_token: The right to generate zone tokens.
+        view_config_dump: The right to read the config dump of a proxy's Envoy.
+        view_stats: The right to read the statistics of a proxy's Envoy.
+        view_clusters: The right to read the clusters of a proxy's Envoy.
+        control_plane_metadata: The right to read the control plane's settings.
+        tap: The right to watch a service's live requests with `raftmesh tap`.
+    """
+
     admin_resources: Subjects = _ADMINS
     generate_dp_token: Subjects = _ADMINS
     generate_user_token: Subjects = _ADMINS
@@ -169,9 +253,11 @@ class StaticAccess(Section, frozen=True):
 
 
 class TokenLimits(Section, frozen=True):
-    """Limits for users other than administrators (docs/security/tokens.md).
+    """Limits on the tokens that users other than administrators issue (docs/security/tokens.md).
 
-    lifetime: the longest that such a user may give a token. per_user: how many unrevoked tokens one may have issued.
+    Attributes:
+        lifetime: The longest lifetime that such a user may give a token.
+        per_user: The maximum number of unrevoked tokens that one such user may have issued.
     """
 
     lifetime: Annotated[float, Meta(ge=1, extra={"duration": True})] = 30 * 86_400.0
@@ -179,13 +265,17 @@ class TokenLimits(Section, frozen=True):
 
 
 class Access(Section, frozen=True):
-    """type: whether rights come from `access.static`, or from AccessRoles (docs/reference/rights.md).
+    """The authorization of users, and limits on how they can affect each other.
 
-    owner_budget_mib: the estimated memory that a namespace, service owner or mesh owner may add to another owner's
-    proxy (docs/security/confinement.md).
-    ports_per_namespace: in the strict profile, the most service ports that a namespace may have in one mesh.
-    trusted_domains: in the strict profile, the domains in which any user may name the endpoints of an external service
-    without verified TLS; `*` for all. List only those whose DNS records no tenant controls.
+    Attributes:
+        type: The source of rights: `static` for `access.static`, or `rbac` for AccessRoles (docs/reference/rights.md).
+        owner_budget_mib: The estimated memory, in MiB, that a namespace, service owner or mesh owner may add to another
+            owner's proxy (docs/security/confinement.md).
+        ports_per_namespace: The maximum number of service ports that a namespace may have in one mesh. It applies only
+            in the strict security profile.
+        trusted_domains: The domains in which any user may name the endpoints of an external service without verified
+            TLS; `*` means all. It applies only in the strict security profile. List only domains whose DNS records no
+            tenant controls.
     """
 
     type: Literal["static", "rbac"] = "static"

@@ -1,6 +1,6 @@
-"""Checks the names of files that resources refer to: they must be inside `general.dataSourceDir`.
+"""Check that the files to which resources refer are inside `general.dataSourceDir`.
 
-Only the name is checked, when a resource is written; cp/pki/certificates/source_files.py reads the files.
+Only the path is checked here, when a resource is written. cp/pki/certificates/source_files.py reads the files.
 """
 
 from __future__ import annotations
@@ -13,16 +13,20 @@ from mesh.kinds.mesh import EXTERNAL_TYPES, Mesh
 from mesh.resource import Resource
 
 SETTING = "general.dataSourceDir"
-# The type of a CA of a Mesh whose certificate and key the user provides.
+# The type of a Mesh's CA backend whose certificate and key the user provides.
 PROVIDED = "provided"
 
 
 class Unreadable(Exception):
-    """A file must not or cannot be read; the message has the reason and the setting."""
+    """A file must not or cannot be read. The message gives the reason, and names the setting."""
 
 
 def check_name(directory: str, name: str) -> None:
-    """Check by its name whether a file may be read. Raises Unreadable."""
+    """Check that a file's path lies inside the data source directory, without accessing the file.
+
+    Raises:
+        Unreadable: The directory is not set, or the path leads outside it, or contains `..` or a null byte.
+    """
     if not directory:
         raise Unreadable(f"cannot be read because {SETTING} is not set; set it, or use a secret")
     if "\0" in name or ".." in PurePath(name).parts:
@@ -32,9 +36,10 @@ def check_name(directory: str, name: str) -> None:
 
 
 def file_errors(mesh: Resource, directory: str) -> Iterator[FieldError]:
-    """Errors for the files in the CAs of a Mesh that the control plane must not read.
+    """Yield an error for each file that a Mesh's CA backends name and the control plane must not read.
 
-    directory: `general.dataSourceDir`.
+    Args:
+        directory: The value of `general.dataSourceDir`.
     """
     for field, name in named_files(mesh).items():
         try:
@@ -44,7 +49,7 @@ def file_errors(mesh: Resource, directory: str) -> Iterator[FieldError]:
 
 
 def named_files(mesh: Resource[Mesh]) -> dict[str, str]:
-    """Return the files in the CAs of a Mesh, by the path of their field."""
+    """Return the certificate and key files that a Mesh's CA backends name, keyed by the path of the field."""
     mtls, files = mesh.spec.mtls, {}
     for position, backend in enumerate(mtls.backends if mtls is not None else ()):
         for field in ("cert", "key") if backend.type in (PROVIDED, *EXTERNAL_TYPES) else ():

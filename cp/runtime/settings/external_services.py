@@ -1,7 +1,7 @@
-"""Checks the settings of external CAs and of encryption, and the Meshes that name a CA.
+"""Validate the settings of external CAs and of encryption at rest, and the Meshes that refer to an external CA.
 
-Addresses, credentials and commands are only in the settings. A resource chooses among them by name, so its author can
-neither run a program on a replica nor have a replica's credentials sent anywhere (docs/adr/0042).
+Addresses, credentials and commands appear only in the settings. A resource chooses among them by name, so its author
+can neither run a program on a replica nor have a replica's credentials sent anywhere (docs/adr/0042).
 """
 
 from __future__ import annotations
@@ -41,7 +41,10 @@ def why_unusable(config: Config, kind: str, name: str, mesh: str) -> str:
 
 
 def unusable_ca_errors(mesh: Resource[Mesh], config: Config) -> Iterator[FieldError]:
-    """Yield the errors of a Mesh that names a CA which it cannot use. Global needs one only to fetch the roots."""
+    """Yield an error for each external CA that a Mesh names but cannot use on this replica.
+
+    Global needs the CA only to fetch its root certificates, so it skips backends that give them in `conf.cert`.
+    """
     for backend in external_backends(mesh):
         conf = backend.conf or {}
         if not conf.get("authority") or (config.mode == "global" and conf.get("cert")):
@@ -53,7 +56,7 @@ def unusable_ca_errors(mesh: Resource[Mesh], config: Config) -> Iterator[FieldEr
 
 
 def credential_files(config: Config) -> dict[str, str]:
-    """Setting -> path (or "") of the files with keys and credentials."""
+    """Return the paths of the master key file and of Vault's credential files, keyed by setting; "" if one is unset."""
     servers: dict[str, VaultServer | None] = {"encryption": config.encryption.vault}
     servers |= {f"externalAuthorities[{n}]": each.vault for n, each in enumerate(config.external_authorities)}
     files = {"encryption.keyFile": config.encryption.key_file}
@@ -67,7 +70,7 @@ def credential_files(config: Config) -> dict[str, str]:
 
 
 def check_external_services(config: Config) -> Iterator[str]:
-    """Errors in `externalAuthorities` and `encryption`."""
+    """Yield a message for each error in the settings `externalAuthorities` and `encryption`."""
     names = [each.name for each in config.external_authorities]
     for position, ca in enumerate(config.external_authorities):
         path = f"externalAuthorities[{position}]"
@@ -118,6 +121,7 @@ def _check_vault(path: str, vault: VaultServer) -> Iterator[str]:
 
 
 def _check_address(path: str, address: str) -> Iterator[str]:
+    """Yield an error unless the address is an HTTPS URL, or an HTTP URL on loopback, without a user name."""
     try:
         url = urlsplit(address)
         host = url.hostname or ""

@@ -1,8 +1,8 @@
-"""Whether this control plane is a zone of a global one, and how it reaches that.
+"""Determine this zone's name, and whether it is federated: connected to a global control plane.
 
-A zone is federated by its settings (`multizone.zone.globalAddress`), or because it has joined a global control plane at
-runtime: `raftmesh zone join` writes a record to the log, and every replica follows it without a restart. So whether a
-zone is federated depends on the state, too, and is computed only here. The settings take precedence.
+A zone is federated by its settings (`multizone.zone.globalAddress`), or because it has joined Global at runtime:
+`raftmesh zone join` writes a record to the log, and every replica follows it without a restart. So the answer depends
+on the stored state too, and is computed only here. The settings take precedence.
 """
 
 from __future__ import annotations
@@ -13,9 +13,8 @@ from mesh.reader import Reader
 from mesh.records import GLOBAL_LINK
 from mesh.resource import UNNAMED_ZONE
 
-TOKEN = (
-    "zone-link-token"  # GlobalSecret: the zone token with which a zone that joined at runtime authenticates
-)
+# The name of the GlobalSecret that holds the zone token of a zone that joined Global at runtime.
+TOKEN = "zone-link-token"
 
 
 def addresses_of(text: str) -> tuple[str, ...]:
@@ -24,15 +23,16 @@ def addresses_of(text: str) -> tuple[str, ...]:
 
 
 def zone_name(config: Config, reader: Reader) -> str:
-    """Return the name of this zone. Do not keep it: a cluster that was never named can be named while it runs."""
+    """Return this zone's current name. Do not cache it: an unnamed cluster can be named while it runs."""
     return current_name(reader, config.multizone.zone.name)
 
 
 def name_conflict(config: Config, stored: str, *, is_given: bool) -> str:
-    """Return why a replica with these settings cannot serve the zone `stored`, with the remedy; "" if it can.
+    """Return an error message if the configured zone name conflicts with that of the stored data; otherwise "".
 
     Args:
-        is_given: Whether the cluster was named while it ran. Its replicas then need no setting.
+        stored: The name of the zone to which the cluster's data belongs.
+        is_given: Whether the cluster was named while it ran. Its replicas then need no `multizone.zone.name`.
     """
     configured = config.multizone.zone.name
     # On Kubernetes, the resources and their labels are derived from the API server again.
@@ -54,6 +54,8 @@ def is_federated(config: Config, reader: Reader) -> bool:
 
 
 def signs_dataplane_tokens(config: Config, reader: Reader) -> bool:
-    """Return whether meshes have signing keys of this control plane. A federated zone verifies with those of Global,
-    and signs with a local one (cp/auth/tokens.py)."""
+    """Return whether this control plane keeps a signing key for the dataplane tokens of each mesh.
+
+    A federated zone does not: it verifies tokens with Global's keys, and signs with a local key (cp/auth/tokens.py).
+    """
     return config.dp_server.authn.dp_proxy.dp_token.enable_issuer and not is_federated(config, reader)

@@ -22,20 +22,38 @@ Quantity = Annotated[
 
 
 class Amounts(Section, frozen=True):
-    """cpu: cores, such as `50m`; "" or 0 for no value. memory: bytes, such as `64Mi`; "" or 0 for no value."""
+    """Amounts of CPU and memory, as Kubernetes quantities.
+
+    Attributes:
+        cpu: The amount of CPU, such as `50m`. If empty or 0, the container gets no such value.
+        memory: The amount of memory, such as `64Mi`. If empty or 0, the container gets no such value.
+    """
 
     cpu: Quantity = ""
     memory: Quantity = ""
 
 
 class Resources(Section, frozen=True):
+    """The compute resources of an injected container.
+
+    Attributes:
+        requests: The container's resource requests.
+        limits: The container's resource limits.
+    """
+
     requests: Amounts = Amounts("50m", "64Mi")
     limits: Amounts = Amounts("", "512Mi")
 
 
 class ProbeTiming(Section, frozen=True):
-    """initial_delay_seconds: before the first probe. timeout_seconds: of each. period_seconds: between two.
-    failure_threshold: how many must fail in a row."""
+    """The timing of one of the sidecar's Kubernetes probes.
+
+    Attributes:
+        initial_delay_seconds: The seconds between the container's start and the first probe.
+        timeout_seconds: The seconds after which a probe times out.
+        period_seconds: The seconds between two probes.
+        failure_threshold: The number of consecutive failures after which the probe counts as failed.
+    """
 
     initial_delay_seconds: Annotated[int, Meta(ge=0)] = 0
     timeout_seconds: Count = 3
@@ -44,11 +62,21 @@ class ProbeTiming(Section, frozen=True):
 
 
 class SidecarContainer(Section, frozen=True):
-    """image: an image of raftmesh; "" for `raftmesh:VERSION`. uid: the user whose traffic is not redirected; no
-    application may run as it. gid: its group. drain_time: the longest wait for callers when a pod terminates.
-    env_vars: more variables of the runner. ip_family_mode: `ipv4` does not redirect IPv6. redirect_port_inbound:
-    Envoy's port for requests to the pod. redirect_port_outbound: for requests of the pod. image_pull_policy: of the
-    sidecar and the init container.
+    """The injected sidecar container, in which `raftmesh dp run` starts and supervises Envoy.
+
+    Attributes:
+        image: The raftmesh image of the sidecar. If empty, it is `raftmesh:VERSION`.
+        image_pull_policy: The image pull policy of the sidecar and of the init container.
+        uid: The user ID of the sidecar. This user's traffic is not redirected, so no application may run as it.
+        gid: The group ID of the sidecar.
+        drain_time: The longest time for which the sidecar waits for callers when its pod terminates.
+        env_vars: Additional environment variables of the sidecar.
+        ip_family_mode: The IP versions whose traffic is redirected. With `ipv4`, IPv6 traffic bypasses the sidecar.
+        redirect_port_inbound: The Envoy port to which the pod's incoming traffic is redirected.
+        redirect_port_outbound: The Envoy port to which the pod's outgoing traffic is redirected.
+        startup_probe: The timing of the sidecar's startup probe.
+        readiness_probe: The timing of the sidecar's readiness probe.
+        liveness_probe: The timing of the sidecar's liveness probe.
     """
 
     image: str = ""
@@ -67,17 +95,24 @@ class SidecarContainer(Section, frozen=True):
 
 
 class InitContainer(Section, frozen=True):
-    """image: an image of raftmesh with iptables; "" for that of the sidecar."""
+    """The injected init container, which installs the pod's iptables rules.
+
+    Attributes:
+        image: A raftmesh image that contains iptables. If empty, the sidecar's image is used.
+    """
 
     image: str = ""
     resources: Resources = Resources(Amounts("20m", "64Mi"), Amounts("", "128Mi"))
 
 
 class SidecarTraffic(Section, frozen=True):
-    """What is not redirected, unless a pod's annotation of the same name says otherwise.
+    """Traffic that is not redirected to the sidecar. A pod's annotation of the same name overrides each setting.
 
-    exclude_inbound_ports: ports of the pod. exclude_outbound_ports: ports of destinations. exclude_inbound_ips:
-    addresses or ranges of callers. exclude_outbound_ips: of destinations.
+    Attributes:
+        exclude_inbound_ports: The pod's ports whose incoming traffic bypasses the sidecar.
+        exclude_outbound_ports: The destination ports whose outgoing traffic bypasses the sidecar.
+        exclude_inbound_ips: The source addresses or CIDR ranges whose incoming traffic bypasses the sidecar.
+        exclude_outbound_ips: The destination addresses or CIDR ranges whose outgoing traffic bypasses the sidecar.
     """
 
     exclude_inbound_ports: tuple[FixedPort, ...] = ()
@@ -87,14 +122,23 @@ class SidecarTraffic(Section, frozen=True):
 
 
 class BuiltinDns(Section, frozen=True):
-    """enabled: sidecars resolve the names of the mesh. port: of their DNS server."""
+    """The DNS server in each sidecar.
+
+    Attributes:
+        enabled: Whether sidecars resolve the host names of the mesh.
+        port: The port of the sidecar's DNS server.
+    """
 
     enabled: bool = True
     port: FixedPort = 15053
 
 
 class InjectionExceptions(Section, frozen=True):
-    """labels: pods with one of these get no sidecar; the value `*` stands for any."""
+    """Pods that are excluded from injection.
+
+    Attributes:
+        labels: The labels that exclude a pod. One match suffices, and the value `*` matches any value.
+    """
 
     labels: dict[str, str] = field(
         default_factory=lambda: {"openshift.io/build.name": "*", "openshift.io/deployer-pod-for.name": "*"}
@@ -102,8 +146,13 @@ class InjectionExceptions(Section, frozen=True):
 
 
 class SpireVolume(Section, frozen=True):
-    """enabled: sidecars mount the SPIRE agent's socket by its CSI driver. mount_path: where. socket_file_name: the
-    name of the socket there."""
+    """The volume through which sidecars reach a SPIRE agent.
+
+    Attributes:
+        enabled: Whether sidecars mount the SPIRE agent's socket with its CSI driver.
+        mount_path: The directory in the sidecar at which the volume is mounted.
+        socket_file_name: The name of the socket in that directory.
+    """
 
     enabled: bool = False
     mount_path: str = "/run/spire/sockets"
@@ -111,17 +160,22 @@ class SpireVolume(Section, frozen=True):
 
 
 class Injector(Section, frozen=True):
-    """The sidecars of pods (docs/kubernetes/sidecars.md).
+    """The injection of sidecars into pods (docs/kubernetes/sidecars.md).
 
-    application_probe_proxy_port: where the kubelet's probes go instead of the application; 0 leaves them as they
-    are. virtual_probes_port: for pods that ask for virtual probes. ca_cert_file: the certificates (PEM) with which
-    sidecars verify the control plane; "" for those that issued the certificate of `dpServer`. container_patches: names
-    of ContainerPatches for all pods. otel_pipe_enabled: sidecars pass telemetry on with their OTEL_* variables.
-    unified_resource_naming_enabled: Envoy's resources and statistics have the names of Kuma 3.0.
-    ignored_service_selector_labels: a pod that a Service would select but for these labels has an inbound for it,
-    which gets no traffic; for Argo Rollouts. node_labels_to_copy: the labels of a node that its pods get as tags.
-    redirection: who installs the iptables rules of a pod: its `InitContainer`, which needs `NET_ADMIN`, or the
-    `NodeAgent`, which must run on its node.
+    Attributes:
+        application_probe_proxy_port: The sidecar port that receives the kubelet's probes in place of the application.
+            With 0, the probes are left unchanged.
+        virtual_probes_port: The sidecar port that receives the probes of pods that ask for virtual probes.
+        ca_cert_file: The file with the CA certificates (PEM) with which sidecars verify the control plane. If empty,
+            they get those that issued the certificate of `dpServer`.
+        container_patches: The names of the ContainerPatches that apply to all pods.
+        otel_pipe_enabled: Whether sidecars forward telemetry according to their own `OTEL_*` environment variables.
+        unified_resource_naming_enabled: Whether Envoy's resources and statistics are named as in Kuma 3.0.
+        ignored_service_selector_labels: The labels to ignore in the selectors of Services, as Argo Rollouts needs. A
+            pod that a Service would select but for these labels gets an inbound for it, which receives no traffic.
+        node_labels_to_copy: The labels of a node that its pods get as tags.
+        redirection: The component that installs a pod's iptables rules: the pod's `InitContainer`, which needs
+            `NET_ADMIN`, or the `NodeAgent`, which must run on the pod's node.
     """
 
     application_probe_proxy_port: Annotated[int, Meta(ge=0, le=65535)] = 9001

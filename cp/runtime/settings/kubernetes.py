@@ -19,16 +19,23 @@ ObjectName = Annotated[
 
 
 class KubernetesStore(Section, frozen=True):
-    """system_namespace: has the Secrets of meshes, and the policies that apply to all namespaces."""
+    """The location of the control plane's own objects on Kubernetes.
+
+    Attributes:
+        system_namespace: The control plane's namespace. It holds the Secrets of meshes, and the policies that apply to
+            all namespaces.
+    """
 
     system_namespace: ObjectName = "kuma-system"
 
 
 class AdmissionServer(Section, frozen=True):
-    """The webhooks that the API server calls.
+    """The server of the admission webhooks, which the Kubernetes API server calls.
 
-    address: to listen on; "" for all, IPv4 and IPv6. client_ca_file: if set, only clients with a certificate that it
-    verifies are served; the API server must then be configured to present one.
+    Attributes:
+        address: The IP address to listen on. If empty, the server listens on all IPv4 and IPv6 addresses.
+        client_ca_file: The file with the CA certificates that verify clients. If set, clients without such a
+            certificate are refused, so the Kubernetes API server must be configured to present one.
     """
 
     address: str = ""
@@ -45,19 +52,26 @@ class AdmissionServer(Section, frozen=True):
 
 
 class Kubernetes(Section, frozen=True):
-    """For `environment: kubernetes` (docs/kubernetes/README.md).
+    """Settings that take effect with `environment: kubernetes` (docs/kubernetes/README.md).
 
-    kubeconfig: the file with the address of the API server and the credentials; "" for the service account of the pod,
-    else $KUBECONFIG. namespaces: the only ones to watch, besides the system namespace; empty for all.
-    control_plane_service_name: of the Service in the system namespace at which proxies reach the control plane.
-    workload_labels: the first of these labels that a pod has names its workload; without any, its service account does.
-    zone_proxy_namespaces: the only ones besides the system namespace whose Services can make a pod a zone proxy; `*`
-    for all. inbound_tags_disabled: in meshes with only MeshServices, inbounds have no tags, as in Kuma 3.0.
-    trusted_namespaces: those that may patch their proxies, and route or log their callers' requests anywhere, as in
-    Kuma (docs/security/confinement.md); `*` for all.
-    gateway_instances: create a Deployment and a Service for each MeshGatewayInstance.
-    gateways: implement the GatewayClasses and Gateways of the Gateway API, each with a Deployment and a Service.
-    gateway_secrets: let Gateways use the TLS Secrets of all watched namespaces, not only of the system namespace.
+    Attributes:
+        kubeconfig: The kubeconfig file with the API server's address and the credentials. If empty, the pod's service
+            account is used, or else `$KUBECONFIG`.
+        namespaces: The namespaces to watch in addition to the system namespace. If empty, all are watched.
+        control_plane_service_name: The name of the Service in the system namespace at which proxies reach the control
+            plane.
+        workload_labels: The pod labels that name a pod's workload; the first one that the pod has is used. If it has
+            none of them, the workload is named after its service account.
+        zone_proxy_namespaces: The namespaces, in addition to the system namespace, whose Services can make a pod a zone
+            proxy; `*` means all.
+        trusted_namespaces: The namespaces whose policies may patch their proxies, and route or log their callers'
+            requests anywhere, as in Kuma (docs/security/confinement.md); `*` means all.
+        inbound_tags_disabled: Whether inbounds have no tags in meshes that use only MeshServices, as in Kuma 3.0.
+        gateway_instances: Whether to create a Deployment and a Service for each MeshGatewayInstance.
+        gateways: Whether to implement the Gateway API's GatewayClasses and Gateways. Each Gateway gets a Deployment and
+            a Service.
+        gateway_secrets: Whether Gateways may use the TLS Secrets of all watched namespaces, and not only those of the
+            system namespace.
     """
 
     kubeconfig: str = ""

@@ -1,7 +1,7 @@
-"""Names of Kuma's settings that raftmesh spells differently, or accepts without an effect.
+"""The names of Kuma settings that raftmesh spells differently, or accepts without an effect.
 
-So a settings file or environment of Kuma 2.14 or 3.0 can be reused unchanged. What has no effect is reported at the
-start, with the reason.
+They let operators reuse the settings file or environment of Kuma 2.14 or 3.0 unchanged. Each setting without an effect
+is reported at startup, with the reason.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _OTHER_SERVERS = "TLS is configured in general, apiServer.https and dpServer"
 _INJECTOR = "runtime.kubernetes.injector"
 MISSING = "raftmesh does not have this setting"
 
-# Path prefix -> reason.
+# The reason why a setting, or a whole section, has no effect, keyed by its path.
 WITHOUT_EFFECT: Mapping[str, str] = {
     "apiServer.https.tlsCaFile": "client certificates are in apiServer.auth.clientCertsDir",
     "apiServer.idleTimeout": _LIMITS,
@@ -111,10 +111,10 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "xdsServer.policyMatchingCacheSize": MISSING,
 }
 
-# Kuma's spelling of a path -> ours.
+# Our spelling of a setting's path, keyed by Kuma's.
 SPELLINGS: Mapping[str, str] = {"defaults.SkipHostnameGenerators": "defaults.skipHostnameGenerators"}
 
-# Environment variables of proxies and clients, without the prefix KUMA_.
+# The prefixes, after KUMA_, of environment variables for proxies and clients. The control plane does not warn of them.
 OTHER_COMMANDS = (
     "APPLICATION_PROBE_PROXY_PORT",
     "CONTROL_PLANE_",
@@ -125,7 +125,7 @@ OTHER_COMMANDS = (
     "READINESS_PORT",
 )
 
-# Environment variables of Kuma whose names do not follow from the path, without the prefix KUMA_.
+# The setting for each Kuma environment variable whose name does not follow from the path. Keys omit the prefix KUMA_.
 VARIABLES: Mapping[str, str] = {
     "ACCESS_STATIC_GET_CONFIG_DUMP_GROUPS": "access.static.viewConfigDump.groups",
     "ACCESS_STATIC_GET_CONFIG_DUMP_USERS": "access.static.viewConfigDump.users",

@@ -1,7 +1,7 @@
-"""Loads the control plane's settings: defaults, then a YAML file, then the environment (mesh/formats/settings.py).
+"""Load the control plane's settings from defaults, a YAML file and the environment; later sources take precedence.
 
-This module adds what is particular to them: Kuma's names, the checks of combinations of settings, and the settings
-that a member keeps in its data directory, which replace the defaults.
+mesh/formats/settings.py has the generic loader. This module adds Kuma's setting names, the validation of combinations
+of settings, and the settings that a cluster member saves in its data directory, which replace the defaults.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from cp.runtime.settings.schema import Config
 from mesh.formats.settings import PREFIXES, Loader, Schema, SettingsError, variable_name
 from raftmesh.api.transport.urls import is_confidential
 
-FILE_BYTES_MAX = 1 << 20  # a settings file has a page or two; a larger one is a wrong file
+FILE_BYTES_MAX = 1 << 20  # a settings file is a page or two long, so a larger file was given by mistake
 SCHEMA = Schema(
     Config,
     old_paths=kuma_names.SPELLINGS,
@@ -41,24 +41,33 @@ _DOT = re.compile(r"\\.|\[\]?[^\]]*\]|\.(?![*+?{])")
 
 
 def origin_pattern(text: str) -> re.Pattern[str]:
-    """Return the pattern of the origins that an entry of corsAllowedDomains allows. Raises re.error.
+    """Compile an entry of `apiServer.corsAllowedDomains` into a pattern for origins.
 
     A plain dot only matches a dot: `https://mesh.example.com` does not allow `https://meshXexample.com`.
+
+    Raises:
+        re.error: The entry is not a valid regular expression.
     """
     return re.compile(_DOT.sub(lambda found: r"\." if found[0] == "." else found[0], text))
 
 
 @dataclass(frozen=True, slots=True)
 class Loaded:
+    """The loaded settings, with warnings about those that were given but have no effect."""
+
     config: Config
     warnings: tuple[str, ...]
 
 
 def load(file: Path | None, environ: Mapping[str, str], member: Mapping[str, Any] | None = None) -> Loaded:
-    """Load the settings. Raises SettingsError with all errors.
+    """Load and validate the settings.
 
     Args:
-        member: The settings of a replica that is about to join. By default, they are read from its data directory.
+        member: The settings that a joining replica has received from the cluster. By default, the saved ones are read
+            from the data directory, if there are any.
+
+    Raises:
+        SettingsError: The settings are invalid or cannot be read. It lists the errors.
     """
     text = "" if file is None else _read_file(file)
     loaded = _load_over(Loader(SCHEMA), text, str(file), environ)
@@ -77,6 +86,7 @@ def load(file: Path | None, environ: Mapping[str, str], member: Mapping[str, Any
 
 
 def _load_over(loader: Loader[Config], text: str, source: str, environ: Mapping[str, str]) -> Loaded:
+    """Add the text of a settings file and then the environment to a loader, and return the resulting settings."""
     if text:
         loader.add_yaml(text, source)
     ignored = []
@@ -105,20 +115,20 @@ def _read_file(file: Path) -> str:
 
 
 def _reason(path: str) -> str | None:
-    """Why a setting has no effect; None if it has one."""
+    """Return why the setting at this path has no effect; None if it has one."""
     matching = [name for name in kuma_names.WITHOUT_EFFECT if path == name or path.startswith(name + ".")]
     return kuma_names.WITHOUT_EFFECT[max(matching, key=len)] if matching else None
 
 
 def _reason_of_variable(variable: str) -> str:
-    """Why an environment variable of Kuma has no effect."""
+    """Return why one of Kuma's environment variables has no effect."""
     name = variable.removeprefix(PREFIXES[0]) + "_"
     matching = [path for path in kuma_names.WITHOUT_EFFECT if name.startswith(variable_name(path) + "_")]
     return kuma_names.WITHOUT_EFFECT[max(matching, key=len)] if matching else kuma_names.MISSING
 
 
 def _without_effect(names: Iterable[str]) -> Iterator[str]:
-    """A warning for each reason, with the settings to which it applies."""
+    """Yield warnings about the settings and variables that have no effect, one warning for each reason."""
     by_reason: dict[str, list[str]] = {}
     for name in names:
         reason = _reason_of_variable(name) if name.startswith(PREFIXES) else _reason(name)
@@ -129,7 +139,11 @@ def _without_effect(names: Iterable[str]) -> Iterator[str]:
 
 
 def load_tree(tree: Mapping[str, Any]) -> Config:
-    """Return the settings that a file with this content has, without checks of the machine. Raises SettingsError."""
+    """Build the settings from the parsed content of a settings file, without the validation in `check`.
+
+    Raises:
+        SettingsError: A name or a value is invalid.
+    """
     loader = Loader(SCHEMA)
     loader.add_document(tree, "the settings")
     return loader.build()
@@ -141,7 +155,7 @@ def redact_settings(config: Config) -> dict[str, Any]:
 
 
 def check(config: Config) -> list[str]:
-    """Errors in combinations of settings."""
+    """Return a message for each error that the types cannot catch, such as conflicting settings or a missing file."""
     problems = []
     kds, webhooks = config.multizone.global_.kds, config.runtime.kubernetes.admission_server
     for section, cert, key in (
@@ -200,7 +214,7 @@ def check(config: Config) -> list[str]:
 
 
 def _check_networks(config: Config) -> list[str]:
-    """Errors of the networks of virtual addresses."""
+    """Return the errors in the virtual IP ranges of `ipam`: invalid, too small or overlapping networks."""
     ipam, networks = config.ipam, {}
     for name, range_ in (
         ("meshService", ipam.mesh_service),
@@ -222,8 +236,10 @@ def _check_networks(config: Config) -> list[str]:
 
 
 def _check_source_dir(config: Config) -> list[str]:
-    """Errors of general.dataSourceDir. Users who may write a Mesh can read its files, so it must not contain the
-    replica's own keys."""
+    """Return the errors in `general.dataSourceDir`.
+
+    Users who may write a Mesh can read the files in that directory, so it must not contain the replica's own keys.
+    """
     name, directory = "general.dataSourceDir", config.general.data_source_dir
     if not directory:
         return []
@@ -253,7 +269,7 @@ _NAME = re.compile(r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$")
 
 
 def login_errors(authn: ApiAuthn) -> Iterator[str]:
-    """Yield one message for each error in the settings for logins; none if nothing is set."""
+    """Yield a message for each error in `apiServer.authn.oidc`. An unconfigured section has none."""
     oidc, path = authn.oidc, "apiServer.authn.oidc"
     if oidc == Oidc():
         return
@@ -273,6 +289,7 @@ def login_errors(authn: ApiAuthn) -> Iterator[str]:
 
 
 def _check_stateful_set(config: Config) -> Iterator[str]:
+    """Yield a message for each `raft` setting that does not fit a replica in a StatefulSet."""
     raft = config.raft
     if not raft.stateful_set.name:
         return

@@ -1,9 +1,11 @@
-"""The folder of the data directory in which a replica keeps what it got when it founded or joined a cluster.
+"""Locate the member directory, in which a replica keeps the files that it got when it founded or joined a cluster.
 
-cluster/settings.yaml       its ID, addresses and inherited settings; written last, so it marks a member
-cluster/ca.pem, ca.key      the cluster's CA
-cluster/ID.pem, ID.key      its certificate
-cluster/joining.json        its ID and secret, until a join is complete
+It is a subdirectory of the data directory:
+
+    cluster/settings.yaml       the replica's ID, addresses and inherited settings; written last, so it marks a member
+    cluster/ca.pem, ca.key      the cluster's CA
+    cluster/ID.pem, ID.key      the replica's certificate and key
+    cluster/joining.json        the replica's ID and secret, until a join is complete
 """
 
 from __future__ import annotations
@@ -16,12 +18,12 @@ MEMBER_DIR = "cluster"
 
 
 def member_dir(config: Config) -> Path:
-    """Return the folder, which need not exist."""
+    """Return the path of the member directory, which need not exist."""
     return Path(config.raft.data_dir) / MEMBER_DIR
 
 
 def member_settings_file(config: Config) -> Path:
-    """Return the file whose settings apply unless the operator's file or the environment has others."""
+    """Return the path of the replica's saved settings, which the operator's file and the environment override."""
     return member_dir(config) / "settings.yaml"
 
 

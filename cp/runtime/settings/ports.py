@@ -1,8 +1,8 @@
-"""The ports that a control plane opens, with their settings.
+"""List the ports that a control plane opens, and check that they are free.
 
-Workers share ports with SO_REUSEPORT. With it, a second control plane could bind the same ports without an error, and
-would receive half of the connections. So before the start, each port is checked without this option, and one that is
-in use is reported with its setting.
+Workers share ports with SO_REUSEPORT. With that option, a second control plane could bind the same ports without an
+error, and would receive half of the connections. So each port is first bound without it, and a port that is in use is
+reported with its setting.
 """
 
 from __future__ import annotations
@@ -15,6 +15,12 @@ from cp.runtime.settings.schema import Config
 
 
 class Listener(NamedTuple):
+    """A TCP address on which the control plane listens.
+
+    Attributes:
+        setting: The path of the setting that chooses the port, for error messages.
+    """
+
     host: str
     port: int
     setting: str
@@ -24,9 +30,10 @@ DATA_DIR_REMEDY = "set RAFTMESH_RAFT_DATA_DIR to a directory that this user can 
 
 
 class Unusable(Exception):
-    """The control plane cannot run with these settings; the message is one line for its operator.
+    """The control plane cannot run with these settings. The message is one line for the operator.
 
-    may_pass: whether a later start may succeed with the same settings, e.g. once a port is free again.
+    Attributes:
+        may_pass: Whether a later start may succeed with the same settings, for example once a port is free again.
     """
 
     def __init__(self, message: str, *, may_pass: bool = True) -> None:
@@ -35,14 +42,14 @@ class Unusable(Exception):
 
 
 class StoreUnusable(Unusable):
-    """The store cannot run with these settings; `raftmesh cp run` then exits with EX_CONFIG."""
+    """The store cannot run with these settings. Unless the fault is temporary, the exit status is EX_CONFIG."""
 
     def __init__(self, message: str, *, may_pass: bool = False) -> None:
         super().__init__(message, may_pass=may_pass)
 
 
 def listeners(config: Config) -> list[Listener]:
-    """Return all TCP ports that these settings open; with port 0 the system chooses one."""
+    """Return all TCP addresses on which a replica with these settings listens. Port 0 lets the system choose."""
     api = config.api_server
     result = [
         Listener(config.diagnostics.interface, config.diagnostics.server_port, "diagnostics.serverPort")
@@ -70,13 +77,17 @@ def listeners(config: Config) -> list[Listener]:
 
 
 def raft_listener(config: Config) -> Listener:
-    """Return the port for other replicas, which a single replica does not open."""
+    """Return the address on which this replica listens for other replicas. A single replica does not open it."""
     host, _, port = config.raft.listen.rpartition(":")
     return Listener(host.strip("[]"), int(port), "raft.listen")
 
 
 def check_free(ports: list[Listener]) -> None:
-    """Check that all ports can be opened. Raises Unusable with the first that cannot, and its setting."""
+    """Check that all ports can be bound, and that none is configured twice.
+
+    Raises:
+        Unusable: A port cannot be used. The message names the first such port and its setting.
+    """
     seen: dict[int, str] = {}
     for host, port, setting in ports:
         if port == 0:

@@ -1,4 +1,4 @@
-"""The settings for proxies: their server, tokens, bootstrap, streams, and the addresses of their destinations."""
+"""The settings that concern proxies: the data-plane server, tokens, bootstraps, xDS streams and virtual IPs."""
 
 from __future__ import annotations
 
@@ -12,9 +12,14 @@ from cp.runtime.settings.section import Count, Duration, Limits, Port, Section, 
 
 
 class ProxyToken(Section, frozen=True):
-    """enable_issuer: whether the control plane issues such tokens.
-    enable_renewal: whether it renews valid ones; if so, a token lasts until it is revoked or no longer used.
-    close_streams_on_expiry: end an open stream when the token expires with which it was opened."""
+    """The issuing, renewal and expiry of one type of token.
+
+    Attributes:
+        enable_issuer: Whether the control plane issues these tokens.
+        enable_renewal: Whether the control plane renews valid tokens. If so, a token lasts until it is revoked or no
+            longer used.
+        close_streams_on_expiry: Whether to end an open stream when the token with which it was opened expires.
+    """
 
     enable_issuer: bool = True
     enable_renewal: bool = True
@@ -23,10 +28,16 @@ class ProxyToken(Section, frozen=True):
 
 
 class DpProxyAuthn(Section, frozen=True):
-    """type: how Dataplanes authenticate; with `none`, every client may connect as any of them.
-    token_binding: which tokens give a proxy only the services, labels and tags that they name: `newTokens`, all but
-    those of Kuma, of earlier releases and from `--unbound`; `allTokens`; `none`, as in Kuma, where a proxy also
-    replaces a resource that an operator wrote. Tokens for a Dataplane file are always bound to it."""
+    """The authentication of the proxies of Dataplanes.
+
+    Attributes:
+        type: How these proxies authenticate. With `none`, any client may connect as any Dataplane.
+        token_binding: The tokens that limit a proxy to the services, labels and tags that they name. `newTokens` means
+            all except those issued by Kuma, by earlier releases or with `--unbound`. `allTokens` makes no exception.
+            With `none`, as in Kuma, no token does, and a proxy also replaces a resource that an operator wrote. A token
+            that was issued for a Dataplane file is always bound to that file.
+        dp_token: The issuing, renewal and expiry of dataplane tokens.
+    """
 
     type: Literal["", "dpToken", "none"] = "dpToken"
     token_binding: Literal["newTokens", "allTokens", "none"] = "newTokens"
@@ -34,15 +45,26 @@ class DpProxyAuthn(Section, frozen=True):
 
 
 class ZoneProxyAuthn(Section, frozen=True):
-    """type: how zone ingresses and egresses authenticate; with `none`, every client may connect as any of them."""
+    """The authentication of zone ingresses and zone egresses.
+
+    Attributes:
+        type: How zone proxies authenticate. With `none`, any client may connect as any zone proxy.
+        zone_token: The issuing, renewal and expiry of the zone tokens of zone proxies.
+    """
 
     type: Literal["", "zoneToken", "none"] = "zoneToken"
     zone_token: ProxyToken = ProxyToken()
 
 
 class DpAuthn(Section, frozen=True):
-    """enable_reloadable_tokens: Envoy reads the file of its token for each connection, and knows only one replica.
-    reread_token_files: the Envoy of kuma-dp, from 1.36 on, reads that file for each stream, with a Lua filter."""
+    """The authentication of proxies.
+
+    Attributes:
+        enable_reloadable_tokens: Whether Envoy reads its token from a file for each connection, so that the token can
+            be replaced. Envoy then knows the address of only one replica.
+        reread_token_files: Whether an Envoy that kuma-dp starts reads its token file again for each stream, with a Lua
+            filter. This needs Envoy 1.36 or newer.
+    """
 
     dp_proxy: DpProxyAuthn = DpProxyAuthn()
     zone_proxy: ZoneProxyAuthn = ZoneProxyAuthn()
@@ -51,11 +73,14 @@ class DpAuthn(Section, frozen=True):
 
 
 class CheckDefaults(Section, frozen=True):
-    """Of health checks, for what a `serviceProbe` does not set itself.
+    """The defaults for the values that a Dataplane's `serviceProbe` does not set.
 
-    timeout: of one check. interval: between two checks. no_traffic_interval: the same while there is no traffic.
-    healthy_threshold: successes in a row that make an inbound ready. unhealthy_threshold: failures in a row that
-    make it not ready.
+    Attributes:
+        timeout: How long one health check may take.
+        interval: The time between two health checks.
+        no_traffic_interval: The time between two health checks while there is no traffic.
+        healthy_threshold: The number of consecutive successes after which an inbound is ready.
+        unhealthy_threshold: The number of consecutive failures after which an inbound is not ready.
     """
 
     timeout: Annotated[float, Meta(gt=0, extra={"duration": True})] = 2.0
@@ -66,7 +91,12 @@ class CheckDefaults(Section, frozen=True):
 
 
 class Hds(Section, frozen=True):
-    """Health checks of applications, run by their proxies. interval: how often a proxy reports the results."""
+    """Envoy's Health Discovery Service (HDS), through which proxies check the health of their applications.
+
+    Attributes:
+        enabled: Whether proxies run these health checks.
+        interval: How often a proxy reports the results.
+    """
 
     enabled: bool = True
     interval: Annotated[float, Meta(ge=0.5, extra={"duration": True})] = 5.0
@@ -74,12 +104,15 @@ class Hds(Section, frozen=True):
 
 
 class Traffic(Section, frozen=True):
-    """Reports of proxies, from which `GET /traffic`, `doctor`, `top`, `suggest` and `plan` know all calls.
+    """The proxies' traffic reports, which `GET /traffic`, `doctor`, `top`, `suggest` and `plan` use.
 
-    enabled: whether they report. report_interval: how often; 0s means 5s for the first 100 proxies, 15s up to 500, and
-    28s for further ones. Both reach a proxy when its Envoy starts. reports_per_second: only for proxies that send load
-    reports, whose interval grows, up to 5m, so that a replica gets at most this many. metrics_edges: how many pairs of
-    caller and destination each worker publishes to Prometheus.
+    Attributes:
+        enabled: Whether proxies report their traffic. A change reaches a proxy when its Envoy next starts.
+        report_interval: How often a proxy reports. With 0s, it is 5s for the first 100 proxies, 15s up to 500, and 28s
+            for further ones. A change reaches a proxy when its Envoy next starts.
+        reports_per_second: The maximum rate of load reports (LRS) at one replica. Their interval is lengthened, up to
+            5m, to stay within it. Proxies that send statistics instead are not affected.
+        metrics_edges: The maximum number of caller-destination pairs that each worker exports to Prometheus.
     """
 
     enabled: bool = True
@@ -89,9 +122,15 @@ class Traffic(Section, frozen=True):
 
 
 class DpLimits(Section, frozen=True):
-    """connections_per_address: with 0, one address can use at most half of the process's file descriptors.
-    head_timeout: for the request line and headers. proxies_per_token: how many proxies a token without a name can
-    register, with 64 KiB each on average; 0 for no limit."""
+    """Limits for the clients of the data-plane server.
+
+    Attributes:
+        proxies_per_token: The maximum number of proxies that one token without a name can register; 0 means no limit.
+            Their resources may have 64 KiB each on average.
+        connections_per_address: The maximum number of open connections from one client address. With 0, one address can
+            use at most half of the process's file descriptors.
+        head_timeout: How long a client may take to send the request line and headers.
+    """
 
     proxies_per_token: Annotated[int, Meta(ge=0)] = 1_000
     connections_per_address: Annotated[int, Meta(ge=0)] = 0
@@ -99,12 +138,18 @@ class DpLimits(Section, frozen=True):
 
 
 class DpServer(Section, frozen=True):
-    """interface: "" for all addresses, IPv4 and IPv6. Envoy may resolve `localhost` to ::1 only.
-    graceful_shutdown_timeout: how long streams may take to end when the replica stops.
-    local_addresses: which proxies may register a loopback or link-local address: those that connect from loopback;
-    `never`, for a load balancer on this machine; `always`, as in Kuma.
-    additional_cert_dir: has `tls.crt` and `tls.key` of a second certificate, for proxies that connect to one of its
-    host names, such as those of a control plane that this one has replaced."""
+    """The data-plane server, from which proxies get their bootstrap and their xDS configuration.
+
+    Attributes:
+        interface: The IP address to listen on. If empty, the server listens on all IPv4 and IPv6 addresses. Note that
+            Envoy may resolve `localhost` to ::1 only.
+        additional_cert_dir: A directory with a second certificate, as `tls.crt` and `tls.key`. It is presented to
+            proxies that connect to one of its host names, such as those of a control plane that this one has replaced.
+        graceful_shutdown_timeout: How long streams may take to end when the replica stops.
+        local_addresses: The proxies that may register a loopback or link-local address. `fromLoopback` allows those
+            that connect from a loopback address. Use `never` if a load balancer on this machine forwards the
+            connections. `always` allows all, as in Kuma.
+    """
 
     interface: str = ""
     port: Port = 5678
@@ -122,15 +167,23 @@ class DpServer(Section, frozen=True):
 
 
 class BootstrapParams(Section, frozen=True):
-    """What the bootstrap of each Envoy contains.
+    """The values that the control plane writes into each Envoy's bootstrap configuration.
 
-    admin_address, admin_port: of Envoy's admin API, if it has no Unix socket. admin_access_log_path: where requests
-    to it are logged. envoy_admin_unix_socket: serve it on a Unix socket. xds_host: to which proxies connect; "" for
-    the one that they asked. xds_port: to which they connect; 0 to find it out. xds_connect_timeout: for this
-    connection. lean_stats: sidecars with Envoy 1.39 or newer leave out the statistics of outbound listeners and
-    some of clusters, and create clusters on first use; a change applies to proxies that start afterwards.
-    filter_discovery: proxies get their filters by ECDS over delta xDS, so that a change of policy keeps their
-    connections open; a change applies to proxies that start afterwards.
+    Attributes:
+        admin_address: The IP address of Envoy's admin API, if that is not on a Unix socket.
+        admin_port: The default port of Envoy's admin API, if that is not on a Unix socket.
+        admin_access_log_path: The file to which Envoy logs the requests to its admin API.
+        envoy_admin_unix_socket: Whether Envoy serves its admin API on a Unix socket, if the proxy's runner supports
+            that. Even if this is false, `raftmesh dp run` uses a socket in a pod, or if the Dataplane sets no admin
+            port.
+        xds_host: The host to which proxies connect for xDS. If empty, it is the host from which they requested their
+            bootstrap.
+        xds_port: The port to which proxies connect for xDS. With 0, it is the port on which `dpServer` listens.
+        xds_connect_timeout: Envoy's timeout for connecting to the control plane.
+        lean_stats: Whether sidecars with Envoy 1.39 or newer omit the statistics of outbound listeners and some cluster
+            statistics, and create clusters on first use. A change applies to proxies that start afterwards.
+        filter_discovery: Whether proxies get their filters by ECDS over delta xDS, so that a policy change keeps their
+            connections open. A change applies to proxies that start afterwards.
     """
 
     admin_address: str = "127.0.0.1"
@@ -145,29 +198,43 @@ class BootstrapParams(Section, frozen=True):
 
 
 class BootstrapServer(Section, frozen=True):
+    """The bootstrap configuration that a proxy requests before it starts Envoy."""
+
     params: BootstrapParams = BootstrapParams()
 
 
 class GatewayProxy(Section, frozen=True):
-    """global_downstream_max_connections: open connections of clients to one builtin gateway."""
+    """Limits for builtin gateways.
+
+    Attributes:
+        global_downstream_max_connections: The maximum number of open client connections to one builtin gateway proxy.
+    """
 
     global_downstream_max_connections: Count = 50_000
 
 
 class ProxySettings(Section, frozen=True):
+    """Settings for particular types of proxies."""
+
     gateway: GatewayProxy = GatewayProxy()
 
 
 class Streams(Section, frozen=True):
-    """Admission, draining and balancing of the streams of proxies (docs/adr/0020).
+    """The admission, draining and balancing of the proxies' xDS streams (docs/adr/0020).
 
-    Rates are per second; 0: no limit (`balance_per_second`: no balancing). balance_tolerance: the tolerated surplus
-    over the mean of all replicas, as a fraction of the mean. balance_settle: how long the set of replicas must be
-    unchanged, so that a rolling restart has ended, and its proxies have reconnected. admission_per_second: new
-    streams that are admitted. admission_burst: how many may come at once. drain_per_second: streams that a stopping
-    replica closes. balance_per_second: streams that a replica with too many sends away. balance_interval: between
-    two comparisons of the replicas. per_token: open streams with one token at one worker; a proxy has three; 0: no
-    limit.
+    Attributes:
+        admission_per_second: The maximum number of new streams that are admitted per second; 0 means no limit.
+        admission_burst: The number of new streams that may be admitted at once before that rate applies.
+        drain_per_second: The number of streams that a stopping replica closes per second; 0 means no limit.
+        balance_per_second: The number of streams per second that a replica with too many closes, so that their proxies
+            move to other replicas; 0 disables balancing.
+        balance_tolerance: How far a replica's number of streams may exceed the mean of all replicas, as a fraction of
+            that mean.
+        balance_interval: How often a replica compares its number of streams with those of the others.
+        balance_settle: How long the set of replicas must be unchanged before streams are balanced. This lets a rolling
+            restart end, and its proxies reconnect.
+        per_token: The maximum number of open streams with one token at one worker; 0 means no limit. Each proxy has
+            three streams.
     """
 
     admission_per_second: Annotated[float, Meta(ge=0)] = 200.0
@@ -181,28 +248,41 @@ class Streams(Section, frozen=True):
 
 
 class UnreachableProxies(Section, frozen=True):
-    """retention: how long a Dataplane that its proxy registered is kept after the proxy has become unreachable.
-    hold_removals: keep unreachable proxies beyond that while they are the last of their service, or many became
-    unreachable at once."""
+    """The removal of unreachable proxies, which lost their stream without deregistering and have not reconnected.
+
+    Attributes:
+        retention: How long a Dataplane that its proxy registered is kept after the proxy has become unreachable.
+        hold_removals: Whether to keep unreachable proxies beyond `retention` while they are the last of their service,
+            or if many became unreachable at once.
+    """
 
     retention: Duration = 3600.0
     hold_removals: bool = True
 
 
 class OnDemand(Section, frozen=True):
-    """For proxies that load destinations on demand. unload_after: a destination that a workload has not called for this
-    long is unloaded; at least a minute. switch_step: how long each step takes in which a running proxy changes its way
-    of loading; longer than Envoy's drain time, and than two reports of traffic."""
+    """Settings for proxies that load their destinations on demand (docs/traffic/on-demand.md).
+
+    Attributes:
+        unload_after: The time after which a destination that a workload has not called is unloaded.
+        switch_step: The duration of each step in which a running proxy switches to or from on-demand loading. It must
+            be longer than Envoy's drain time, and than two traffic reports take.
+    """
 
     unload_after: Annotated[float, Meta(ge=60, extra={"duration": True})] = 604_800.0
     switch_step: Annotated[float, Meta(ge=1, extra={"duration": True})] = 120.0
 
 
 class XdsServer(Section, frozen=True):
-    """dataplane_deregistration_delay: how long a Dataplane that its proxy registered is kept after a graceful
-    deregistration. A proxy that disconnects without deregistering is unreachable after half of this time.
-    dataplane_status_flush_interval: how often the counters in insights may be written. consistency_check_interval:
-    how often the configuration of one proxy is derived again and compared; 0 for never."""
+    """The xDS server, and its records of the connected proxies.
+
+    Attributes:
+        dataplane_deregistration_delay: How long a Dataplane that its proxy registered is kept after a graceful
+            deregistration. A proxy that disconnects without deregistering becomes unreachable after half of this time.
+        dataplane_status_flush_interval: How often the xDS counters in the proxies' insights may be written.
+        consistency_check_interval: How often one proxy's configuration is computed again and compared with the one in
+            use; 0 disables the check.
+    """
 
     dataplane_deregistration_delay: Duration = 10.0
     dataplane_status_flush_interval: Duration = 10.0
@@ -213,8 +293,12 @@ class XdsServer(Section, frozen=True):
 
 
 class MonitoringAssignmentServer(Section, frozen=True):
-    """Discovery for Prometheus. interface: "" for all addresses, IPv4 and IPv6. default_fetch_timeout: how long a
-    client waits for a change if it does not say."""
+    """The Monitoring Assignment Discovery Service (MADS), from which Prometheus discovers the proxies to scrape.
+
+    Attributes:
+        interface: The IP address to listen on. If empty, the server listens on all IPv4 and IPv6 addresses.
+        default_fetch_timeout: How long a request waits for a change if the client gives no timeout.
+    """
 
     enabled: bool = True
     interface: str = ""
@@ -230,35 +314,54 @@ class MonitoringAssignmentServer(Section, frozen=True):
 
 
 class Universal(Section, frozen=True):
-    """dataplane_cleanup_age: a Dataplane is deleted if no proxy connects for so long. zone_resource_cleanup_age:
-    the same for zone ingresses and egresses."""
+    """The cleanup of proxies that run outside Kubernetes.
+
+    Attributes:
+        dataplane_cleanup_age: The time after which a Dataplane whose proxy has not reconnected is deleted.
+        zone_resource_cleanup_age: The time after which a ZoneIngress or ZoneEgress whose proxy has not reconnected is
+            deleted.
+    """
 
     dataplane_cleanup_age: Duration = 72 * 3600.0
     zone_resource_cleanup_age: Duration = 72 * 3600.0
 
 
 class Runtime(Section, frozen=True):
+    """Settings that depend on where the proxies run."""
+
     universal: Universal = Universal()
     kubernetes: Kubernetes = Kubernetes()
 
 
 class MeshServiceSettings(Section, frozen=True):
-    """deletion_grace_period: how long a generated resource is kept after its last Dataplane."""
+    """The resources, such as MeshServices, that the control plane generates from Dataplanes.
+
+    Attributes:
+        deletion_grace_period: How long a generated resource is kept after its last Dataplane is gone.
+    """
 
     deletion_grace_period: Duration = 3600.0
 
 
 class AddressRange(Section, frozen=True):
-    """A network of virtual addresses, such as 241.0.0.0/8.
+    """A range of virtual IP addresses.
 
-    cidr: the network.
+    Attributes:
+        cidr: The IPv4 network in CIDR notation. It must have at least 256 addresses, and must not overlap the other
+            ranges.
     """
 
     cidr: str
 
 
 class Ipam(Section, frozen=True):
-    """The virtual addresses of destinations."""
+    """The ranges from which services get their virtual IP addresses.
+
+    Attributes:
+        mesh_service: The virtual IP addresses of MeshServices.
+        mesh_external_service: The virtual IP addresses of MeshExternalServices.
+        mesh_multi_zone_service: The virtual IP addresses of MeshMultiZoneServices.
+    """
 
     mesh_service: AddressRange = AddressRange("241.0.0.0/8")
     mesh_external_service: AddressRange = AddressRange("242.0.0.0/8")

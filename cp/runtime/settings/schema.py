@@ -37,12 +37,19 @@ from cp.runtime.settings.section import Duration, Limits, Port, Secret, Section,
 
 
 class General(Section, frozen=True):
-    """`data_source_dir`: contains the files to which resources may refer (docs/security/mtls.md); "": none.
+    """The TLS defaults of the control plane's servers, and its directories.
 
-    tls_cipher_suites: those of TLS 1.2, by their IANA names; empty: OpenSSL's choice. tls_cert_file: the
-    certificate (PEM) of all servers that have none of their own. tls_min_version: the oldest version of TLS that
-    they accept. tls_max_version: the newest; "" for no limit. work_dir: its folder `tls` keeps the self-signed
-    certificate; "" for `raft.dataDir`.
+    Attributes:
+        tls_cert_file: The file with the certificate (PEM) of all servers that have none of their own.
+        tls_min_version: The oldest TLS version that servers accept, unless they set their own.
+        tls_max_version: The newest TLS version that servers accept, unless they set their own. If empty, there is no
+            limit.
+        tls_cipher_suites: The TLS 1.2 cipher suites that servers accept, by their IANA names, unless they set their
+            own. If empty, OpenSSL's defaults apply.
+        work_dir: The directory in whose subdirectory `tls` the self-signed certificate is kept. If empty, it is
+            `raft.dataDir`.
+        data_source_dir: The directory with the files to which resources may refer (docs/security/mtls.md). If empty,
+            they may refer to no file.
     """
 
     tls_cert_file: str = ""
@@ -55,7 +62,13 @@ class General(Section, frozen=True):
 
 
 class Log(Section, frozen=True):
-    """level: the least severe that is logged. format: of each line. access: also log each request to the API."""
+    """The control plane's log output.
+
+    Attributes:
+        level: The lowest severity that is logged.
+        format: The format of each log line.
+        access: Whether each API request is logged too.
+    """
 
     level: Literal["debug", "info", "warning", "error"] = "info"
     format: Literal["text", "json"] = "text"
@@ -63,7 +76,12 @@ class Log(Section, frozen=True):
 
 
 class Diagnostics(Section, frozen=True):
-    """view_check_interval: how often each worker compares its view with the store; 0: never."""
+    """The diagnostics server, which serves the control plane's metrics and health, and the workers' self-check.
+
+    Attributes:
+        view_check_interval: How often each worker compares its in-memory copy of the resources with the store; 0
+            disables the check.
+    """
 
     interface: str = "127.0.0.1"
     server_port: Port = 5680
@@ -81,10 +99,12 @@ OtlpEndpoint = Annotated[
 
 
 class TraceExport(Section, frozen=True):
-    """Traces of the control plane over OTLP (docs/observability/monitoring.md).
+    """The export of the control plane's own traces over OTLP (docs/observability/monitoring.md).
 
-    enabled: export also without `endpoint`, to OTEL_EXPORTER_OTLP_ENDPOINT or localhost. endpoint: the URL of the
-    collector, or `HOST:PORT` for one without TLS.
+    Attributes:
+        enabled: Whether to export traces even without `endpoint`. They then go to `OTEL_EXPORTER_OTLP_ENDPOINT`, or to
+            localhost.
+        endpoint: The collector's URL, or `HOST:PORT` for a collector without TLS. Setting it enables the export.
     """
 
     enabled: bool = False
@@ -96,10 +116,12 @@ class Tracing(Section, frozen=True):
 
 
 class MetricExport(Section, frozen=True):
-    """Metrics of the control plane over OTLP (docs/observability/monitoring.md).
+    """The export of the control plane's own metrics over OTLP (docs/observability/monitoring.md).
 
-    enabled: export if `endpoint` or OTEL_EXPORTER_OTLP_ENDPOINT is set. interval: between two exports. endpoint:
-    the URL of the collector, or `HOST:PORT` for one without TLS.
+    Attributes:
+        enabled: Whether to export metrics if `endpoint` or `OTEL_EXPORTER_OTLP_ENDPOINT` is set.
+        endpoint: The collector's URL, or `HOST:PORT` for a collector without TLS.
+        interval: The time between two exports.
     """
 
     enabled: bool = True
@@ -112,14 +134,22 @@ class MetricSettings(Section, frozen=True):
 
 
 class Defaults(Section, frozen=True):
-    """`compatibility`: the Kuma version of new meshes. `restrict_outbound`: whether a transparent proxy without
-    `reachableBackends` reaches nothing; null: as in the line of its mesh (3.0: nothing, 2.14: everything).
-    skip_mesh_creation: do not create the mesh `default`. mesh_services_mode: its `meshServices.mode` when it is
-    created with `compatibility` 2.14; Kuma's is `Disabled`. skip_hostname_generators: do not create the default
-    HostnameGenerators. access_log_dirs: the directories in which policies may write logs on the hosts of proxies whose
-    runner names none, such as kuma-dp; `/` allows every file, as in Kuma. security_profile: `strict` has safe defaults,
-    and `compatible` those of Kuma and of earlier releases (docs/security/profile.md); `auto` is `strict`, unless the
-    cluster was founded by an earlier release or with `compatible`."""
+    """The default behaviour of meshes, and the resources that a new cluster creates.
+
+    Attributes:
+        compatibility: The Kuma version whose behaviour new meshes follow.
+        restrict_outbound: Whether a transparent proxy without `reachableBackends` reaches no service. If null, the Kuma
+            version of its mesh decides: it reaches none with 3.0, and all with 2.14.
+        access_log_dirs: The directories on a proxy's host in which policies may write access logs, if the proxy's
+            runner names none itself, as with kuma-dp. `/` allows every file, as in Kuma.
+        skip_mesh_creation: Whether to skip creating the mesh `default`.
+        mesh_services_mode: The `meshServices.mode` with which the mesh `default` is created if `compatibility` is 2.14.
+            Kuma's default is `Disabled`.
+        skip_hostname_generators: Whether to skip creating the default HostnameGenerators.
+        security_profile: The set of security defaults (docs/security/profile.md). `strict` has safe defaults, and
+            `compatible` has those of Kuma and of earlier releases. `auto` means `strict`, unless the cluster was
+            founded by an earlier release or with `compatible`.
+    """
 
     compatibility: Literal["2.14", "3.0"] = "2.14"
     restrict_outbound: bool | None = None
@@ -131,7 +161,11 @@ class Defaults(Section, frozen=True):
 
 
 class StoreSettings(Section, frozen=True):
-    """unsafe_delete: allow deleting a Mesh that has Dataplanes, or a Zone that is connected."""
+    """The storage of resources.
+
+    Attributes:
+        unsafe_delete: Whether to allow deleting a Mesh that still has Dataplanes, or a Zone that is still connected.
+    """
 
     unsafe_delete: bool = False
     kubernetes: KubernetesStore = KubernetesStore()
@@ -141,9 +175,11 @@ class StoreSettings(Section, frozen=True):
 
 
 class ZoneToken(Section, frozen=True):
-    """The token with which this zone authenticates to Global. The file is read for each connection.
+    """The token with which this zone authenticates to Global.
 
-    token_inline: the token itself. token_path: a file with it.
+    Attributes:
+        token_inline: The token itself.
+        token_path: The file that contains the token. It is read again for each connection.
     """
 
     token_inline: Secret = ""
@@ -151,8 +187,13 @@ class ZoneToken(Section, frozen=True):
 
 
 class ZoneKds(Section, frozen=True):
-    """root_ca_file: "" for the system's CAs. max_msg_size: of one received message, in bytes, uncompressed.
-    tls_skip_verify: accept any certificate of Global."""
+    """This zone's connection to Global, over which resources are synchronized (KDS).
+
+    Attributes:
+        root_ca_file: The file with the CA certificates that verify Global. If empty, the system's CAs are used.
+        tls_skip_verify: Whether to accept any certificate from Global, without verifying it.
+        max_msg_size: The maximum size of a received message, in bytes before compression.
+    """
 
     root_ca_file: str = ""
     tls_skip_verify: bool = False
@@ -161,17 +202,24 @@ class ZoneKds(Section, frozen=True):
 
 
 class ZoneCpAuth(Section, frozen=True):
-    """Which zones may connect. cpToken: Kong Mesh's name of zoneToken. none: every client may connect as any zone.
-    type: how zones authenticate."""
+    """The authentication of the zones that connect to Global.
+
+    Attributes:
+        type: How zones authenticate. `cpToken` is Kong Mesh's name for `zoneToken`. With `none`, any client may connect
+            as any zone.
+        zone_token: The issuing, renewal and expiry of the zone tokens of zone control planes.
+    """
 
     type: Literal["zoneToken", "cpToken", "none"] = "zoneToken"
     zone_token: ProxyToken = ProxyToken()
 
 
 class ZoneHealthCheck(Section, frozen=True):
-    """If both are set, zones report every poll_interval, and the streams of one that is silent for `timeout` end.
+    """The detection of unresponsive zones. Set both values to enable it, or neither.
 
-    poll_interval: between two reports. timeout: the longest silence.
+    Attributes:
+        poll_interval: How often each zone must send a health check to Global.
+        timeout: The time without a health check after which Global ends a zone's streams.
     """
 
     poll_interval: Duration = 0.0
@@ -179,8 +227,13 @@ class ZoneHealthCheck(Section, frozen=True):
 
 
 class GlobalKds(Section, frozen=True):
-    """interface: "" for all addresses, IPv4 and IPv6. max_msg_size: of one message, in bytes, uncompressed.
-    zone_insight_flush_interval: how often the counters in ZoneInsights may be written."""
+    """Global's KDS server, to which zones connect in order to synchronize resources.
+
+    Attributes:
+        interface: The IP address to listen on. If empty, the server listens on all IPv4 and IPv6 addresses.
+        max_msg_size: The maximum size of a message, in bytes before compression.
+        zone_insight_flush_interval: How often the counters in ZoneInsights may be written.
+    """
 
     interface: str = ""
     grpc_port: Port = 5685
@@ -197,9 +250,15 @@ class GlobalKds(Section, frozen=True):
 
 
 class ZoneSettings(Section, frozen=True):
-    """global_address: URL of the global control plane, or several, separated by commas, which are tried in turn.
-    name: of this zone, from its first start on. With `default`, `raftmesh zone name` or `zone join` can name it later.
-    disable_origin_label_validation: accept policies without the label `kuma.io/origin` in a zone that has a Global."""
+    """Settings that take effect with `mode: zone`.
+
+    Attributes:
+        name: The name of this zone, which is fixed from its first start on. Only a zone with the name `default` can be
+            named later, with `raftmesh zone name` or `raftmesh zone join`.
+        global_address: The URL of the global control plane. Several URLs, separated by commas, are tried in turn.
+        disable_origin_label_validation: Whether a zone that is connected to Global accepts policies without the label
+            `kuma.io/origin`.
+    """
 
     name: str = "default"
     global_address: str = ""
@@ -208,10 +267,14 @@ class ZoneSettings(Section, frozen=True):
 
 
 class GlobalSettings(Section, frozen=True):
+    """Settings that take effect with `mode: global`."""
+
     kds: GlobalKds = GlobalKds()
 
 
 class Multizone(Section, frozen=True):
+    """The connections between zones and the global control plane, which is called Global below."""
+
     zone: ZoneSettings = ZoneSettings()
     global_: GlobalSettings = msgspec.field(default=GlobalSettings(), name="global")
 
@@ -220,8 +283,17 @@ class Multizone(Section, frozen=True):
 
 
 class VaultServer(Section, frozen=True):
-    """ca_file: "" for the system's CAs. address: the URL of Vault. namespace: of Vault Enterprise.
-    token_file: has a token of Vault. role_id, secret_id_file: for AppRole. app_role_mount: the path of that method."""
+    """The address of a Vault server, and the credentials for it.
+
+    Attributes:
+        address: The URL of the Vault server.
+        ca_file: The file with the CA certificates that verify Vault. If empty, the system's CAs are used.
+        namespace: The Vault Enterprise namespace, if any.
+        token_file: The file that contains a Vault token. Set either this, or `role_id` and `secret_id_file`.
+        role_id: The role ID for a login with AppRole.
+        secret_id_file: The file that contains the secret ID for a login with AppRole.
+        app_role_mount: The path at which the AppRole auth method is mounted.
+    """
 
     address: str = ""
     ca_file: str = ""
@@ -233,21 +305,37 @@ class VaultServer(Section, frozen=True):
 
 
 class VaultPki(VaultServer, frozen=True):
-    """mount: the path of the PKI engine. role: that signs certificates."""
+    """A CA in Vault's PKI secrets engine.
+
+    Attributes:
+        mount: The path at which the PKI engine is mounted.
+        role: The PKI role that signs the certificates.
+    """
 
     mount: str = "pki"
     role: str = ""
 
 
 class VaultTransit(VaultServer, frozen=True):
-    """mount: the path of the transit engine. key_name: of the master key in it."""
+    """A master key in Vault's transit secrets engine.
+
+    Attributes:
+        mount: The path at which the transit engine is mounted.
+        key_name: The name of the master key in the transit engine.
+    """
 
     mount: str = "transit"
     key_name: str = ""
 
 
 class AcmPca(Section, frozen=True):
-    """endpoint: "" for that of the ARN's region. profile: of ~/.aws/config. arn: of the private CA."""
+    """A CA in AWS Private CA (ACM PCA).
+
+    Attributes:
+        arn: The ARN of the private CA.
+        endpoint: The URL of the AWS API. If empty, it is the endpoint of the ARN's region.
+        profile: The name of the profile in `~/.aws/config` to use.
+    """
 
     arn: str = ""
     endpoint: str = ""
@@ -255,8 +343,13 @@ class AcmPca(Section, frozen=True):
 
 
 class IssuerRef(Section, frozen=True):
-    """name: of an Issuer in the system namespace, or of a ClusterIssuer. kind: which of the two. group: differs for an
-    external issuer."""
+    """The reference to the cert-manager issuer that signs the certificates.
+
+    Attributes:
+        name: The name of an Issuer in the system namespace, or of a ClusterIssuer.
+        kind: The kind of the issuer, such as `Issuer` or `ClusterIssuer`.
+        group: The API group of the issuer. Change it only for an external issuer.
+    """
 
     name: str = ""
     kind: str = "Issuer"
@@ -264,14 +357,21 @@ class IssuerRef(Section, frozen=True):
 
 
 class CertManager(Section, frozen=True):
-    """An issuer of cert-manager (docs/kubernetes/cert-manager.md)."""
+    """A CA that is a cert-manager issuer (docs/kubernetes/cert-manager.md)."""
 
     issuer_ref: IssuerRef = IssuerRef()
 
 
 class AuthoritySettings(Section, frozen=True):
-    """A CA that Meshes can name (docs/security/external-authorities.md). meshes: those that may, or "*". name: by
-    which they do. command: a program that signs, with its arguments."""
+    """An external CA to which Meshes can refer (docs/security/external-authorities.md).
+
+    Set exactly one of `vault`, `acmpca`, `certmanager` and `command`.
+
+    Attributes:
+        name: The unique name by which Meshes refer to this CA.
+        meshes: The meshes that may use this CA; `*` means all.
+        command: The absolute path of a program that signs certificates, followed by its arguments.
+    """
 
     name: str = ""
     meshes: tuple[str, ...] = ()
@@ -282,7 +382,12 @@ class AuthoritySettings(Section, frozen=True):
 
 
 class Encryption(Section, frozen=True):
-    """Master keys for encryption at rest (docs/security/encryption.md). key_file, key: one or more keys in base64."""
+    """The master keys for encryption at rest (docs/security/encryption.md).
+
+    Attributes:
+        key_file: The file with the master keys, one on each line. Each key is 32 bytes in base64.
+        key: The master keys themselves, separated by commas. Each key is 32 bytes in base64.
+    """
 
     vault: VaultTransit = VaultTransit()
     key_file: str = ""
@@ -293,11 +398,14 @@ class Encryption(Section, frozen=True):
 
 
 class StatefulSet(Section, frozen=True):
-    """For replicas that are the pods of a StatefulSet; the Helm chart sets these (docs/kubernetes/operations.md).
+    """Settings for replicas in a StatefulSet. The Helm chart sets them (docs/kubernetes/operations.md).
 
-    name: of the StatefulSet; "" if there is none. secret: the Secret with the CA and the record of the replicas.
-    host_names: for which each replica's certificate is valid. webhook_configuration: the name of the mutating and the
-    validating one, to which the CA is written; "" for none.
+    Attributes:
+        name: The name of the StatefulSet. Leave it empty if the replicas do not run in one.
+        secret: The name of the Secret that holds the cluster's CA and the record of its replicas.
+        host_names: The host names for which each replica's certificate is valid.
+        webhook_configuration: The name of the MutatingWebhookConfiguration and the ValidatingWebhookConfiguration into
+            which the CA certificate is written. If empty, it is written into none.
     """
 
     name: str = ""
@@ -307,13 +415,23 @@ class StatefulSet(Section, frozen=True):
 
 
 class Raft(Section, frozen=True):
-    """`peers`: the other replicas, each `ID=HOST:PORT`; empty for a cluster of one. `join`: this replica joins an
-    existing cluster, and waits until it is added. node_id: the name of this replica, as in its certificate.
-    data_dir: keeps the log and its snapshots. listen: the address for other replicas. advertise: `HOST:PORT` at
-    which they reach it. tls_dir: has `ca.pem`, and the certificate and key of this replica. embedded: whether store
-    and worker share one process; `auto` if there is one worker and no peer. election_timeout: how long a leader may
-    be silent; at least ten round trips. cluster_id: the ID in the log; "" for the hash of the CA. A replica that
-    joins with a token sets it by itself."""
+    """The Raft log, in which the replicas of a cluster store all resources.
+
+    Attributes:
+        node_id: The name of this replica. It must match the replica's certificate.
+        data_dir: The directory in which the log and its snapshots are stored.
+        listen: The `HOST:PORT` on which this replica listens for other replicas.
+        advertise: The `HOST:PORT` at which other replicas reach this one.
+        peers: The other replicas, each as `ID=HOST:PORT`. Leave it empty for a cluster of one replica.
+        join: Whether this replica joins an existing cluster. It then waits until it is added as a member.
+        tls_dir: The directory with the cluster's CA certificate, `ca.pem`, and this replica's certificate and key.
+        cluster_id: The cluster's ID in the log. If empty, it is the hash of the CA. A replica that joins with a token
+            sets it automatically.
+        embedded: Whether the store and the worker run in one process. With `auto`, they do if there is one worker, no
+            peer and no StatefulSet.
+        election_timeout: How long a follower waits at least for a silent leader before it starts an election. Choose at
+            least ten times the round-trip time between replicas.
+    """
 
     node_id: str = "cp-1"
     data_dir: str = "/var/lib/raftmesh"
@@ -329,9 +447,16 @@ class Raft(Section, frozen=True):
 
 
 class Config(Section, frozen=True):
-    """mode: a zone, which serves proxies, or the global control plane of zones. environment: with `kubernetes`,
-    resources also come from a cluster (docs/kubernetes/README.md). workers: processes that serve the API and proxies.
-    external_authorities: the CAs outside that Meshes may use (docs/security/external-authorities.md)."""
+    """The top-level settings of a control plane.
+
+    Attributes:
+        mode: The role of this control plane. A `zone` serves proxies, and `global` shares meshes and policies with the
+            zones.
+        environment: The platform of this control plane. With `kubernetes`, resources also come from a Kubernetes
+            cluster (docs/kubernetes/README.md).
+        workers: The number of worker processes that serve the API and the proxies.
+        external_authorities: The external CAs that Meshes may use (docs/security/external-authorities.md).
+    """
 
     mode: Literal["zone", "global"] = "zone"
     environment: Literal["universal", "kubernetes"] = "universal"
@@ -356,7 +481,7 @@ class Config(Section, frozen=True):
     mesh_service: MeshServiceSettings = MeshServiceSettings()
     ipam: Ipam = Ipam()
     multizone: Multizone = Multizone()
-    # Secret, since the arguments of a command may be.
+    # The whole list is secret, because the arguments of a command may contain credentials.
     external_authorities: Annotated[tuple[AuthoritySettings, ...], Meta(extra={"secret": True})] = ()
     encryption: Encryption = Encryption()
 
@@ -372,7 +497,7 @@ class Config(Section, frozen=True):
 
     @property
     def embedded(self) -> bool:
-        """Whether store and worker share one process."""
+        """Whether the store and the worker run in one process."""
         if self.raft.embedded == "auto":
             return not (self.raft.peers or self.raft.stateful_set.name) and self.workers == 1
         return self.raft.embedded == "always"

@@ -15,24 +15,37 @@ Secret = Annotated[str, Meta(extra={"secret": True})]
 
 
 class Section(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """Base of all sections: camelCase on the outside, as in Kuma's file.
+    """The base class of all sections. Setting names are camelCase in YAML, as in Kuma's settings file.
 
-    Docstrings are the text of docs/reference/settings.md: first about the section, then `name: meaning.` for each
-    setting. These hold wherever a section does not say otherwise.
+    docs/reference/settings.md is generated from the docstrings of the subclasses. The text before `Attributes:`
+    introduces the section. Each entry under `Attributes:` describes one setting, and must end with a period. An entry
+    for a subsection replaces that subsection's own introduction.
 
-    enabled: whether it is served. interface: the address to listen on. port, server_port, grpc_port: the port to
-    listen on; 0 picks a free one. tls_enabled: whether the port uses TLS. tls_cert_file: the server's certificate
-    (PEM); "" for that of `general`, else of `raft.tlsDir`, else a self-signed one. tls_key_file: its key (PEM).
-    tls_min_version: the oldest accepted version of TLS; "" as in `general`. tls_max_version: the newest; "" as in
-    `general`. tls_cipher_suites: those of TLS 1.2, by their IANA names; empty as in `general`.
+    The entries below apply to every section that has such a setting and does not describe it itself.
+
+    Attributes:
+        enabled: Whether this server is started.
+        interface: The IP address to listen on.
+        port, server_port, grpc_port: The TCP port to listen on. With 0, the system picks a free one.
+        tls_enabled: Whether the server uses TLS.
+        tls_cert_file: The file with the server's certificate (PEM). If empty, the server uses `general.tlsCertFile`,
+            else the replica's certificate in `raft.tlsDir`, else a self-signed one.
+        tls_key_file: The file with the private key (PEM) of `tls_cert_file`.
+        tls_min_version: The oldest TLS version that the server accepts. If empty, `general.tlsMinVersion` applies.
+        tls_max_version: The newest TLS version that the server accepts. If empty, `general.tlsMaxVersion` applies.
+        tls_cipher_suites: The TLS 1.2 cipher suites that the server accepts, by their IANA names. If empty,
+            `general.tlsCipherSuites` applies.
     """
 
 
 class Limits(Section, frozen=True):
-    """Limits for the clients of a port, per worker process (docs/operations/limits.md).
+    """Limits for the clients of this server. They apply to each worker process (docs/operations/limits.md).
 
-    head_timeout: for the request line and headers. write_timeout: for a client that does not read its response.
-    idle_timeout: between two requests. connections_per_address: open connections of one client.
+    Attributes:
+        connections_per_address: The maximum number of open connections from one client address.
+        head_timeout: How long a client may take to send the request line and headers.
+        write_timeout: How long the server waits for a client that does not read its response.
+        idle_timeout: How long a connection may be idle between two requests.
     """
 
     connections_per_address: Count = 100

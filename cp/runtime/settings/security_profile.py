@@ -1,4 +1,4 @@
-"""The security profile: new installations get safe defaults, and others keep their behaviour (ADR 163)."""
+"""Determine the security profile: new clusters get safe defaults, and existing ones keep their behaviour (ADR 163)."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from mesh.view import View
 
 
 def is_strict(config: Config, reader: HasRecords) -> bool:
-    """Return whether the safe defaults apply: by `defaults.securityProfile`, or else by how the cluster was founded."""
+    """Return whether the strict profile applies. With the setting `auto`, it does if the cluster was founded so."""
     return resolve_strict(config, STRICT_PROFILE.stored(reader) is not None)
 
 
 def resolve_strict(config: Config, is_founded_strict: bool) -> bool:
-    """Return the same as `is_strict`, for a caller that has no view."""
+    """Return whether the strict profile applies, for a caller that cannot read the stored profile from a view."""
     profile = config.defaults.security_profile
     if profile == "auto":
         return is_founded_strict
@@ -22,11 +22,17 @@ def resolve_strict(config: Config, is_founded_strict: bool) -> bool:
 
 
 def writes_need_role(config: Config, reader: HasRecords) -> bool:
-    """Return whether `access.type: static` lets users without a role only read. An open API lets everyone write."""
+    """Return whether users without a role may only read under `access.type: static`.
+
+    This holds in the strict profile, unless `apiServer.authn.openToNetwork` lets everyone write.
+    """
     return is_strict(config, reader) and not config.api_server.authn.open_to_network
 
 
 def http_host(config: Config, view: View) -> str:
-    """Return the address of the API's port without TLS. Until a replica has a view, it takes its cluster for new."""
+    """Return the IP address on which the API's plain HTTP port listens.
+
+    While the view is still empty, the profile `auto` counts as strict, as in a new cluster.
+    """
     strict = is_strict(config, view) if len(view) else resolve_strict(config, is_founded_strict=True)
     return config.api_server.http.host(is_strict=strict)

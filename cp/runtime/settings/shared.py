@@ -1,6 +1,6 @@
-"""The settings that all replicas of a cluster should have: a replica that joins by token gets them.
+"""Select the settings that all replicas of a cluster should share. A replica that joins with a token inherits them.
 
-With another zone name, for example, a replica would write another zone into the Dataplanes of its proxies.
+With a different zone name, for example, a replica would write another zone into the Dataplanes of its proxies.
 """
 
 from __future__ import annotations
@@ -12,14 +12,16 @@ from typing import Any
 from cp.runtime.settings.loader import SCHEMA, redact_settings
 from cp.runtime.settings.schema import Config
 
-# Settings of the machine: addresses, ports, files, and what the replica itself needs.
+# The prefixes and suffixes of settings that belong to one machine, such as addresses, ports and files.
 _OWN_SECTIONS = ("raft.", "general.", "log.", "diagnostics.", "encryption.", "workers")
 _OWN_ENDINGS = ("interface", "port", "Port", "File", "Dir")
 
 
 def shared_settings(config: Config) -> dict[str, Any]:
-    """The shared settings that differ from their defaults, as the tree of a file. Secret ones are omitted, because
-    they would be written to the data directory, and shown by `doctor`."""
+    """Return the shared settings that differ from their defaults, nested as in a settings file.
+
+    Secret settings are omitted, because they would be written to the data directory, and shown by `doctor`.
+    """
     present, defaults = flat(redact_settings(config)), flat(redact_settings(Config()))
     return tree_of(
         {path: value for path, value in present.items() if value != defaults[path] and _is_shared(path)}
@@ -27,7 +29,10 @@ def shared_settings(config: Config) -> dict[str, Any]:
 
 
 def host_settings(config: Config) -> list[str]:
-    """Return the paths of the secrets and files in use, such as a server's certificate, that every replica needs."""
+    """Return the configured secrets and files that the operator must provide to each replica, as setting paths.
+
+    An example is a server's certificate. A joining replica does not inherit these settings.
+    """
     defaults = flat(redact_settings(Config()))
     replica_files = [Path(config.raft.tls_dir, f"{config.raft.node_id}.{end}") for end in ("pem", "key")]
     paths = []
@@ -48,7 +53,7 @@ def _is_shared(path: str) -> bool:
 
 
 def flat(tree: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Return the settings in a tree, by path; names that are no settings are omitted."""
+    """Flatten nested settings into a dictionary keyed by dotted path. Names that are not settings are omitted."""
     flattened: dict[str, Any] = {}
     for name, value in tree.items():
         path = prefix + name
@@ -60,7 +65,7 @@ def flat(tree: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
 
 
 def tree_of(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Settings by path, as the tree of a file."""
+    """Nest settings that are keyed by dotted path as in a settings file. This is the inverse of `flat`."""
     tree: dict[str, Any] = {}
     for path, value in sorted(settings.items()):
         *sections, name = path.split(".")

@@ -25,9 +25,16 @@ def test_every_setting_is_explained() -> None:
     rows = {row.setting.strip("`"): row for _, _, rows in sections() for row in rows}
     assert set(SCHEMA.settings) <= set(rows)
     unexplained = [name for name, row in rows.items() if not row.meaning]
-    assert not unexplained, f"add `name: meaning.` to the docstring of its section, and run `{COMMAND}`"
+    assert not unexplained, f"describe it under `Attributes:` in its section's docstring, and run `{COMMAND}`"
     assert rows["raft.electionTimeout"][1:3] == ("duration (≥ 0.1s, ≤ 60s)", "`500ms`")
-    assert rows["apiServer.limits.headTimeout"].meaning == "for the request line and headers."
+    inherited = rows["apiServer.limits.headTimeout"]
+    assert inherited.meaning == "How long a client may take to send the request line and headers."
+
+
+def test_a_section_is_introduced_by_its_summary_or_by_its_parent() -> None:
+    descriptions = {path: description for path, description, _ in sections()}
+    assert descriptions["apiServer.gui"] == "The web UI."
+    assert descriptions["access.static.generateUserToken"] == "The right to generate user tokens."
 
 
 @pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.path])
