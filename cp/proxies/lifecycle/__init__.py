@@ -1,1 +1,1 @@
-"""The lifecycle of proxies in the log: registration, presence, status reports, removal."""
+"""Record the lifecycle of proxies in the Raft log: their registration, connections, status and removal."""

@@ -1,9 +1,9 @@
-"""Finds the proxies of this worker that have applied the step of a rollout (mesh/kinds/security/rollout.py),
-or of a switch of mTLS (mesh/proxies/mtls_rollout.py).
+"""Detect which of this worker's proxies have applied the current step of a CA rollout or of an mTLS mode change.
 
-A proxy has applied a step when its configuration is derived from a view with it, its certificate comes from the present
-CA, and Envoy has acknowledged all of that. The token of the step then goes into the status of its stream, so the
-log, and that of Global, show it for the proxies of all workers. Nothing runs while no rollout is under way.
+mesh/kinds/security/rollout.py and mesh/proxies/mtls_rollout.py define the steps. A proxy has applied one when its
+configuration is derived from a view that includes the step, its certificate comes from the current CA, and Envoy has
+acknowledged all of that. The step's token is then written to the status in the proxy's insight, so the zone's log and
+Global's show the progress of the proxies of all workers. Nothing runs while no step is under way.
 """
 
 from __future__ import annotations
@@ -30,28 +30,40 @@ from xds.protocol.session import Session
 from xds.server.stream import Stream
 from xds.types import CLUSTER, FILTER, LISTENER, ROUTE, SECRET, Encoded
 
+# The pause before each check of the streams.
 LOOK_S = 0.2
-# Streams that are checked in one event-loop iteration.
+# The number of streams that are checked in one event-loop iteration.
 SLICE = 100
 _ADMIN = (admin_name(), admin_name(unified=True))
 
 IsCurrent = Callable[[str, str], bool]
-"""(mesh, name of a proxy) -> whether it has the certificate that it should have."""
+"""Takes a mesh and a proxy's name, and returns whether the proxy has the certificate that it should have."""
 IsAwaited = Callable[[Encoded], bool]
-"""Whether a step may change a cluster, listener or filter. One that Envoy rejects must not hold up other steps."""
+"""Returns whether a step may change this cluster, listener or filter, so that Envoy must accept it first.
+
+Other resources are not awaited, so that their rejection does not block the step.
+"""
 
 
 class _Switch(NamedTuple):
-    """The step of a switch of mTLS, and the position at which the switch ends."""
+    """The current step of a change of a mesh's mTLS mode.
+
+    Attributes:
+        token: The value with which proxies acknowledge the step.
+        target: The position at which the change ends: OFF, PERMISSIVE or STRICT (mesh/proxies/mtls_rollout.py).
+    """
 
     token: str
     target: int
 
 
 class Progress(NamedTuple):
-    """What the controller needs of the worker's derivations and certificates.
+    """The callbacks through which the controller learns whether configurations and certificates are up to date.
 
-    when_derived: calls back once the newest view is derived for some meshes, or for None for all.
+    Attributes:
+        when_derived: Calls its first argument once the configuration of the given meshes is derived from the newest
+            view. None stands for all meshes.
+        is_current: Returns whether a proxy has the certificate that it should have.
     """
 
     when_derived: Callable[[Callable[[], object], Collection[str] | None], None]
@@ -59,12 +71,17 @@ class Progress(NamedTuple):
 
 
 def _changed_steps(context: Context, view: View, changes: Changes) -> Iterable[None]:
+    """Trigger the controller if the record of a rollout or of an mTLS mode change was written."""
     if any(key.name == RECORD or MTLS_STEP.matches(key) for key in changes.keys):
         yield None
 
 
 async def note_applied_steps(context: Context, key: None, view: View, now: float) -> float | None:
-    """Check all streams of this worker, and again for as long as a step is under way."""
+    """Record the steps that each of this worker's proxies has applied.
+
+    Returns:
+        The time at which to run again, or None if no step is under way.
+    """
     meshes, connections, progress = MESH.list(view), context.get(Connections), context.get(Progress)
     rollouts = {mesh.name: rollout for mesh in meshes if (rollout := rollout_of(view, mesh.name))}
     switches = {
@@ -95,6 +112,7 @@ def _note(
     switches: Mapping[str, _Switch],
     is_current: IsCurrent,
 ) -> None:
+    """Record the tokens of the steps that one proxy has newly applied, and have its status reported at once."""
     node = connection.stream.node
     if node is None or connection not in connections:
         return
@@ -116,6 +134,7 @@ def _note(
             connection.stream, [rollout for rollout in rollouts.values() if rollout.token in tokens]
         )
     if not is_applied:
+        # A proxy that is held after a restore is sent no step, so it counts if it has made the mode change before.
         if switch is None or switch.token not in tokens or connection.held is None:
             return
         if switch.token in connection.applied_steps or not is_past(connection.stream.session, switch.target):
@@ -138,11 +157,17 @@ def _has_applied_rollouts(stream: Stream, rollouts: Collection[Rollout]) -> bool
 
 
 def is_past(session: Session, position: int) -> bool:
-    """Whether a proxy that is held after a restore needs no step of a switch that ends at `position`, because it has
-    made that switch before. It is sent no step, and is released when the switch has ended."""
+    """Return whether a proxy that is held after a restore has already made an mTLS mode change.
+
+    Such a proxy needs none of the steps. It is sent none, and is released when the change has ended.
+
+    Args:
+        position: The position at which the change ends: OFF, PERMISSIVE or STRICT.
+    """
     if position == OFF:
         return {*session.versions(SECRET), *(session.differences(SECRET) or ())} <= {ADMIN_SECRET}
-    # Before servers become strict, it sends TLS; before clients may send plain text, it accepts that.
+    # Before servers become strict, its clusters must send TLS. Before clients may send plain text, its listeners must
+    # accept that.
     changes = session.differences(CLUSTER if position == STRICT else LISTENER)
     return changes is not None and all(
         change == "switched" or name in _ADMIN for name, change in changes.items()
@@ -150,7 +175,10 @@ def is_past(session: Session, position: int) -> bool:
 
 
 def _only_adds_trust(rollout: Rollout) -> bool:
-    """Whether the step needs no new certificate: the old CA may be replaced because it signs no more."""
+    """Return whether a step only adds a CA to the trust bundle, so that proxies need no new certificate for it.
+
+    The old CA may be being replaced precisely because it can no longer sign.
+    """
     return rollout.step == "trust" and bool(rollout.roots)
 
 
@@ -176,7 +204,7 @@ def has_applied(stream: Stream, is_awaited: IsAwaited) -> bool:
     snapshot, session = stream.snapshot(), stream.session
     if snapshot is None:
         return False
-    if stream.node is not None and is_proxyless_node(stream.node):  # it only has what it has asked for
+    if stream.node is not None and is_proxyless_node(stream.node):  # gRPC only has what it has subscribed to
         secrets = {name: each.version for name, each in snapshot.get(SECRET, {}).items()}
         is_outdated = is_awaited is not _nothing and any(
             session.differences(type_url) for type_url in SECURED

@@ -1,7 +1,7 @@
-"""The proxies that are connected to this worker, as the API shows them.
+"""Track the xDS streams that are open at this worker, for the API and for status reports.
 
-For each stream it counts the resources that the proxy presented when it connected, those sent since, and those
-that it rejects. So a user can verify that a reconnect sends nothing again.
+For each stream, this counts the resources that the proxy already had when it connected, those sent since, and those
+that it rejects. So a user can verify that nothing is sent again after a reconnect.
 """
 
 from __future__ import annotations
@@ -24,17 +24,24 @@ from xds.types import CLUSTER, SECRET
 
 
 def precise(seconds: float) -> str:
-    """Return a time as RFC 3339 with microseconds, for measurements; "" for 0."""
+    """Format Unix seconds as RFC 3339 with microseconds, for measurements. Return "" for 0."""
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="microseconds") if seconds else ""
 
 
 @dataclass(slots=True, eq=False)
 class Connection:
-    """One stream. since_ms: Unix milliseconds. resources_sent, removed: totals since it was opened.
+    """One open xDS stream, with its counters.
 
-    acknowledged_s: Unix seconds of the last ACK, 0 before the first. rejected: number of resources currently rejected.
-    applied_steps: see applied_steps.py. is_running: it has acknowledged clusters, which a proxy that starts does after
-    its certificate. held: see cp/restore/holds.py.
+    Attributes:
+        since_ms: The time at which the stream opened, in Unix milliseconds.
+        resources_sent: The number of resources sent on this stream.
+        removed: The number of resource removals sent on this stream.
+        responses: The number of responses sent on this stream.
+        acknowledged_s: The time of the last ACK, in Unix seconds; 0 before the first.
+        rejected: The number of resources that the proxy currently rejects.
+        applied_steps: The tokens of the rollout steps that the proxy has applied (applied_steps.py).
+        is_running: Whether the proxy has acknowledged clusters. A starting proxy does so after it has its certificate.
+        held: The changes that are withheld from the proxy after a restore, if any (cp/restore/holds.py).
     """
 
     stream: Stream
@@ -49,6 +56,7 @@ class Connection:
     held: HeldChanges | None = None
 
     def document(self) -> dict[str, Any]:
+        """Return the stream's counters and rejected resources as the API shows them."""
         status, node = self.stream.status, self.stream.node
         rejections = [
             {"type": type_url, "name": name, "version": each.version, "message": each.message}
@@ -72,7 +80,7 @@ class Connection:
 
 
 def _counted(status: TypeStatus) -> dict[str, Any]:
-    """The counters of one xDS type on one stream. lastError: the last rejection, which may be resolved."""
+    """Return the counters of one xDS type for the API, with the last NACK's message even if that is resolved."""
     document: dict[str, Any] = {
         "responsesSent": status.sent,
         "responsesAcknowledged": status.acked,
@@ -83,15 +91,19 @@ def _counted(status: TypeStatus) -> dict[str, Any]:
 
 
 class Connections:
-    """Records every admitted stream of one worker (xds.server.stream.Observer)."""
+    """The admitted xDS streams of one worker. It implements xds.server.stream.Observer.
+
+    Attributes:
+        urgent: Set while a status must be reported without delay. That is so when a proxy's rejections change, when it
+            applies a rollout step, and when a running proxy accepts a certificate, for which its mesh waits while mTLS
+            is being switched on.
+    """
 
     def __init__(self) -> None:
         self._open: dict[int, Connection] = {}
         self._by_node: dict[str, list[Connection]] = {}  # the newest last
         self._changed: dict[str, None] = {}
         self._urgent: dict[str, None] = {}
-        # Set when something is reported without delay: changed rejections, and the certificate of a running proxy,
-        # for which its mesh waits while mTLS is switched on.
         self.urgent = asyncio.Event()
 
     def __iter__(self) -> Iterator[Connection]:
@@ -101,7 +113,7 @@ class Connections:
         return len(self._open)
 
     def __contains__(self, connection: object) -> bool:
-        """Whether its stream is still open."""
+        """Return whether a connection's stream is still open."""
         return isinstance(connection, Connection) and self._open.get(connection.stream.id) is connection
 
     def of(self, peer: Peer) -> Connection | None:
@@ -109,7 +121,10 @@ class Connections:
         return self._open.get(peer.id)
 
     def take_changed(self, limit: int, *, only_urgent: bool = False) -> list[Connection]:
-        """Return the newest stream of each node whose status has changed since the last call, the urgent ones first."""
+        """Return the newest stream of up to `limit` proxies whose status has changed, and clear their change marks.
+
+        Proxies whose report is urgent come first.
+        """
         others = () if only_urgent else (each for each in self._changed if each not in self._urgent)
         taken = list(islice(chain(self._urgent, others), limit))
         for node_id in taken:
@@ -141,12 +156,12 @@ class Connections:
             self.report_soon(stream.node.id)
 
     def report_soon(self, node_id: str) -> None:
-        """Have the status of a connected node reported without waiting for the interval."""
+        """Mark a connected proxy's status as urgent, so that it is reported before the next periodic flush."""
         self._urgent[node_id] = None
         self.urgent.set()
 
     def _note(self, node_id: str, connection: Connection) -> None:
-        """Record that the status of a stream has changed."""
+        """Mark a proxy's status as changed, and as urgent if its number of rejected resources has changed."""
         self._changed[node_id] = None
         rejected = sum(len(of_type.rejections) for of_type in connection.stream.status.types.values())
         if rejected != connection.rejected:

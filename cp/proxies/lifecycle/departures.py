@@ -1,4 +1,4 @@
-"""Decides which proxies are unreachable, and which are deleted; pure: time, members and changes are arguments (ADR 65).
+"""Decide when proxies are marked as unreachable, and when they are deleted (ADR 65). This module does no I/O.
 
 One worker of each replica checks all insights. The decisions follow from the log, so nothing is left behind if a
 replica stops between the end of a proxy and its removal: the other replicas, and its next process, see the same log.
@@ -12,15 +12,16 @@ replica stops between the end of a proxy and its removal: the other replicas, an
 | the instance is revoked | a deregistration is recorded for it, which takes it out of all endpoints |
 | there is an insight without a Dataplane | the insight is deleted |
 
-What a user wrote is deleted only after the clean-up age. That age also ends the hold of many, never that of the last.
-The proxy of a pod is deleted only with its pod.
+A resource that a user wrote is deleted only after the cleanup age. That age also ends the hold on proxies that became
+unreachable in large numbers, but never the hold on the last proxy of a service. A pod's proxy is deleted only with its
+pod.
 
-Marking a running proxy as unreachable is harmless, so it needs no proof: callers still use it if they need it, and a
-worker whose open stream is closed in the log opens it there again (cp/proxies/lifecycle/served_proxies.py).
+Marking a running proxy as unreachable is harmless, so it needs no proof: callers still use it if they need it, and the
+worker that serves its stream records it as open again (cp/proxies/lifecycle/served_proxies.py).
 
-A deletion is conditional on the versions of what it deletes. So a Dataplane that a user has written meanwhile is kept,
-and so is an insight with a newer status. Delays are measured with a monotonic clock from when a version was first seen,
-not with the system clock.
+A deletion requires that the resource and its insight still have the checked versions. So a Dataplane that a user has
+written meanwhile is kept, and so is an insight with a newer status. Delays are measured with a monotonic clock from
+when a version was first seen, not with the system clock.
 """
 
 from __future__ import annotations
@@ -67,15 +68,22 @@ OTHERS_S = 3.0
 # A new leader deletes no unreachable proxy for this long, and a held one is checked again after it. After an outage of
 # all replicas, running proxies are back within this time, and the others are known to be unreachable.
 RECHECK_S = 60.0
-# The holds of a mesh are computed from all its proxies, so one result serves the decisions of this time.
+# Computing a mesh's holds reads all its proxies, so the result is cached for this long.
 HOLDS_VALID_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class Delays:
-    """Delays in seconds. returning_per_s: rate at which a replica admits reconnecting proxies; 0: no limit.
+    """The settings that decide when proxies are marked as unreachable or deleted. Times are in seconds.
 
-    holds: whether unreachable proxies are kept while they are the last ones, or many.
+    Attributes:
+        deregistration_s: How long a self-registered proxy is kept after a graceful deregistration.
+        retention_s: How long a self-registered proxy is kept after it has become unreachable.
+        dataplane_age_s: The cleanup age, after which a disconnected Dataplane is deleted even if a user wrote it.
+        zone_proxy_age_s: The cleanup age of ZoneIngresses and ZoneEgresses.
+        returning_per_s: The number of reconnecting proxies that a replica admits per second; 0 for no limit.
+        holds: Whether unreachable proxies are kept while they are the last of their service, or if many became
+            unreachable at once.
     """
 
     deregistration_s: float
@@ -87,7 +95,14 @@ class Delays:
 
 
 class _Seen(NamedTuple):
-    """An insight and its proxy at one version each. since: when they were first seen here; before_s: their age then."""
+    """An observation of a disconnected proxy, from which its delays are measured.
+
+    Attributes:
+        versions: The versions of the insight and of the proxy's resource; the latter is 0 if there is no resource.
+        since: The monotonic time in seconds at which this process first saw these versions.
+        before_s: The minimum number of seconds for which they had been unchanged by then.
+        is_unreachable: Whether the insight marks the proxy as unreachable.
+    """
 
     versions: tuple[int, int]
     since: float
@@ -96,12 +111,22 @@ class _Seen(NamedTuple):
 
     @property
     def period(self) -> int:
-        """Proxies that became unreachable together have the same or adjacent periods."""
+        """The number of the time window in which the proxy's records last changed.
+
+        Proxies that became unreachable together are in the same window or in adjacent ones.
+        """
         return int((self.since - self.before_s) * 1000 // TOGETHER_MS)
 
 
 class Departures:
-    """Checks all proxies of a zone for one replica. wall_time: returns RFC 3339, for the insights."""
+    """Decides, for one replica, which of the zone's proxies to mark as unreachable or to delete.
+
+    Args:
+        node_id: This replica's node ID.
+        zone: The configured name of the zone.
+        wall_time: Returns the current time as RFC 3339, as insights record it.
+        enqueue: Schedules a call of `reconcile` for a proxy.
+    """
 
     def __init__(
         self,
@@ -116,29 +141,34 @@ class Departures:
         self._zone = zone
         self._delays = delays
         self._wall_time = wall_time
-        self._started = (0, 0)  # index, Unix milliseconds
+        self._started = (0, 0)  # the log index and the time in Unix milliseconds when `start` was called
         self._leading_since = math.inf
-        self._reached: set[str] = set()  # node ids
-        self._lost_at: dict[str, float] = {}  # by node id
-        self._open_at: dict[ResourceKey, str] = {}  # proxy -> node id
-        self._open: Counter[str] = Counter()  # by node id
+        self._reached: set[str] = set()  # the node IDs of the replicas that this one reaches
+        self._lost_at: dict[str, float] = {}  # when contact was lost, by node ID
+        self._open_at: dict[ResourceKey, str] = {}  # the node ID of the replica that serves each proxy
+        self._open: Counter[str] = Counter()  # the number of open streams, by node ID
         self._seen: dict[ResourceKey, _Seen] = {}  # the proxies without a stream
         self._holds: dict[str, dict[ResourceKey, Hold | None]] = {}  # by mesh
         self._holds_until = -math.inf
-        # By (mesh, period): when a proxy that became unreachable then has last returned.
+        # When an unreachable proxy last reconnected, by its mesh and the `_Seen.period` in which it became unreachable.
         self._returned_at: dict[tuple[str, int], float] = {}
 
     # --- events ---------------------------------------------------------------------------
 
     def start(self, view: View, wall_ms: int) -> None:
-        """Start with a current view. wall_ms: this machine's system clock, Unix milliseconds."""
+        """Enqueue every proxy that has an insight.
+
+        Args:
+            view: A view that a quorum has confirmed to be current.
+            wall_ms: The current time, in Unix milliseconds.
+        """
         insights = [insight for kind in PROXIES for insight in view.list(kind)]
         newest_ms = max((insight.modified_ms for insight in insights), default=0)
         self._started = view.index, min(wall_ms, newest_ms)
         self.changed(insight.key for insight in insights)
 
     def changed(self, keys: Iterable[ResourceKey]) -> None:
-        """Enqueue the proxies of changed resources."""
+        """Enqueue the proxies that are affected by changes of these proxies, insights or token revocation lists."""
         for key in keys:
             if key.kind in PROXIES:
                 self._enqueue(proxy_key(key))
@@ -149,8 +179,12 @@ class Departures:
                 self.changed(proxy for proxy in self._open_at if proxy.mesh == key.mesh)
 
     def members(self, connected: Mapping[str, bool], now: float, *, leads: bool) -> None:
-        """Update the members of the cluster. connected: whether this replica reaches each of them; leads: whether it
-        is the leader and has a quorum."""
+        """Update which replicas are reachable. On the leader, enqueue the proxies of those that are not.
+
+        Args:
+            connected: Whether this replica reaches each member of the cluster, by node ID.
+            leads: Whether this replica is the leader and has a quorum.
+        """
         reached = {node_id for node_id, is_connected in connected.items() if is_connected}
         lost, self._reached = self._reached - reached, reached
         self._lost_at |= dict.fromkeys(lost, now)
@@ -162,12 +196,16 @@ class Departures:
     # --- state ----------------------------------------------------------------------------
 
     def unreachable(self, view: View, now: float) -> dict[str, Mapping[ResourceKey, Hold | None]]:
-        """The unreachable proxies with their holds, by mesh; "" for zone proxies. Call it regularly."""
+        """Return the unreachable proxies by mesh, each with the reason why its removal is held, or None.
+
+        Zone proxies are under the mesh "". Call this regularly, because it also prunes old records of reconnections.
+        """
         self._returned_at = {each: at for each, at in self._returned_at.items() if now < at + RECHECK_S}
         found = {mesh: self._holds_of(mesh, view, now) for mesh in {key.mesh for key in self._seen}}
         return {mesh: holds for mesh, holds in found.items() if holds}
 
     def _holds_of(self, mesh: str, view: View, now: float) -> Mapping[ResourceKey, Hold | None]:
+        """Return a mesh's unreachable proxies with their holds, from a cache that is at most HOLDS_VALID_S old."""
         if now >= self._holds_until:
             self._holds, self._holds_until = {}, now + HOLDS_VALID_S
         if mesh not in self._holds:
@@ -178,7 +216,10 @@ class Departures:
     # --- decisions ------------------------------------------------------------------------
 
     def reconcile(self, key: ResourceKey, view: View, now: float) -> Result:
-        """Return what the log lacks for one proxy."""
+        """Return the writes that mark a proxy as unreachable or deregistered, or that delete it.
+
+        If nothing is due yet, return the time at which to check again, or None if there is nothing to wait for.
+        """
         proxy, insight = view.get(*key), view.get(*insight_key(key))
         last = newest(insight)
         if key in self._open_at:
@@ -229,7 +270,11 @@ class Departures:
         )
 
     def _lost(self, key: ResourceKey, insight: Resource, node_id: str, now: float) -> Result:
-        """What to do about a stream that is open in the log."""
+        """Mark a proxy as unreachable if the leader has lost the replica that served it, and it has not reconnected.
+
+        Returns:
+            The writes, or the time at which they are due. None if this replica is not the leader, or reaches that one.
+        """
         if math.isinf(self._leading_since) or node_id in self._reached:
             return None
         lost_at = max(self._lost_at.get(node_id, -math.inf), self._leading_since)
@@ -237,13 +282,13 @@ class Departures:
         return self._mark_unreachable(key, insight, at, now)
 
     def _mark_unreachable(self, key: ResourceKey, insight: Resource, at: float, now: float) -> Writes | float:
-        """Mark a proxy as unreachable at a time."""
+        """Return the writes that mark a proxy as unreachable if the time `at` has come; otherwise that time."""
         return at if now < at else disconnect_writes(key, insight, self._wall_time(), is_late=True)
 
     def _expiry(
         self, proxy: Resource, insight: Resource, seen: _Seen, view: View, now: float
     ) -> Writes | float:
-        """What to do about an unreachable proxy."""
+        """Return the writes that delete an unreachable proxy or, if it must be kept, the time to check again."""
         key, began = proxy.key, seen.since - seen.before_s
         age_s = self._age_s(key)
         kept_s = min(self._delays.retention_s, age_s) if belongs_to_proxy(proxy, insight) else age_s
@@ -252,7 +297,7 @@ class Departures:
         recheck_s = max(min(RECHECK_S, kept_s), HOLDS_VALID_S)
         if now < self._leading_since + recheck_s:
             return min(now, self._leading_since) + recheck_s
-        hold = self._holds_of(key.mesh, view, now).get(key, "last")  # unknown: the holds are older
+        hold = self._holds_of(key.mesh, view, now).get(key, "last")  # keep it if the cache predates it
         if hold == "last":
             return now + recheck_s
         if hold == "many" and now < began + age_s:
@@ -267,7 +312,7 @@ class Departures:
         return self._delays.dataplane_age_s if key.kind == "Dataplane" else self._delays.zone_proxy_age_s
 
     def _see(self, key: ResourceKey, proxy: Resource | None, insight: Resource, now: float) -> _Seen:
-        """Since when a proxy without a stream and its insight have been unchanged."""
+        """Return the observation of a disconnected proxy. A new one begins if its resource or insight has changed."""
         versions = insight.version, proxy.version if proxy is not None else 0
         seen = self._seen.get(key)
         if seen is None or seen.versions != versions:
@@ -277,10 +322,10 @@ class Departures:
         return seen
 
     def _before_s(self, proxy: Resource | None, insight: Resource) -> float:
-        """The minimum time for which the two had been unchanged when this process started.
+        """Return the minimum seconds for which a proxy and its insight had been unchanged when this process started.
 
-        Three system clocks are involved: the leader's in the records, that of the replica that served the proxy in
-        the insight, and our own. Each may be wrong. So the calculation uses the earliest possible "now" and the latest
+        Three system clocks are involved: the leader's in the records, that of the replica that served the proxy in the
+        insight, and our own. Each may be wrong. So the calculation uses the earliest possible "now" and the latest
         possible "then".
         """
         index, now_ms = self._started
@@ -293,7 +338,10 @@ class Departures:
 
 
 def _is_revoked(proxy: Resource, insight: Resource, view: View) -> bool:
-    """Whether a proxy registered itself with a token that is revoked now. It must not stay as a last resort."""
+    """Return whether a proxy registered itself with a token that has since been revoked.
+
+    Such a proxy must not be kept as an endpoint of last resort.
+    """
     if not belongs_to_proxy(proxy, insight):
         return False
     token = credential_in(insight)
@@ -307,7 +355,7 @@ def _removal(
     insight: Resource,
     cause: str = "proxies left and did not come back",
 ) -> Writes:
-    """Delete a proxy and its insight, if both still have the checked versions."""
+    """Return the writes that delete a proxy and its insight, provided that neither has changed."""
     own = Key(*insight.key)
     unchanged = VersionIs(own, insight.version)
     if proxy is None:
@@ -317,7 +365,7 @@ def _removal(
 
 
 def _unix_ms(time_text: str | None) -> int:
-    """0 for what cannot be read."""
+    """Convert an RFC 3339 time to Unix milliseconds; 0 if it is missing or invalid."""
     try:
         return int(datetime.fromisoformat(time_text or "").timestamp() * 1000)
     except ValueError:

@@ -1,11 +1,13 @@
-"""Decides which of two machines is the proxy when both connect under its name (ADR 139). Pure.
+"""Decide which of two machines keeps a proxy's name when both connect under it (ADR 139). This module does no I/O.
 
-A *duplicate* is a stream from another machine than the registered one. That may be a clone, a token thief, or the
-proxy itself after a move. The two streams may be at different replicas, so their workers talk through the insight:
+A *duplicate* is a stream from a machine other than the registered one. It may come from a clone, from a token thief, or
+from the proxy itself after a move. The two streams may be at different replicas, so their workers communicate through
+the proxy's insight:
 
-1. The duplicate's worker records it in the newest subscription, and waits.
-2. The worker of that subscription pings its client, and marks the duplicate as refused when the client answers.
-3. Without an answer, the duplicate is registered. The run that it has *displaced* gets its place back if it returns.
+1. The duplicate's worker records it in the insight's newest subscription, and waits.
+2. The worker that serves that subscription pings its client, and marks the duplicate as refused if the client answers.
+3. Without an answer, the duplicate is registered. If the Envoy process (*run*) that it has *displaced* returns, that
+   one gets the name back.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from mesh.resource import Resource
 from mesh.view import View
 from xds.config_source import StreamRefused
 
-# The time in which the registered proxy must answer. It is below the timeout of an admission.
+# The time in which the registered proxy must answer the ping. It is shorter than the admission timeout.
 ANSWER_S = 3.0
 # A refused duplicate retries every few seconds. Only one attempt in this time is written to the log.
 REFRESH_S = 60.0
@@ -33,12 +35,20 @@ ADDRESS_CHARS_MAX = 253
 
 
 class Step(Enum):
-    """The next step for a duplicate."""
+    """The next action for a stream that is a duplicate.
+
+    Attributes:
+        ADMIT: Register it in place of the other machine.
+        ASK: Record it in the insight, so that the registered proxy is pinged.
+        WAIT: Wait for the registered proxy to answer.
+        REFRESH: Renew the insight's record that it is being refused.
+        REFUSE: End its stream.
+    """
 
     ADMIT = auto()
-    ASK = auto()  # record it, so that the registered proxy is pinged
+    ASK = auto()
     WAIT = auto()
-    REFRESH = auto()  # record that it is still being refused
+    REFRESH = auto()
     REFUSE = auto()
 
 
@@ -64,7 +74,11 @@ def duplicate_address(proxy: NodeIdentity, view: View) -> str:
 
 
 def next_step(proxy: NodeIdentity, insight: Resource, wall_time: str) -> Step:
-    """Return the next step for a duplicate of the proxy with this insight."""
+    """Return the next action for a duplicate, given the insight of the registered proxy.
+
+    Args:
+        wall_time: The current time, as RFC 3339.
+    """
     last = insight.spec.subscriptions[-1]
     if was_displaced(proxy, insight):
         return Step.ADMIT
@@ -82,7 +96,10 @@ def next_step(proxy: NodeIdentity, insight: Resource, wall_time: str) -> Step:
 
 
 def reserved_s(insight: Resource, wall_time: str) -> float:
-    """Return for how many more seconds a proxy's name is kept for its machine, which may only be restarting."""
+    """Return for how many more seconds a proxy's name is reserved for its machine after a duplicate was refused.
+
+    The reservation keeps the duplicate from taking the name while the registered proxy is only restarting.
+    """
     last = newest(insight)
     if last is None or last.duplicate is None or not last.duplicate.refused:
         return 0.0
@@ -91,11 +108,11 @@ def reserved_s(insight: Resource, wall_time: str) -> float:
 
 
 def displaced_by(proxy: NodeIdentity, view: View) -> DisplacedRun | None:
-    """Return the run that loses its place when this stream is recorded, and may claim it back."""
+    """Return the Envoy process to record as displaced with this stream, if any. It may reclaim the name later."""
     stored = view.get(*proxy.key)
     insight = view.get(*insight_key(proxy.key))
     last = newest(insight)
-    # A run that takes its place back leaves no claim to the other one, or they would take turns for ever.
+    # When a displaced Envoy reclaims the name, the other one gets no such claim, or they would take turns for ever.
     if stored is None or last is None or was_displaced(proxy, insight):
         return None
     if has_deregistered(insight) or not duplicate_address(proxy, view):
@@ -104,17 +121,17 @@ def displaced_by(proxy: NodeIdentity, view: View) -> DisplacedRun | None:
 
 
 def was_displaced(proxy: NodeIdentity, insight: Resource | None) -> bool:
-    """Return whether a stream is from the run that lost its place while it was unreachable."""
+    """Return whether a stream comes from the Envoy process that lost the name while it was unreachable."""
     last = newest(insight)
     if last is None or last.displaced is None:
         return False
-    # kuma-dp has no run id, but an Envoy with a configuration is not a new one.
+    # kuma-dp sends no run ID, but an Envoy that already has a configuration cannot be a new process.
     is_same_run = proxy.run_id == last.displaced.run_id and bool(proxy.run_id or proxy.may_listen)
     return is_same_run and last.displaced.address == (_sent_address(proxy) or proxy.source_address)
 
 
 def duplicate_refusal(proxy: NodeIdentity, address: str) -> StreamRefused:
-    """Return the error for a duplicate at an address."""
+    """Return the error with which the stream of a duplicate at this address is refused."""
     return StreamRefused(
         "FAILED_PRECONDITION",
         f"{proxy.kind} {proxy.name!r}: is in use by another machine than this one at {address}; give this machine its "
@@ -129,7 +146,10 @@ def registered_address(stored: Resource) -> str:
 
 
 def _sent_address(proxy: NodeIdentity) -> str:
-    """The same for the resource that a proxy sent, which has not been validated yet."""
+    """Return the address in the resource that a proxy sent, formatted like `registered_address`; "" if it has none.
+
+    The resource has not been validated yet.
+    """
     networking = (proxy.document or {}).get("networking")
     if not isinstance(networking, Mapping):
         return ""
@@ -138,6 +158,6 @@ def _sent_address(proxy: NodeIdentity) -> str:
 
 
 def _joined(*addresses: object) -> str:
-    """The distinct addresses as one printable text."""
+    """Join an address and a different advertised address into printable ASCII of limited length."""
     texts = dict.fromkeys(str(address)[:ADDRESS_CHARS_MAX] for address in addresses if address)
     return re.sub("[^ -~]", "?", ", advertised as ".join(texts))

@@ -1,4 +1,7 @@
-"""Tells proxies which health checks to run, and records their results: the shell of inbound_health.py."""
+"""Tell proxies over HDS which health checks to run, and record their results.
+
+inbound_health.py decides what the results mean; this module connects it to the streams and the store.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ from xds.server.health import HealthHandle, Statuses
 
 
 class HealthChecks:
-    """The health checks of one worker's proxies (xds.server.health.HealthSource)."""
+    """The health checks of one worker's proxies. It implements xds.server.health.HealthSource."""
 
     def __init__(self, settings: Hds, store: Store, live: LiveView) -> None:
         checks = settings.check_defaults
@@ -45,17 +48,24 @@ class HealthChecks:
         self.health = InboundHealth(settings.interval)
         self.live = live
         self._reconciling = ReconcilerDriver(self.health.reconciler, store, live)
-        self._streams: dict[ResourceKey, _Checked] = {}  # the newest of each proxy
-        self.without_address: set[_Checked] = set()  # their host names have not been looked up yet
+        self._streams: dict[ResourceKey, _Checked] = {}  # the newest stream of each proxy
+        self.without_address: set[_Checked] = set()  # streams whose host names are not resolved yet
         self._unsubscribe = live.subscribe(self._follow)
 
     async def stop(self) -> None:
-        """Stop recording."""
+        """Stop following the view and writing results."""
         self._unsubscribe()
         await self._reconciling.stop()
 
     def connect(self, node: NodeInfo, on_change: Callable[[], None]) -> HealthHandle:
-        """See xds.server.health.HealthSource."""
+        """Start a proxy's HDS stream, which supersedes its earlier ones, and return the handle for it.
+
+        Args:
+            on_change: Called when the checks that the proxy should run may have changed.
+
+        Raises:
+            StreamRefused: The node is invalid, or another machine is registered under its name.
+        """
         proxy = proxy_of(node)
         # The results of a clone say nothing about the registered machine.
         if address := duplicate_address(proxy, self.live.view):
@@ -65,7 +75,7 @@ class HealthChecks:
         return stream
 
     def report(self, stream: _Checked, statuses: Statuses) -> None:
-        """Record results, unless the proxy has a newer stream, or is now on another machine."""
+        """Record a stream's results, unless the proxy has a newer stream, or is now registered on another machine."""
         if duplicate_address(stream.proxy, self.live.view):
             return
         current = self._streams.get(stream.key)
@@ -88,6 +98,7 @@ class HealthChecks:
             self.health.ended(stream.key)
 
     def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
+        """Notify the streams whose checks may have changed, because of their Dataplane or a resolved host name."""
         for key in changes.keys & self._streams.keys():
             self._streams[key].on_change()
         if self.without_address and any(map(HOST_ADDRESS.matches, changes.keys)):
@@ -96,7 +107,7 @@ class HealthChecks:
 
 
 class _Checked:
-    """One stream of a proxy."""
+    """One proxy's HDS stream. It implements xds.server.health.HealthHandle."""
 
     def __init__(
         self, owner: HealthChecks, proxy: NodeIdentity, node: NodeInfo, on_change: Callable[[], None]
@@ -111,13 +122,16 @@ class _Checked:
         self._specifier: bytes | None = None
 
     def restart(self) -> None:
-        """Begin the checks again, after another stream has run them."""
+        """Set up this stream's checks again, when it takes over from another stream of the same proxy."""
         self._made_of = None
         self._specifier = None
         self.on_change()
 
     def specifier(self) -> bytes | None:
-        """See xds.server.health.HealthHandle. The checks of a deleted Dataplane go on: it may be written again."""
+        """Return the encoded HealthCheckSpecifier; None if the proxy should run no checks, or is not known yet.
+
+        The checks of a deleted Dataplane continue, because it may be written again.
+        """
         view = self._owner.live.view
         dataplane = view.get(*self.key)
         if dataplane is None:
@@ -132,7 +146,11 @@ class _Checked:
         return self._specifier if networking == self._made_of else self._specify(networking)
 
     def _specify(self, networking: Networking | None) -> bytes:
-        """Begin the checks of a Dataplane with this networking; None: of a zone proxy."""
+        """Build and return the encoded HealthCheckSpecifier, and tell InboundHealth which results to expect.
+
+        Args:
+            networking: The Dataplane's networking, with host names resolved; None for a zone proxy.
+        """
         defaults, client, finds_drain = self._owner.defaults, self._client, not self._can_deregister
         self._made_of = networking
         self._specifier = serialize(
@@ -152,9 +170,9 @@ class _Checked:
         return self._specifier
 
     def report(self, statuses: Statuses) -> None:
-        """See xds.server.health.HealthHandle."""
+        """Record the results that Envoy reported on this stream."""
         self._owner.report(self, statuses)
 
     def close(self) -> None:
-        """See xds.server.health.HealthHandle."""
+        """Forget this stream, which has ended. Idempotent."""
         self._owner.close(self)

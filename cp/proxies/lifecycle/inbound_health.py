@@ -1,19 +1,19 @@
-"""From the results of health checks to the stored states of inbounds; pure: time is an argument.
+"""Turn the results of Envoy's health checks into the stored states of a Dataplane's inbounds. This module does no I/O.
 
     checking(key, checks, now)     Envoy was told to run these checks
     report(key, statuses, now)     Envoy has reported their results
     ended(key)                     the stream has ended: the states stay as they are
 
-A state is written when it changes, by the worker that got the newest report. Nothing is concluded from silence: a
-proxy that cannot reach a control plane keeps its place, and one that has ended is removed like all others
+A state is written when it changes, by the worker that got the newest report. Missing reports change nothing: a proxy
+that cannot reach a control plane remains an endpoint, and one that has stopped is removed like all others
 (cp/proxies/lifecycle/departures.py).
 
-Envoy reports an endpoint as unhealthy while its first check is still running. Each time that a proxy connected to
-another replica, or started, its services would lose their traffic for some seconds. So a bad result counts only after
-a good one on the same stream, or once the first check must have ended.
+Envoy reports an endpoint as unhealthy while its first check is still running. If that counted, a proxy's services would
+lose their traffic for some seconds whenever it started or moved to another replica. So a failure counts only after a
+success on the same stream, or once the first check must have ended.
 
-kuma-dp does not deregister, but makes Envoy report that it drains. A check of its own finds that, and the result is
-written to the insight (mesh/proxies/serving.py).
+kuma-dp does not deregister, but makes Envoy report that it is draining. A separate check detects that, and the result
+is written to the insight (mesh/proxies/serving.py).
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ from mesh.view import View
 from raftstore.types import Key, Put, VersionIs
 
 CAUSE = "health of services"
-# Envoy.HealthStatus: the others mean that a check failed.
+# The values of Envoy's HealthStatus that count as a success. All others mean that a check failed.
 _GOOD = frozenset({"HEALTHY", "UNKNOWN", "DEGRADED"})
 _TIMEOUT = "TIMEOUT"
-# A starting Envoy is not ready, and starts within this time. Until then its proxy keeps its place.
+# A starting Envoy reports itself as not ready. That counts as a failure only after this time.
 ENVOY_START_S = 30.0
 # A result is not used after this many report intervals: another replica may have newer ones.
 INTERVALS_VALID = 3
@@ -45,10 +45,13 @@ INTERVALS_VALID = 3
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A check that Envoy runs. identity: what it checks, and how; a changed one begins again.
+    """A health check that Envoy runs.
 
-    first_result_s: the time that the first result may take. is_envoy: Envoy checks itself. finds_drain: it passes
-    while Envoy drains.
+    Attributes:
+        identity: A value that describes what is checked, and how. When it changes, earlier results are discarded.
+        first_result_s: The seconds that the first result may take. Until then, failures count only after a success.
+        is_envoy: Whether this checks Envoy's own readiness, and not an application.
+        finds_drain: Whether this check detects draining. It passes while Envoy drains.
     """
 
     identity: object
@@ -59,9 +62,17 @@ class Check:
 
 @dataclass(slots=True)
 class _Proxy:
-    """The results of one stream. since: when each check began. passed: checks with a good result.
+    """The health checks on one proxy's HDS stream, and their results. Times are monotonic seconds.
 
-    stream_id: of the proxy's newest xDS stream at the last report.
+    Attributes:
+        checks: The checks that Envoy runs, by name.
+        since: The time at which each check began.
+        passed: The names of the checks that have succeeded at least once.
+        services: Whether the application is healthy, by the name of its check.
+        envoy: Whether Envoy itself is ready; None if that is unknown.
+        is_draining: Whether Envoy is draining; None if that is unknown.
+        stream_id: The ID of the proxy's newest xDS stream at the time of the last report.
+        reported_at: The time of the last report.
     """
 
     checks: dict[str, Check] = field(default_factory=dict)
@@ -75,7 +86,11 @@ class _Proxy:
 
 
 class InboundHealth:
-    """The health of the inbounds of one worker's proxies. report_interval_s: how often Envoy reports."""
+    """Collects the health check results of one worker's proxies, and decides which writes they require.
+
+    Args:
+        report_interval_s: The seconds between two reports of an Envoy.
+    """
 
     def __init__(self, report_interval_s: float) -> None:
         self.reconciler = Reconciler("inbound-health", self.reconcile)
@@ -94,8 +109,12 @@ class InboundHealth:
             proxy.since.setdefault(name, now)
 
     def report(self, key: ResourceKey, statuses: Mapping[str, str], now: float, stream_id: str = "") -> None:
-        """Record the reported results of a proxy; those of unknown checks are ignored. stream_id: of its newest xDS
-        stream in the log."""
+        """Record the results that a proxy has reported. Results of unknown checks are ignored.
+
+        Args:
+            statuses: The name of Envoy's HealthStatus for each check.
+            stream_id: The ID of the proxy's newest xDS stream in the log.
+        """
         proxy = self._proxies.get(key)
         if proxy is None:
             return
@@ -125,7 +144,7 @@ class InboundHealth:
         self._proxies.pop(key, None)
 
     def reconcile(self, key: ResourceKey, view: View, now: float) -> Result:
-        """Return what the log lacks for one proxy."""
+        """Return the writes that update a proxy's inbound health or draining state; None if none are needed."""
         proxy, dataplane = self._proxies.get(key), view.get(*key)
         if proxy is None or dataplane is None or now > proxy.reported_at + self._valid_s:
             return None
@@ -141,8 +160,11 @@ class InboundHealth:
 
 
 def _drain_change(proxy: _Proxy, insight: Resource | None) -> Writes | None:
-    """The write of an insight whose Envoy has begun or ceased to drain. A report says nothing about a later stream,
-    which may be that of the next Envoy."""
+    """Return the write that records in the insight that Envoy has started or stopped draining; None if it is current.
+
+    A report says nothing about a later xDS stream, which may be that of the next Envoy. Proxies with a run ID are
+    skipped, because their runners deregister them.
+    """
     last = newest(insight)
     if insight is None or last is None or last.id != proxy.stream_id or last.run_id:
         return None
@@ -155,7 +177,7 @@ def _drain_change(proxy: _Proxy, insight: Resource | None) -> Writes | None:
 
 
 def _state_change(dataplane: Resource[Dataplane], networking: object, insight: Resource | None) -> Writes:
-    """The write of a Dataplane with other states. A Dataplane that belongs to its proxy still does so afterwards."""
+    """Return the writes that store new inbound states, without changing whether the proxy owns its Dataplane."""
     updated = replace(dataplane, spec=changed(dataplane.spec, networking=networking))
     write, precondition = (
         Put(Key(*dataplane.key), encode_value(updated)),

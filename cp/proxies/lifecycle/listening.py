@@ -1,4 +1,4 @@
-"""Finds out from a stream's acknowledgements whether Envoy listens, and at which ports it refused to (ADR 66).
+"""Infer from a stream's ACKs and NACKs whether Envoy is listening, and which of its ports do not work (ADR 66).
 
 Envoy opens its listeners once it has their filters, routes and secrets, and acknowledges those afterwards. If it
 rejects an update, the earlier version goes on running, so only a resource that it never accepted closes a port.
@@ -27,17 +27,23 @@ from xds.server.stream import Stream
 from xds.server.stream_admission import Peer
 from xds.types import CLUSTER, FILTER, LISTENER, ROUTE, SECRET
 
-# A stream that needs nothing acknowledges nothing, so it is looked at after this time, until its Envoy listens.
+# A proxy whose configuration is current sends no ACK, so its stream is polled at this interval until it has responded.
 LOOK_S = 1.0
 PORTS_MAX = 256
-# The listeners of inbounds, of zone proxies and of gateways whose names end in their port.
+# Matches the names of inbound, zone proxy and gateway listeners that end in their port.
 _WITH_PORT = re.compile(r"(?:inbound:.*:|self_inbound_z[ie]_|[^:]+:(?:HTTPS?|TCP|TLS):)(\d{1,5})")
 
 
 class Listening(NamedTuple):
-    """What a stream shows. has_started: Envoy has listeners. has_responded: it has accepted or rejected those of this
-    stream. refused: ports without a working listener. unconfirmed: ports for which Envoy rejects something of which it
-    may have an earlier version; what is recorded for them stays."""
+    """The state of a proxy's listeners, as far as its xDS stream reveals it.
+
+    Attributes:
+        has_started: Whether Envoy has listeners, from this stream or an earlier one.
+        has_responded: Whether Envoy has accepted or rejected the listeners of this stream.
+        refused: The ports that have no working listener.
+        unconfirmed: The ports for which Envoy rejects a resource of which it may still run an earlier version. Their
+            recorded state is kept.
+    """
 
     has_started: bool = False
     has_responded: bool = False
@@ -46,7 +52,11 @@ class Listening(NamedTuple):
 
 
 def listening_of(session: Session, proxy: Resource, *, had_answered: bool) -> Listening:
-    """Return what the stream of a proxy shows now."""
+    """Return the current state of a proxy's listeners, according to its xDS session.
+
+    Args:
+        had_answered: Whether an earlier call found that Envoy had responded on this stream.
+    """
     refused: set[int] = set()
     unconfirmed: set[int] = set()
     for type_url in (LISTENER, CLUSTER, FILTER, ROUTE):
@@ -58,13 +68,13 @@ def listening_of(session: Session, proxy: Resource, *, had_answered: bool) -> Li
     if is_proxyless(proxy.labels) and any(
         each.app_protocol == "grpc" for each in proxy.spec.networking.inbound
     ):
-        # Its other listeners are the names that it dials.
+        # Only server listeners count: a gRPC application also has a listener for each name that it dials.
         has_started = any(name.startswith(SERVER_LISTENER % "") for name in session.versions(LISTENER))
     return Listening(has_started, has_responded, frozenset(refused), frozenset(unconfirmed))
 
 
 def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[int]:
-    """The ports of a proxy that do not work without the resources of these names."""
+    """Yield the ports of a proxy that do not work without the named xDS resources."""
     if not names:
         return
     if type_url in (FILTER, ROUTE):
@@ -95,10 +105,14 @@ def continue_subscription(
     may_listen: bool,
     is_successor: bool = False,
 ) -> DiscoverySubscription:
-    """Return a stream with the state in which it is first recorded.
+    """Return a new subscription with its initial state, which it inherits if the same Envoy has reconnected.
 
-    last: the proxy's newest stream so far. may_listen: the client has a configuration, or is no Envoy.
-    is_successor: another Envoy serves on its machine, even if that one has no stream at the moment.
+    A new Envoy is marked as "starting", unless it may already be listening or another one still serves.
+
+    Args:
+        last: The proxy's newest subscription so far.
+        may_listen: Whether the client already has a configuration, or is not an Envoy.
+        is_successor: Whether another Envoy serves on the same machine, even if that one has no stream at the moment.
     """
     if last is not None and (
         last.id == stream.id or (last.run_id == stream.run_id and (last.run_id or may_listen))
@@ -120,7 +134,10 @@ def continue_subscription(
 
 
 def with_listening(stream: DiscoverySubscription, listening: Listening) -> DiscoverySubscription:
-    """Return a recorded stream with what it has shown since."""
+    """Return a subscription updated with the listeners' state: no longer "starting", and with the refused ports.
+
+    It is returned unchanged while Envoy has no listeners.
+    """
     if not listening.has_started:
         return stream
     kept = (
@@ -134,7 +151,7 @@ def with_listening(stream: DiscoverySubscription, listening: Listening) -> Disco
 
 
 class ListeningObserver:
-    """Calls `report` when what a stream shows has changed (xds.server.stream.Observer)."""
+    """Calls `report` whenever the state of a proxy's listeners changes. It implements xds.server.stream.Observer."""
 
     def __init__(self, view: Callable[[], View], report: Callable[[Peer, Listening], None]) -> None:
         self._view = view
@@ -161,6 +178,7 @@ class ListeningObserver:
             self._loop.call_later(LOOK_S, self._poll_until_response, stream)
 
     def _look(self, stream: Stream) -> Listening:
+        """Return the current state of a stream's listeners, and report it if it has changed."""
         assert stream.node is not None
         before, proxy = self._shown[stream.id], self._view().get(*key_of(stream.node))
         if proxy is None:

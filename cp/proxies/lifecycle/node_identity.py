@@ -1,4 +1,4 @@
-"""Identifies the proxy of a stream from what its node reports, with limits on its size."""
+"""Identify the proxy behind an xDS stream from Envoy's node ID and metadata, and limit the size of that data."""
 
 from __future__ import annotations
 
@@ -19,17 +19,25 @@ from mesh.resource import CREDENTIAL, ResourceKey
 from xds.config_source import NodeInfo, StreamRefused
 
 RESOURCE_BYTES_MAX = 1 << 20
-METADATA_BYTES_MAX = 8 << 10  # of a node in its insight; Kuma's data-plane runner sends about 1 KiB
+# The most node metadata that an insight records. kuma-dp sends about 1 KiB.
+METADATA_BYTES_MAX = 8 << 10
 
 
 @dataclass(frozen=True, slots=True)
 class NodeIdentity:
-    """The proxy of a stream.
+    """The proxy behind an xDS stream, as its node describes it.
 
-    document: the resource that it sent, if any. version, metadata: recorded in its insight, and so is
-    credential, if it needed a token. run_id: see dp/reports.py; "" for other runners. may_listen: it has a
-    configuration already, or is no Envoy, so that its acknowledgements say nothing about listeners.
-    source_address: the IP address from which it connects; "" if that is unknown.
+    Attributes:
+        kind: The kind of its resource: Dataplane, ZoneIngress or ZoneEgress.
+        mesh: The mesh of a Dataplane; "" for a ZoneIngress or ZoneEgress.
+        document: The resource that the proxy sent in order to register itself, if any.
+        version: The proxy's software versions, for its insight.
+        metadata: The part of the node metadata that its insight records.
+        credential: A description of the proxy's token, for its insight; None if it needed no token.
+        run_id: The ID that `raftmesh dp run` gave this Envoy process (dp/reports.py); "" with other runners.
+        may_listen: Whether the client already has a configuration, or is not an Envoy. It may then be listening before
+            it acknowledges any listener.
+        source_address: The IP address from which the proxy connects; "" if that is unknown.
     """
 
     kind: str
@@ -61,13 +69,17 @@ class NodeIdentity:
 
     @property
     def recorded(self) -> dict[str, Any] | None:
-        """The metadata of its insight."""
+        """The metadata to store in the proxy's insight, including its credential; None if there is none."""
         own = {CREDENTIAL: msgspec.to_builtins(self.credential)} if self.credential is not None else {}
         return {**self.metadata, **own} or None
 
 
 def key_of(node: NodeInfo) -> ResourceKey:
-    """Return the key of the proxy that a node is. Raises StreamRefused("INVALID_ARGUMENT")."""
+    """Return the key of the Dataplane, ZoneIngress or ZoneEgress that a node claims to be.
+
+    Raises:
+        StreamRefused: The node ID is malformed or does not fit the proxy type (INVALID_ARGUMENT).
+    """
     mesh, separator, name = node.id.partition(".")
     proxy_type = type_in(node.metadata)
     if not separator or not name or proxy_type not in KIND_OF_TYPE or bool(mesh) != (proxy_type == SIDECAR):
@@ -78,7 +90,12 @@ def key_of(node: NodeInfo) -> ResourceKey:
 
 
 def proxy_of(node: NodeInfo) -> NodeIdentity:
-    """Return the identity of a node. Raises StreamRefused("INVALID_ARGUMENT")."""
+    """Parse a node's ID and metadata into the identity of its proxy. This does not authenticate it.
+
+    Raises:
+        StreamRefused: The node ID is invalid, or the sent resource is too large or not a JSON object
+            (INVALID_ARGUMENT).
+    """
     kind, mesh, name = key_of(node)
     raw = node.metadata.get("dataplane.resource")
     document = None
@@ -107,13 +124,13 @@ def is_proxyless_node(node: NodeInfo) -> bool:
 
 
 def run_id_in(node: NodeInfo) -> str:
-    """Return what identifies the Envoy process of a node, if its runner can deregister; otherwise ""."""
+    """Return the ID of a node's Envoy process; "" if it has no valid one. Only runners that can deregister send it."""
     run_id = node.metadata.get(RUN_ID)
     return run_id if isinstance(run_id, str) and re.fullmatch("[0-9a-f]{32}", run_id) else ""
 
 
 def _version(reported: Any) -> Version | None:
-    """The software versions of a proxy; None if they are missing, invalid or too large for an insight."""
+    """Return the software versions that a proxy reported; None if they are missing, invalid or too large."""
     if not reported or len(orjson.dumps(reported)) > METADATA_BYTES_MAX:
         return None
     try:
@@ -122,15 +139,16 @@ def _version(reported: Any) -> Version | None:
         return None
 
 
-# Metadata that is stored elsewhere: the resource as a record, the version with each subscription. The
-# credential is what the control plane found.
+# These keys are not copied from the node. The resource is a record of its own, and the version and run ID are stored
+# with each subscription. Only the control plane may set the credential.
 _RECORDED_ELSEWHERE = ("dataplane.resource", "version", RUN_ID, CREDENTIAL)
 
 
 def _recorded(node: NodeInfo, document: Mapping[str, Any] | None) -> dict[str, Any]:
-    """The metadata of a node for its insight, from which any replica can derive the proxy's configuration.
+    """Return the node metadata to store in the insight, from which any replica can derive the proxy's configuration.
 
-    Empty if it exceeds the limit: insights are written at each connection. Tokens are never recorded.
+    Tokens are never included. The result is empty if it exceeds the size limit, because the insight is written at each
+    connection.
     """
     recorded = {
         key: value

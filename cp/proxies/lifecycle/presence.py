@@ -1,14 +1,15 @@
-"""The connections of a proxy in its insight: pure functions over the insight's spec.
+"""Read and update the record of a proxy's xDS streams in its insight. All functions are pure.
 
-A *subscription* of an insight records one stream: which control plane served it, from when to when. The
-newest one shows whether the proxy is connected. Its id names the *slot* that served it, a replica's node id and
-the number of the worker, `cp-1/0/9f86d081`. One process at a time has a slot, so the current one knows which of
-its streams are open, and which remain from an earlier process.
+A *subscription* of an insight records one stream: which control plane served it, from when to when. The newest one
+shows whether the proxy is connected. Its ID, such as `cp-1/0/9f86d081`, begins with the *slot* that served it: a
+replica's node ID and a worker's number. Only one process at a time has a slot, so the current one knows which of the
+slot's streams are open, and which remain from an earlier process.
 
-`registered_version` shows whether a Dataplane belongs to its proxy, and is deleted with it: it is the version that
-the proxy's registration wrote. If a user writes the Dataplane, it gets another version, and belongs to the user.
-A registration writes both records in one transaction, whose index is not known before; so it writes 0, which
-means "the version of this record", and the next write of the insight replaces it with the number.
+The insight's `registered_version` is the version of the Dataplane that the proxy's registration wrote. While the
+Dataplane has that version, it *belongs to its proxy*, and is deleted with it. If a user writes the Dataplane, it gets
+another version, and belongs to the user. A registration writes both records in one transaction, whose index is not
+known in advance. So it writes 0, which means "the version of this insight", and the next write of the insight replaces
+that with the number.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE
 
 Insight = TypeVar("Insight", DataplaneInsight, ZoneProxyInsight)
 
+# The kind of proxy that each kind of insight describes.
 PROXIES = {insight: proxy for proxy, insight in INSIGHT_OF_KIND.items()}
 
 # Rejected resources in an insight are replicated, so their number and messages are limited. The worker that serves
@@ -45,7 +47,7 @@ REJECTIONS_MAX = 20
 REASON_CHARS_MAX = 1_000
 
 SUBSCRIPTIONS_KEPT = 2  # Kuma's metrics.dataplane.subscriptionLimit
-# Written with the Dataplane, in one transaction: its version is that of the insight.
+# As `registered_version`: the Dataplane was written in the same transaction as the insight, and has the same version.
 THIS_VERSION = 0
 # Envoy under our runner detects a failed replica within 8 s by its pings, and pauses for up to 4 s between attempts.
 # A proxy that needs longer is unreachable until it is back, which costs its callers nothing.
@@ -66,14 +68,20 @@ def proxy_key(insight: ResourceKey) -> ResourceKey:
 
 
 class Slot(NamedTuple):
-    """Worker `number` of a replica with `workers` workers."""
+    """The position of a worker in the cluster, which a restarted worker process takes over.
+
+    Attributes:
+        node_id: The replica's node ID.
+        number: The worker's number within the replica, from 0.
+        workers: The number of workers that the replica has.
+    """
 
     node_id: str
     number: int = 0
     workers: int = 1
 
     def has_served(self, subscription: DiscoverySubscription) -> bool:
-        """Return whether this slot is responsible for a stream. Worker 0 also is for those of removed workers."""
+        """Return whether this slot is responsible for a stream. Worker 0 inherits the streams of removed workers."""
         node_id, number = slot_of(subscription)
         return node_id == self.node_id and (
             number == self.number or (self.number == 0 and number >= self.workers)
@@ -81,12 +89,16 @@ class Slot(NamedTuple):
 
 
 def subscription_id(node_id: str, worker: int, unique: str) -> str:
-    """Return the id of a stream that this worker serves. unique: distinguishes the streams of the slot."""
+    """Return the subscription ID for a stream that this worker serves.
+
+    Args:
+        unique: A value that distinguishes the stream from all others of the slot.
+    """
     return f"{node_id}/{worker}/{unique}"
 
 
 def slot_of(subscription: DiscoverySubscription) -> tuple[str, int]:
-    """(node id, number of the worker) of the slot that served a stream; ("", 0) if its id has another form."""
+    """Return the node ID and worker number of the slot that served a stream; ("", 0) if its ID has another form."""
     node_id, _, rest = subscription.id.partition("/")
     worker, separator, _ = rest.partition("/")
     return (node_id, int(worker)) if separator and worker.isdecimal() else ("", 0)
@@ -127,9 +139,12 @@ def record_disconnect(
     *,
     unreachable: bool = False,
 ) -> Insight:
-    """Return the insight after the end of its newest stream.
+    """Return the insight with its newest stream marked as ended. An earlier disconnect time is kept.
 
-    status: the final status of the stream, if known. unreachable: whether the proxy had time to reconnect.
+    Args:
+        now: The current time, as RFC 3339.
+        status: The final status of the stream, if known.
+        unreachable: Whether to mark the proxy as unreachable, because it has not reconnected in time.
     """
     last = insight.subscriptions[-1]
     ended = last.disconnect_time or now
@@ -144,7 +159,7 @@ def record_status(insight: Insight, status: DiscoverySubscriptionStatus) -> Insi
 
 
 def newest_replaced(insight: Resource, stream: DiscoverySubscription) -> tuple[Write, Precondition]:
-    """Return the write of a stored insight with a changed newest stream, and its precondition."""
+    """Return the write that replaces an insight's newest stream, and the precondition that the insight is unchanged."""
     streams = (*insight.spec.subscriptions[:-1], stream)
     spec = replace(insight.spec, subscriptions=streams, registered_version=registered_version(insight))
     key = Key(*insight.key)
@@ -152,7 +167,11 @@ def newest_replaced(insight: Resource, stream: DiscoverySubscription) -> tuple[W
 
 
 def reconnect_s(proxies: int, admitted_per_s: float) -> float:
-    """The seconds in which so many proxies reconnect after their replica has failed. admitted_per_s: 0 for no limit."""
+    """Return the seconds that this number of proxies needs to reconnect after their replica has failed.
+
+    Args:
+        admitted_per_s: The number of streams that a replica admits per second; 0 for no limit.
+    """
     return RECONNECT_S + (proxies / admitted_per_s if admitted_per_s else 0.0)
 
 
@@ -160,14 +179,14 @@ def reconnect_s(proxies: int, admitted_per_s: float) -> float:
 
 
 def registered_version(insight: Resource | None) -> int | None:
-    """The version of the Dataplane that its proxy's registration wrote; None if the proxy did not register it."""
+    """Return the Dataplane version that the proxy's registration wrote; None if the proxy did not register it."""
     if insight is None or insight.spec.registered_version is None:
         return None
     return int(insight.spec.registered_version) or insight.version
 
 
 def version_kept(insight: Resource | None, proxy: Resource) -> int | None:
-    """Return the `registered_version` of an insight whose proxy sent a Dataplane that is already stored.
+    """Return the `registered_version` to record when a proxy sends a Dataplane that is already stored.
 
     Earlier releases did not record it. Dataplanes that were registered then are still deleted with their proxies.
     """
@@ -184,8 +203,10 @@ def belongs_to_proxy(proxy: Resource, insight: Resource | None) -> bool:
 def ownership_kept(
     proxy: Resource, insight: Resource | None
 ) -> tuple[tuple[Write, ...], tuple[Precondition, ...]]:
-    """Return what a transaction needs in which the control plane itself writes `proxy`: it still belongs to its proxy
-    afterwards, if it did before."""
+    """Return the writes and preconditions that keep a Dataplane owned by its proxy when the control plane updates it.
+
+    Add them to the transaction that writes the Dataplane. Both are empty if it does not belong to its proxy.
+    """
     if insight is None or not belongs_to_proxy(proxy, insight):
         return (), ()
     key = Key(*insight.key)
@@ -235,10 +256,14 @@ def same_status(old: DiscoverySubscriptionStatus | None, new: DiscoverySubscript
 
 
 def record_certificate(old: MtlsInsight | None, issued: MtlsInsight, backends: Sequence[str]) -> MtlsInsight:
-    """Return the certificate data of an insight.
+    """Return an insight's mTLS data, updated with the certificate that was issued to the proxy.
 
-    issued: the backend and the times of the certificate. backends: those of the mesh. Each new certificate counts
-    as a regeneration, whichever replica issued it.
+    Each new certificate counts as a regeneration, whichever replica issued it.
+
+    Args:
+        old: The mTLS data that the insight has now, if any.
+        issued: The certificate's CA backend, and its times of issue and expiry.
+        backends: The names of the CA backends and MeshTrusts that the mesh trusts.
     """
     before = old or MtlsInsight()
     renewed = before.last_certificate_regeneration != issued.last_certificate_regeneration

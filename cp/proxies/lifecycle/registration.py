@@ -1,12 +1,11 @@
-"""Registers proxies when they connect, and records their streams in the log.
+"""Register proxies when they connect, and record their xDS streams in the log.
 
-A proxy that sends its Dataplane is registered when its stream begins, and removed some time after it has left,
-unless it reconnects, to this replica or another. Cores without I/O decide what must be in the log
-(cp/proxies/lifecycle/served_proxies.py, cp/proxies/lifecycle/departures.py), and it is written repeatedly until it is
-there: docs/adr/0004.
+A proxy that sends its Dataplane is registered when its stream begins. It is removed some time after it has left, unless
+it reconnects to this replica or another. served_proxies.py and departures.py decide without I/O what the log must
+contain, and those writes are retried until it does (docs/adr/0004).
 
-This module is the asyncio shell of the first of them. It is the stage `register` of a stream's admission
-(xds/server/stream_admission.py).
+This module connects served_proxies.py to the streams, the store and the event loop. It is the stage `register` of a
+stream's admission (xds/server/stream_admission.py).
 """
 
 from __future__ import annotations
@@ -52,20 +51,20 @@ from xds.config_source import NodeInfo, StreamRefused
 from xds.server.ads_server import STOPPING
 from xds.server.stream_admission import Peer
 
-# Timeout in which a stopping worker writes the ends of earlier streams.
+# How long a stopping worker may take to record the streams that ended before it began to stop.
 STOP_S = 1.0
 
 Identify = Callable[[NodeInfo, Mapping[str, str]], NodeIdentity]
 
 
 class Registrar:
-    """Registers the Dataplanes of proxies, and records their streams.
+    """Registers the Dataplanes that proxies send, and records their streams in their insights.
 
     Args:
         identify: Returns the proxy of a stream, with as much of its resource as its token may register. Raises
             StreamRefused.
         instance: The name of this process in the insights.
-        number: Of this worker.
+        number: This worker's number within its replica.
     """
 
     def __init__(
@@ -97,14 +96,14 @@ class Registrar:
         self._tasks.start("waiting for a quorum", self._start_stale_streams())
 
     async def _start_stale_streams(self) -> None:
-        """Start the time in which the proxies of this worker's former process can reconnect."""
+        """Wait for a quorum, then start the grace period in which the proxies of the previous process can reconnect."""
         await self._live.become_current()
         rate = self._config.xds_server.streams.admission_per_second
         self._served.start(self._live.view, rate, self._loop.time())
         self._reconciling.wake()
 
     async def stop(self) -> None:
-        """Stop recording. Streams that end from now on end because the worker stops: no proxy is removed for it."""
+        """Stop recording streams. Those that end from now on end because the worker stops, so no proxy is removed."""
         self._stopping = True
         await self._tasks.stop()
         await self._reconciling.stop(STOP_S)
@@ -130,6 +129,7 @@ class Registrar:
                     await reconciled.wait()
 
     def _begin(self, peer: Peer, proxy: NodeIdentity) -> Registration:
+        """Start the registration of a stream. Raises StreamRefused if the worker stops or the token is at its limit."""
         if self._stopping:
             raise StreamRefused("UNAVAILABLE", STOPPING)
         stream = DiscoverySubscription(
@@ -142,7 +142,7 @@ class Registrar:
         )
         registration = Registration(proxy, stream, self._loop.time(), self._live.index)
         registration.probe = lambda: self._probe(peer, registration)
-        # Not at once: the end of a stream changes the state that is being reconciled.
+        # Close it in a later iteration, because the end of a stream changes the state that is being reconciled.
         registration.on_refused = lambda refused: self._loop.call_soon(self._close, peer, refused)
         self._budget.take(registration, self._live.view)
         self._registrations[peer] = registration
@@ -151,6 +151,8 @@ class Registrar:
         return registration
 
     def _probe(self, peer: Peer, registration: Registration) -> None:
+        """Ping a stream's client, and tell ServedProxies when it answers."""
+
         def confirm_alive() -> None:
             self._served.confirm_alive(registration)
             self._reconciling.wake()
@@ -178,7 +180,11 @@ class Registrar:
         self._reconciling.wake()
 
     def _plan(self, view: View, proxy: NodeIdentity) -> DataplaneWrite | None:
-        """See served_proxies.PlanDataplane."""
+        """Return the write that registers the proxy; None if it sent no resource, or the stored one is current.
+
+        Raises:
+            Problem: The resource is invalid or may not be written.
+        """
         stored = view.get(*proxy.key)
         if proxy.document is None or (
             stored is not None and is_stored(proxy.document, stored, self._config, view)
@@ -186,7 +192,7 @@ class Registrar:
             return None
         document = proxy.document
         is_starting = stored is None and proxy.kind == "ZoneIngress" and not proxy.may_listen
-        if is_starting:  # other zones must not see it without
+        if is_starting:  # other zones must never see it as serving before it listens
             document = {**document, "labels": {**(document.get("labels") or {}), SERVING: "false"}}
         operation = PutOp(document, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
         write_plan = plan(view, [operation], self._config, allowed=allow_everything, own=True)
@@ -203,7 +209,7 @@ class Registrar:
             self._reconciling.wake()
 
     def listens(self, peer: Peer, listening: Listening) -> None:
-        """Record what a stream shows about its listeners."""
+        """Record the state of the listeners of a stream's proxy."""
         registration = self._registrations.get(peer)
         if registration is not None:
             self._served.listens(registration, listening)
@@ -211,7 +217,7 @@ class Registrar:
 
 
 def is_stored(document: Mapping[str, object], stored: Resource, config: Config, view: View) -> bool:
-    """Return whether the Dataplane that a proxy sent equals the stored one."""
+    """Return whether the stored resource already has the spec and labels that a proxy sent, so no write is needed."""
     try:
         sent = complete(decode(document), control_plane_of(config, view), stored)
     except (Invalid, BadRequest):

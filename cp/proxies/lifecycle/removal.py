@@ -1,4 +1,4 @@
-"""Marks proxies as unreachable, and removes those that have gone: the controller of departures.py."""
+"""The controller that marks proxies as unreachable, and deletes those that have gone. departures.py decides when."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ COUNT_S = 10.0
 
 
 class Removal:
-    """Passes the view and the members of the cluster to Departures. The key None counts the unreachable proxies."""
+    """The controller's state. It passes view changes and cluster membership to Departures, and updates metrics."""
 
     def __init__(self, context: Context) -> None:
         config, live = context.config, context.live
@@ -34,7 +34,7 @@ class Removal:
             config.xds_server.unreachable_proxies.hold_removals,
         )
         self._context = context
-        self._held: dict[str, int] = {}  # removals, by mesh
+        self._held: dict[str, int] = {}  # the number of held removals, by mesh
         zone = config.multizone.zone.name
         self._departures = Departures(config.raft.node_id, zone, delays, wall_time, context.enqueue)
         self._departures.start(live.view, int(live.clock.now() * 1000))
@@ -51,14 +51,14 @@ class Removal:
         return ()
 
     def reconcile(self, key: ResourceKey | None, view: View, now: float) -> Result:
-        """Reconcile one proxy, or count the unreachable ones."""
+        """Return the writes or the next check time for one proxy. For the key None, count the unreachable proxies."""
         if key is not None:
             return self._departures.reconcile(key, view, now)
         self._count(view, now)
         return now + COUNT_S
 
     def _count(self, view: View, now: float) -> None:
-        """Update the metrics, and log where removals have stopped or resumed."""
+        """Update the metrics of unreachable proxies, and log where removals are newly held or have resumed."""
         unreachable = self._departures.unreachable(view, now)
         counts = {
             mesh: sum(hold is not None for hold in holds.values()) for mesh, holds in unreachable.items()

@@ -1,11 +1,11 @@
-"""Reports the status of each stream to the insight of its proxy: counters, and rejected resources.
+"""Report each xDS stream's counters and rejected resources to the insight of its proxy.
 
     stream --ACK, NACK--> Connections --periodically--> Reporter --> ServedProxies --batched transactions--> log
 
-The counters change with every change of a mesh, for each of its proxies. Writing them each time would fill the
-log, and the history of resources, with numbers. So they are written at intervals, for at most
-REPORTS_PER_FLUSH_MAX proxies at a time; a proxy whose rejections have changed does not wait for the interval, and
-takes no others along. A report is retried until it is written (cp/proxies/lifecycle/served_proxies.py).
+Every change in a mesh changes the counters of all its proxies. Writing them each time would fill the log, and the
+history of resources, with numbers. So they are written at intervals, for at most REPORTS_PER_FLUSH_MAX proxies at a
+time. An urgent report, such as one with changed rejections, is written sooner, and without the others. A report is
+retried until it is written (cp/proxies/lifecycle/served_proxies.py).
 """
 
 from __future__ import annotations
@@ -25,20 +25,27 @@ from mesh.kinds.observability.insights import MtlsInsight
 from xds.config_source import NodeInfo
 from xds.server.stream_admission import Peer
 
-# Insights written by one flush: at one flush in ten seconds and 1 KB each, 50 KB/s of the log.
+# The most insights that one flush writes. At 1 KB each and one flush in ten seconds, they add 50 KB/s to the log.
 REPORTS_PER_FLUSH_MAX = 500
-# They are reported in slices: each takes some milliseconds to encode, and again to apply to the view.
+# A flush pauses between slices, because each takes some milliseconds to encode, and again to apply to the view.
 REPORTS_PER_SLICE, SLICE_PAUSE_S = 50, 0.05
-# Rejections are written at once, but at most one flush per second, for meshes in which all proxies reject something.
+# The minimum time between urgent flushes. It limits the writes when all proxies of a mesh reject something.
 URGENT_INTERVAL_S = 1.0
 INTERVAL_S_MIN = 0.1
 
 CertificateOf = Callable[[str, str], Issued | None]
-"""(mesh, name of a Dataplane) -> the certificate that this worker issued to its proxy."""
+"""Takes a mesh and a Dataplane's name, and returns the certificate that this worker issued to that proxy, if any."""
 
 
 class Reporter:
-    """Reports the status of one worker's streams. issued: returns the certificate of a proxy."""
+    """Periodically reports the status of one worker's streams.
+
+    Args:
+        report: Records the status of one stream.
+        interval_s: The seconds between two periodic flushes.
+        wall_time: Returns the current time as RFC 3339.
+        issued: Returns the certificate that this worker issued to a proxy.
+    """
 
     def __init__(
         self,
@@ -55,7 +62,7 @@ class Reporter:
         self._interval_s = max(interval_s, INTERVAL_S_MIN)
 
     async def run(self) -> None:
-        """Report until cancelled."""
+        """Flush at each interval, and sooner for urgent reports, until cancelled."""
         clock = asyncio.get_running_loop().time
         due_at = clock() + self._interval_s
         while True:

@@ -1,4 +1,4 @@
-"""What the log must record about the proxies that this worker serves; pure: time and events are arguments.
+"""Decide what the log must record about the proxies that this worker serves. This module does no I/O.
 
     begin(registration)       a stream waits for admission; nothing is written for it yet
     is_admitted(...)          whether it may open now
@@ -6,17 +6,17 @@
     end(registration, ...)    the stream has ended, whatever was written for it until then
     changed(view, ...)        the view has changed
 
-From these, `reconcile` tells the reconciler what is missing in the log: the Dataplane that a proxy sent, and an insight
-whose newest subscription is open exactly as long as a stream is. What has to be undone follows from the streams that
-*began*: if one ends while its registration is being written, it is closed in the log as soon as that write is applied.
+From these events, `reconcile` computes the missing writes: the Dataplane that a proxy sent, and an insight whose newest
+subscription is open exactly as long as a stream is. Every stream that *began* is tracked, admitted or not. So if one
+ends while its registration is being written, it is closed in the log as soon as that write is applied.
 
-This module does not remove proxies whose streams have ended (cp/proxies/lifecycle/departures.py); it only records the
-end. So if a proxy moves or reconnects, the worker that serves it now is responsible for its records.
+This module only records that a stream has ended; cp/proxies/lifecycle/departures.py removes the proxy. So if a proxy
+moves or reconnects, the worker that serves it now is responsible for its records.
 
 A stream from a second machine is recorded only if the first does not answer (cp/proxies/lifecycle/duplicates.py).
 
-It also closes the *stale* streams, which an earlier process of this slot left open, once their proxies had time to
-reconnect. Those proxies are unreachable from then on.
+*Stale* streams, which this worker's previous process left open in the log, are closed once their proxies have had time
+to reconnect. Those proxies are unreachable from then on.
 """
 
 from __future__ import annotations
@@ -111,16 +111,26 @@ PlanDataplane = Callable[[View, NodeIdentity], DataplaneWrite | None]
 
 @dataclass(eq=False, slots=True)
 class Registration:
-    """One stream and its records in the log, from before its admission until after its end.
+    """The registration state of one xDS stream, from before its admission until after its end.
 
-    begun_at: seconds; begun_index: of the view. recorded: the log has, or had, the stream.
-    current: the stored Dataplane is the one that the proxy sent.
-    on_reconciled: called when `is_admitted` may have changed.
-    superseded_by: the id of a stream that the log has after this one. is_unconfirmed: the client has not answered
-    since; `probe` asks it to.
-    waits_until: for a duplicate, the time until which the registered proxy may answer.
-    refused: why the stream must end; `on_refused` is called with it.
-    probed_for: the duplicate because of which the client was last probed. answered_for: the same, once it has answered.
+    Attributes:
+        stream: The subscription that represents the stream in the proxy's insight.
+        begun_at: The monotonic time in seconds at which the stream began.
+        begun_index: The view's log index at that time.
+        recorded: Whether the stream has been written to the insight.
+        current: Whether the proxy's resource is stored, and needs no write for this stream.
+        report: The stream's latest status, if one was reported.
+        listening: The state of the proxy's listeners.
+        problem: The reason why the resource that the proxy sent cannot be written, if any.
+        on_reconciled: Called when the result of `ServedProxies.is_admitted` may have changed.
+        superseded_by: The ID of a newer stream of the same proxy in the log; "" if there is none.
+        is_unconfirmed: Whether the client has yet to answer a ping since the stream was superseded.
+        probe: Pings the client. Its answer arrives as a call of `ServedProxies.confirm_alive`.
+        waits_until: For a duplicate, the monotonic time until which the registered proxy may answer.
+        refused: The error with which the stream must end, if any.
+        on_refused: Called with that error, in order to end the stream.
+        probed_for: The duplicate because of which the client was last pinged.
+        answered_for: The last duplicate for which the client has answered the ping.
     """
 
     proxy: NodeIdentity
@@ -143,12 +153,15 @@ class Registration:
     answered_for: DuplicateProxy | None = None
 
     def is_eligible(self, now: float) -> bool:
-        """Return whether the stream may be recorded as that of its proxy."""
+        """Return whether the stream may be recorded in the insight: it is not refused, and awaits no ping's answer."""
         is_waiting = self.waits_until is not None and now < self.waits_until
         return not (self.is_unconfirmed or self.refused or is_waiting)
 
     def probation_end(self, now: float) -> float | None:
-        """Return the time until which its refused ports do not count; None if they do, or there are none."""
+        """Return the time until which the refused ports of a replacement Envoy are ignored, since the old one serves.
+
+        Return None if this is no replacement, if it has refused no port, or if that time has passed.
+        """
         end = self.begun_at + HANDOVER_S
         return end if self.proxy.is_successor and self.listening.refused and now < end else None
 
@@ -161,14 +174,26 @@ class Registration:
 
 @dataclass(slots=True)
 class _Streams:
-    """The open streams of one proxy at this worker, the newest last, and those whose end may not be recorded yet."""
+    """The streams of one proxy at this worker, by subscription ID.
+
+    Attributes:
+        open: The streams that have begun and not ended, the newest last.
+        ended: The final status, if known, of each stream whose end may not be in the log yet.
+    """
 
     open: dict[str, Registration] = field(default_factory=dict)
     ended: dict[str, DiscoverySubscriptionStatus | None] = field(default_factory=dict)
 
 
 class ServedProxies:
-    """The proxies of one worker. wall_time: returns RFC 3339, only for the insights: decisions do not use it."""
+    """Tracks the streams of one worker's proxies, and computes the writes that record them in the log.
+
+    Args:
+        plan_dataplane: Plans the write of the resource that a proxy sent.
+        slot: This worker's position in the cluster.
+        wall_time: Returns the current time as RFC 3339, for the times in insights and the age of recorded duplicates.
+            All other delays use the monotonic time that callers pass.
+    """
 
     def __init__(
         self,
@@ -186,7 +211,11 @@ class ServedProxies:
     # --- events ---------------------------------------------------------------------------
 
     def start(self, view: View, admitted_per_s: float, now: float) -> None:
-        """Start the time in which the proxies of stale streams can reconnect: from now on there is a quorum."""
+        """Start the grace period in which the proxies of stale streams can reconnect. Call it once there is a quorum.
+
+        Args:
+            admitted_per_s: The number of streams that a replica admits per second; 0 for no limit.
+        """
         insights = (insight for kind in PROXIES for insight in view.list(kind))
         stale = [proxy_key(each.key) for each in insights if self._is_open_here(newest(each))]
         self._stale_at = now + reconnect_s(len(stale), admitted_per_s)
@@ -197,7 +226,7 @@ class ServedProxies:
         return last is not None and is_open(last) and self._slot.has_served(last)
 
     def begin(self, registration: Registration) -> None:
-        """Register a stream that waits for admission."""
+        """Start tracking a stream that waits for admission."""
         streams = self._streams.setdefault(registration.proxy.key, _Streams())
         streams.open[registration.stream.id] = registration
         self.reconciler.enqueue(registration.proxy.key)
@@ -216,18 +245,18 @@ class ServedProxies:
         """Record a new status of a stream."""
         before, registration.report = registration.report, report
         if before is not None and before.status.applied_steps != report.status.applied_steps:
-            self.reconciler.reset_backoff(registration.proxy.key)  # a command waits for it
+            self.reconciler.reset_backoff(registration.proxy.key)  # a rollout waits for this write
         self.reconciler.enqueue(registration.proxy.key)
 
     def listens(self, registration: Registration, listening: Listening) -> None:
-        """Record what a stream shows about the listeners of its proxy."""
+        """Record the state of the listeners of a stream's proxy."""
         if listening.has_started and not registration.listening.has_started:
             self.reconciler.reset_backoff(registration.proxy.key)
         registration.listening = listening
         self.reconciler.enqueue(registration.proxy.key)
 
     def confirm_alive(self, registration: Registration) -> None:
-        """Record that the client of a probed stream is still there."""
+        """Record that a stream's client has answered a ping."""
         if registration.answered_for != registration.probed_for:
             registration.answered_for = registration.probed_for
             self.reconciler.reset_backoff(registration.proxy.key)  # a duplicate waits for the answer
@@ -235,7 +264,11 @@ class ServedProxies:
         self.reconciler.enqueue(registration.proxy.key)
 
     def changed(self, view: View, keys: Iterable[ResourceKey], commit: Commit | None) -> None:
-        """Process a change of the view. commit: its cause; None after a snapshot, when the events are unknown."""
+        """Enqueue this worker's proxies whose resource or insight has changed.
+
+        Args:
+            commit: The commit that caused the change; None after a snapshot, when the events are unknown.
+        """
         for key in keys:
             if key.kind in INSIGHT_OF_KIND and key in self._streams:
                 if view.get(*key) is None and _removed_by_control_plane(key, commit):
@@ -246,7 +279,7 @@ class ServedProxies:
                 self._follow(proxy_key(key), view.get(*key))
 
     def _follow(self, proxy: ResourceKey, insight: Resource | None) -> None:
-        """Process a changed insight."""
+        """Process a changed insight: note which stream it records, ping clients if needed, and enqueue the proxy."""
         streams, last = self._streams.get(proxy), newest(insight)
         if streams is not None:
             if last is not None and last.id in streams.open:
@@ -261,9 +294,13 @@ class ServedProxies:
     # --- admission ------------------------------------------------------------------------
 
     def is_admitted(self, registration: Registration, view: View, now: float) -> bool:
-        """Return whether a stream may open now. Raises StreamRefused if it may not open at all.
+        """Return whether a stream may open now, or must wait longer.
 
-        A known proxy is served even while the store cannot be written.
+        A proxy whose resource exists is served even while the store cannot be written.
+
+        Raises:
+            StreamRefused: The stream is a refused duplicate, the sent resource is invalid, or the proxy's resource
+                still does not exist after ADMISSION_S.
         """
         if registration.refused is not None:
             raise registration.refused
@@ -290,7 +327,10 @@ class ServedProxies:
         )
 
     def _planned(self, registration: Registration, view: View) -> DataplaneWrite | None:
-        """The write of the Dataplane that the proxy sent; None if it is done, or not possible."""
+        """Return the write of the resource that the proxy sent; None if none is needed or possible.
+
+        If the resource is refused, the reason is stored in `registration.problem`.
+        """
         if registration.problem is not None or registration.proxy.document is None:
             return None
         if self._was_rewritten(registration, view):
@@ -302,7 +342,7 @@ class ServedProxies:
             return None
 
     def _was_rewritten(self, registration: Registration, view: View) -> bool:
-        """Whether somebody else wrote the Dataplane after the proxy had connected: that is newer than what it sent."""
+        """Return whether somebody else wrote the Dataplane after the proxy connected, which supersedes what it sent."""
         key = registration.proxy.key
         stored = view.get(*key)
         is_newer = stored is not None and stored.version > registration.begun_index
@@ -311,7 +351,7 @@ class ServedProxies:
     # --- missing records ------------------------------------------------------------------
 
     def reconcile(self, key: ResourceKey, view: View, now: float) -> Result:
-        """Return what the log lacks for one proxy."""
+        """Return the next writes that record a proxy's resource and streams, or the time to check again, or None."""
         insight = view.get(*insight_key(key))
         streams = self._streams.get(key)
         deadlines = []
@@ -331,7 +371,11 @@ class ServedProxies:
     def _check_duplicate(
         self, registration: Registration, insight: Resource | None, view: View, now: float
     ) -> Result:
-        """Take the next step for a stream if another machine claims the same name."""
+        """Handle one stream's part in a conflict between two machines that claim the same proxy name.
+
+        Returns:
+            The write that records or refuses a duplicate, the time until which the stream waits, or None.
+        """
         last = newest(insight)
         if insight is None or last is None or registration.refused is not None:
             return None
@@ -352,7 +396,14 @@ class ServedProxies:
     def _admit_duplicate(
         self, registration: Registration, address: str, insight: Resource, now: float
     ) -> Result:
-        """Take the next step for a new stream. `address` is that of its machine if it is a duplicate."""
+        """Admit, delay or refuse a stream that is not recorded yet, depending on whether it is a duplicate.
+
+        Args:
+            address: The address of the stream's machine if it is a duplicate; otherwise "".
+
+        Returns:
+            The write that records the duplicate, the time until which the stream waits, or None.
+        """
         step = next_step(registration.proxy, insight, self._wall_time()) if address else Step.ADMIT
         if step is Step.WAIT:
             if registration.waits_until is None:
@@ -367,7 +418,7 @@ class ServedProxies:
         return None
 
     def _missing(self, key: ResourceKey, insight: Resource | None, view: View, now: float) -> Result:
-        """The missing records of a proxy, apart from those about duplicates."""
+        """Return the writes that record a proxy as connected or disconnected, or the time to check again, or None."""
         streams = self._streams.get(key)
         if streams is not None and any(stream.is_eligible(now) for stream in streams.open.values()):
             presence = self._present(streams, insight, view, now)
@@ -380,7 +431,7 @@ class ServedProxies:
         return missing
 
     def _present(self, streams: _Streams, insight: Resource | None, view: View, now: float) -> Result:
-        """The missing records of a proxy with an open stream."""
+        """Return the writes that register a connected proxy and update its insight, or the time to check again."""
         registration = self._stream_to_record(streams, insight, now)
         if registration is None:
             return None
@@ -417,7 +468,10 @@ class ServedProxies:
     def _stream_to_record(
         self, streams: _Streams, insight: Resource | None, now: float
     ) -> Registration | None:
-        """Return the newest eligible stream. Those of replaced Envoys are admitted without a record."""
+        """Return the newest stream that may be recorded in the insight, if any.
+
+        The stream of an Envoy that has been replaced is admitted without being recorded.
+        """
         last = newest(insight)
         recorded_metadata = None
         if insight is not None and self._is_served(last, streams):
@@ -435,13 +489,13 @@ class ServedProxies:
         return chosen
 
     def _is_served(self, last: DiscoverySubscription | None, streams: _Streams) -> bool:
-        """Whether the newest stream in the log is open, on this worker or another one."""
+        """Return whether the newest stream in the log is still open, on this worker or another one."""
         if last is None or not is_open(last):
             return False
         return last.id in streams.open or not self._slot.has_served(last)
 
     def _connected(self, spec: Insight, registration: Registration, view: View) -> Insight:
-        """The insight with the stream as the newest: it has begun, or was closed in the log by mistake."""
+        """Return the insight with this stream as its newest. The stream is new, or was wrongly closed in the log."""
         status = registration.report.status if registration.report else DiscoverySubscriptionStatus()
         last = spec.subscriptions[-1] if spec.subscriptions else None
         proxy = registration.proxy
@@ -449,15 +503,17 @@ class ServedProxies:
             registration.stream, last, may_listen=proxy.may_listen, is_successor=proxy.is_successor
         )
         if duplicate_address(registration.proxy, view):
-            stream = replace(
-                stream, duplicate=None
-            )  # without run ids, it would inherit the record about itself
+            # Without run IDs, an admitted duplicate would inherit the record that names it as a duplicate.
+            stream = replace(stream, duplicate=None)
         stream = replace(stream, status=status, displaced=displaced_by(registration.proxy, view))
         spec = record_connect(spec, stream, self._wall_time())
         return replace(spec, metadata=registration.proxy.recorded)
 
     def _absent(self, key: ResourceKey, insight: Resource | None, view: View, now: float) -> Result:
-        """The missing records of a proxy without an open stream on this worker."""
+        """Return the write that closes a proxy's newest stream in the log, if it ended here or is stale.
+
+        For a stale stream whose proxy may still reconnect, return the time at which that grace period ends.
+        """
         last = newest(insight)
         if insight is None or last is None or not is_open(last) or view.get(*key) is None:
             return None
@@ -472,8 +528,10 @@ class ServedProxies:
 
 
 def _probe_superseded(streams: _Streams, last: DiscoverySubscription) -> None:
-    """Probe the streams that the log has left behind. Their clients may have gone unnoticed, and then they must not
-    take the place of the newer stream when that ends."""
+    """Ping the clients of the streams that a newer stream has superseded in the log.
+
+    Those clients may have gone unnoticed, and then their streams must not take the place of the newer one when it ends.
+    """
     for stream, registration in streams.open.items():
         if stream == last.id:
             registration.superseded_by, registration.is_unconfirmed = "", False
@@ -483,14 +541,14 @@ def _probe_superseded(streams: _Streams, last: DiscoverySubscription) -> None:
 
 
 def _probe_for_duplicate(registration: Registration, duplicate: DuplicateProxy | None) -> None:
-    """Probe the newest stream once for each duplicate that waits for its answer."""
+    """Ping the registered proxy once for each duplicate that waits for its answer."""
     if duplicate is not None and not duplicate.refused and duplicate != registration.probed_for:
         registration.probed_for = duplicate
         registration.probe()
 
 
 def _duplicate_writes(insight: Resource, duplicate: DuplicateProxy) -> Writes:
-    """The write that records a duplicate in the newest subscription."""
+    """Return the write that records a duplicate in an insight's newest subscription."""
     write, precondition = newest_replaced(
         insight, replace(insight.spec.subscriptions[-1], duplicate=duplicate)
     )
@@ -507,7 +565,10 @@ def disconnect_writes(
 ) -> Writes:
     """Return the write that records the end of a proxy's newest stream.
 
-    is_late: the proxy had time to reconnect, so it is unreachable, unless it deregistered.
+    Args:
+        now: The current time, as RFC 3339.
+        status: The final status of the stream, if known.
+        is_late: Whether the proxy has had time to reconnect. It is then marked as unreachable, unless it deregistered.
     """
     unreachable = is_late and not has_deregistered(insight)
     spec = replace(insight.spec, registered_version=registered_version(insight))
@@ -519,9 +580,10 @@ def disconnect_writes(
 
 
 def _removed_by_control_plane(proxy: ResourceKey, commit: Commit | None) -> bool:
-    """Whether a replica removed a proxy that is still served here, so that it has to be registered again.
+    """Return whether the control plane, and not a user, deleted a proxy. Without a commit, assume that it did.
 
-    A proxy that a user deleted stays deleted until it opens another stream.
+    If the proxy is still served here, it must then be registered again. A proxy that a user deleted stays deleted until
+    it opens another stream.
     """
     return commit is None or any(
         event.op is Op.DELETE and event.key == Key(*proxy) and event.actor == ACTOR for event in commit.events
@@ -539,7 +601,10 @@ def _unchanged(proxy: ResourceKey, insight: Resource | None) -> Precondition:
 
 
 def _with_listening(spec: Insight, registration: Registration, now: float) -> Insight:
-    """The insight with what the stream shows about listeners, if it is the newest stream and that has changed."""
+    """Return the insight with the state of the proxy's listeners, if this is its newest stream.
+
+    If nothing changes, the same object is returned.
+    """
     *earlier, last = spec.subscriptions
     listening = registration.listening
     if earlier and registration.probation_end(now) is not None:
@@ -550,7 +615,10 @@ def _with_listening(spec: Insight, registration: Registration, now: float) -> In
 
 
 def _with_report(spec: Insight, registration: Registration, view: View) -> Insight:
-    """The insight with the reported status of the stream, if it is the newest stream and the status has changed."""
+    """Return the insight with the stream's reported status and certificate, if this is its newest stream.
+
+    If nothing changes, the same object is returned.
+    """
     report, last = registration.report, spec.subscriptions[-1]
     if report is None or last.id != registration.stream.id:
         return spec
@@ -565,7 +633,12 @@ def _with_report(spec: Insight, registration: Registration, view: View) -> Insig
 def _certificate(
     recorded: MtlsInsight | None, issued: MtlsInsight | None, view: View, key: ResourceKey
 ) -> MtlsInsight | None:
-    """The certificate data for a proxy's insight. recorded: that in the insight now."""
+    """Return the mTLS data for a proxy's insight; None if the proxy has neither a MeshIdentity nor a mesh CA.
+
+    Args:
+        recorded: The mTLS data that the insight has now.
+        issued: The certificate that this worker issued to the proxy, if any.
+    """
     dataplane, backend = view.get(*key), enabled_backend(view, key.mesh)
     identity = identity_for(view, dataplane) if dataplane is not None else None
     if identity is None and backend is None:
@@ -579,6 +652,6 @@ def _certificate(
 
 
 def refusal(problem: Problem) -> str:
-    """Return a problem on one line, with all invalid fields."""
+    """Format an API error as one line that lists all invalid fields, for the message of a refused stream."""
     fields = "; ".join(f"{each.field}: {each.reason}" for each in problem.invalid)
     return f"{problem.title}: {problem.detail}" + (f" ({fields})" if fields else "")

@@ -1,4 +1,4 @@
-"""Limits the number and size of the resources that one token without a name registers; pure.
+"""Limit the number and total size of the proxies that one token without a name can register. This module does no I/O.
 
 The insights record what each token has registered. A worker adds the registrations that it is still writing, so only
 those that other workers write at the same moment can exceed the limit.
@@ -16,15 +16,24 @@ BYTES_PER_PROXY = 64 << 10
 
 
 class TokenBudget:
-    """limit: proxies for each token; 0 for any number."""
+    """Counts one worker's registrations against the limits of their tokens.
+
+    Args:
+        limit: The maximum number of proxies for each token; 0 for no limit.
+    """
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
         self._held: dict[str, dict[Registration, int]] = {}
 
     def take(self, registration: Registration, view: Reader) -> None:
-        """Count a registration until `release`. Raises StreamRefused, but not for a resource that is stored already
-        and does not grow: a proxy can always reconnect."""
+        """Count a registration against its token's limits until `release` is called.
+
+        A resource that is already stored and does not grow is never refused, so a proxy can always reconnect.
+
+        Raises:
+            StreamRefused: The token would exceed its number of proxies or their total size.
+        """
         proxy, credential = registration.proxy, registration.proxy.credential
         if not self._limit or credential is None or not credential.registered_bytes:
             return
@@ -46,7 +55,7 @@ class TokenBudget:
         self._held.setdefault(credential.id, {})[registration] = credential.registered_bytes
 
     def release(self, registration: Registration) -> None:
-        """Stop counting a registration, except by its insight. Idempotent."""
+        """Stop counting a registration in memory. If it was stored, its insight still counts. Idempotent."""
         credential = registration.proxy.credential
         if credential is not None and (held := self._held.get(credential.id)) is not None:
             held.pop(registration, None)
