@@ -1,1 +1,1 @@
-"""The live view of a worker, and a window of its past."""
+"""A worker's in-memory copy of all resources (its view), its recent history, and the checks that it is current."""

@@ -1,16 +1,16 @@
-"""Prevents a replica from giving a proxy an older configuration than the proxy already has.
+"""Prevent a replica from giving a proxy an older configuration than the proxy already has.
 
-A replica that was stopped, partitioned or suspended resumes with its old state, and cannot tell from its own log how
-old that is: only a quorum can. So each new stream waits until this worker's view includes everything that was committed
-before the stream opened (ReadIndex), which covers whatever the proxy received from another replica. One request
+A replica that was stopped, partitioned or suspended resumes with its old state. It cannot tell from its own log how old
+that is; only a quorum can. So each new stream waits until this worker's view includes everything that was committed
+before the stream opened (Raft's ReadIndex), which covers whatever the proxy received from another replica. One request
 serves all waiting streams. If the proxy has a configuration, the derived configuration must have caught up as well.
 
-The same request is made every few seconds. A worker whose requests keep failing is *cut off*: it is not ready, and
-sends its proxies to other replicas (docs/adr/0024, 0066). Those that arrive meanwhile stay longer with each visit:
+The same request is also made every few seconds. A worker whose requests keep failing is *cut off*: it is not ready, and
+disconnects its proxies so that they try other replicas (docs/adr/0024, 0066). A proxy that connects meanwhile is kept
+longer each time that it returns. If this view was current at some time since the worker started:
 
-- a proxy with a configuration keeps it. It only gets its certificate, if this view was current at some time since the
-  worker started.
-- a proxy without one is served what this replica has, on the same condition: then nothing newer is known to exist.
+- A proxy with a configuration keeps it, and gets only its certificate.
+- A proxy without one is served what this replica has, since nothing newer is known to exist.
 """
 
 from __future__ import annotations
@@ -46,30 +46,35 @@ WhenDerived = Callable[[Callable[[], object], Collection[str]], object]
 
 
 class Visits:
-    """Counts how often each proxy was sent away since the worker is cut off. Pure.
+    """Counts how often each proxy was disconnected since the worker was cut off, to keep it longer when it returns.
 
-    One that returns may have no other address, or only a load balancer, or all replicas may be cut off.
+    A proxy that returns may have no other address, or only that of a load balancer, or all replicas may be cut off.
     """
 
     def __init__(self) -> None:
-        self._counts: dict[int, int] = {}  # by hash: the ids are not authenticated, and may be long
+        # Keyed by hash, because node IDs are unauthenticated and may be long.
+        self._counts: dict[int, int] = {}
 
     def stay_s(self, node_id: str) -> float:
-        """For how long a proxy that arrives now is kept."""
+        """Return the seconds for which a proxy that connects now is kept before it is disconnected."""
+        # Once the table is full, a proxy that is not in it may have been here before, so it gets the longest stay.
         unknown = 0 if len(self._counts) < VISITORS_MAX else len(STAYS_S)
         return STAYS_S[min(self._counts.get(hash(node_id), unknown), len(STAYS_S) - 1)]
 
     def count(self, node_id: str) -> None:
-        """Record that a proxy was sent away."""
+        """Record that a proxy was disconnected."""
         key = hash(node_id)
         if key in self._counts or len(self._counts) < VISITORS_MAX:
             self._counts[key] = self._counts.get(key, 0) + 1
 
 
 class CatchUp:
-    """Implements xds.config_source.Freshness for one worker, and keeps `live.cut_off`, while `run` is running.
+    """Delays one worker's new streams until its view is current, and detects when the worker is cut off.
 
-    election_timeout_s: of the cluster; None: the quorum is only asked for streams.
+    It implements xds.config_source.Freshness, and keeps `live.cut_off` up to date. Both need `run` to be running.
+
+    Args:
+        election_timeout_s: The cluster's election timeout. None disables the periodic check of the quorum.
     """
 
     def __init__(
@@ -87,11 +92,22 @@ class CatchUp:
         self._cut_off: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def __len__(self) -> int:
-        """Number of waiting streams."""
+        """Return the number of waiting streams."""
         return sum(not each.done() for each in self._waiting)
 
     async def wait(self, resumed: bool, node_id: str = "") -> bool:
-        """See xds.config_source.Freshness."""
+        """Wait until a new stream may be served.
+
+        Args:
+            resumed: Whether the proxy has resources from an earlier stream, here or at another replica.
+
+        Returns:
+            Whether the proxy's resources may still be newer than this view. It must then get only its certificate,
+                until `catch_up` returns.
+
+        Raises:
+            StreamRefused: The configuration did not become current in time.
+        """
         live, began = self._live, asyncio.get_running_loop().time()
         if not resumed:
             if not await self._current(began + NEW_PROXY_WAIT_S) and not live.was_current:
@@ -109,12 +125,16 @@ class CatchUp:
         return False
 
     async def catch_up(self, node_id: str = "") -> None:
-        """See xds.config_source.Freshness."""
+        """Wait, without a timeout, until the configuration of a proxy's mesh includes all that is committed now."""
         await self._current(None)
         await self._derived(None, node_id)
 
     async def confirm(self) -> None:
-        """Return once the view is current, for a client that needs a replica that can write. Raises StreamRefused."""
+        """Wait until a quorum confirms that the view is current, for a client that needs a replica that can write.
+
+        Raises:
+            StreamRefused: There was no confirmation within NEW_PROXY_WAIT_S.
+        """
         if not await self._current(asyncio.get_running_loop().time() + NEW_PROXY_WAIT_S):
             raise _stale(self._live.stale_reason)
 
@@ -123,21 +143,26 @@ class CatchUp:
         await asyncio.shield(self._cut_off)
 
     async def _current(self, until: float | None, *unless: asyncio.Future[None]) -> bool:
-        """Wait until the view includes what is committed now."""
+        """Wait until the view includes all that is committed now, and return whether it does.
+
+        Args:
+            until: The event-loop time at which to give up; None for no timeout.
+            unless: Futures whose completion ends the wait early.
+        """
         current: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append(current)
         self._asked.set()
         return await _done(current, until, *unless)
 
     async def _derived(self, until: float | None, node_id: str) -> bool:
-        """Wait until the configuration of a proxy's mesh is derived from the view."""
+        """Wait until the configuration of a proxy's mesh is derived from the view. Return False after the deadline."""
         mesh = node_id.partition(".")[0]
         derived: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._when_derived(partial(_settle, derived), [mesh])
         return await _done(derived, until)
 
     async def run(self) -> None:
-        """Request the committed index while streams wait, until the view is known to be current, and periodically."""
+        """Send ReadIndex requests until cancelled: periodically, and at once if streams wait or one has failed."""
         while True:
             self._waiting = [each for each in self._waiting if not each.done()]
             if not self._waiting and self._failing_since is None and self._live.was_current:
@@ -148,7 +173,10 @@ class CatchUp:
             await self._ask()
 
     async def _ask(self) -> None:
-        """One request, for the streams that wait when it is sent: later ones may have something newer."""
+        """Send one ReadIndex request, and release the streams that were waiting when it was sent.
+
+        Streams that arrive later need another request, because their proxies may have something newer.
+        """
         live, served, began = self._live, len(self._waiting), asyncio.get_running_loop().time()
         is_check = not served and live.was_current and not live.cut_off
         try:
@@ -171,7 +199,15 @@ class CatchUp:
             _settle(waiter)
 
     def _failed(self, reason: str, began: float, patience_s: float, *, is_check: bool) -> None:
-        """Record a failed request. A single one proves nothing: this process itself may have been held up."""
+        """Record a failed request, and mark the worker as cut off if requests have failed for long enough.
+
+        A single failure proves nothing, because this process itself may have been stalled.
+
+        Args:
+            began: The event-loop time at which the request was sent.
+            patience_s: The seconds for which requests must have failed before the worker is cut off.
+            is_check: Whether this was only a periodic check, for which no stream waited.
+        """
         live, since = self._live, self._failing_since
         if since is None:
             self._failing_since = began
@@ -200,8 +236,12 @@ def _settle(future: asyncio.Future[None]) -> None:
 
 
 async def _done(future: asyncio.Future[None], until: float | None, *unless: asyncio.Future[None]) -> bool:
-    """Wait for the future until that time of the loop, or until another one is done. Returns whether it is done, and
-    cancels it otherwise."""
+    """Wait for a future, and return whether it completed. If it did not, it is cancelled.
+
+    Args:
+        until: The event-loop time at which to give up; None for no timeout.
+        unless: Other futures whose completion ends the wait early.
+    """
     timeout_s = None if until is None else until - asyncio.get_running_loop().time()
     try:
         await race(future, *unless, timeout_s=timeout_s)

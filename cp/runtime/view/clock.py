@@ -1,16 +1,17 @@
-"""The time of day on which the replicas agree, for certificates, tokens and ages (docs/adr/0070).
+"""The wall-clock time on which the replicas agree, for certificates, tokens and the ages of resources (docs/adr/0070).
 
 Each worker compares its system clock with those of the other replicas. Between comparisons it counts elapsed time, so a
 jump of its own clock has no effect.
 
-    what the comparison shows                         the time is
-    most replicas that answer agree                   theirs
-    no majority, but there was one before             that of then, counted on
-    there never was one: a single replica, or a tie   unconfirmed, if the clocks differ from each other, from the time
-                                                      before a jump, or are behind the log
+| result of the comparison | the time that is used |
+|---|---|
+| most of the replicas that answer agree | the time of that majority |
+| there is no majority, but there was one before | the time of that earlier majority, plus the elapsed time |
+| there never was a majority: a single replica, or a tie | the system clock's, which may be unconfirmed |
 
-An unconfirmed time is a range. Certificates are valid for all of it, tokens count if they are valid at some point of
-it, and nothing is deleted for its age before the earliest time.
+The time is *unconfirmed* if the clocks differ from each other or from the time before a jump, or are behind the log. It
+is then a range. Certificates are valid for all of it, tokens are accepted if they are valid at some point of it, and
+nothing is deleted for its age until it is old enough by the earliest time.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from raftstore.port import Workers
 
 log = logging.getLogger(__name__)
 
-# Clocks agree if they differ by less. A response may be 3 s late, and certificates begin 10 s before they are issued.
+# Clocks agree if they differ by at most this. A response may be 3 s late, and certificates are backdated by 10 s.
 TOLERANCE_S = 5.0
 COMPARE_S, FIRST_COMPARE_S = 5.0, 1.0
 # After this time a disagreement that no majority has settled ends in favour of the system clock.
@@ -41,7 +42,13 @@ _elapsed_s = partial(time.clock_gettime, getattr(time, "CLOCK_BOOTTIME", time.CL
 
 
 class Reading(NamedTuple):
-    """The response of a replica, in Unix seconds. agreed: None if it has never seen a majority."""
+    """A replica's response to a clock comparison.
+
+    Attributes:
+        system: Its system clock, in Unix seconds.
+        agreed: The time on which a majority agreed, advanced to now, in Unix seconds; None if it has never seen a
+            majority.
+    """
 
     system: float
     agreed: float | None
@@ -51,7 +58,12 @@ CLOCK = Query("clock", NO_REQUEST, Reading)
 
 
 class Clock:
-    """The system clock until `start`. system: Unix seconds. elapsed: seconds of a clock that is never set."""
+    """One worker's estimate of the time on which the replicas agree. It follows the system clock until `start`.
+
+    Args:
+        system: Returns the system clock's time, in Unix seconds.
+        elapsed: Returns the seconds of a monotonic clock.
+    """
 
     def __init__(
         self, system: Callable[[], float] = time.time, elapsed: Callable[[], float] = _elapsed_s
@@ -66,8 +78,8 @@ class Clock:
         self._has_majority = False
         self._unconfirmed_since: float | None = None
         self._was_off = False
-        # Times as their distance from `elapsed`: the range, the time before a disagreement, and the least that the log
-        # allows.
+        # These times are stored as offsets from `elapsed`, so that they advance by themselves: the range of possible
+        # times, the time before a disagreement, and the earliest time that the log allows.
         self._range: tuple[float, float] | None = None
         self._before = self._floor = -math.inf
 
@@ -87,17 +99,23 @@ class Clock:
         return self._range[0] + elapsed, self._range[1] + elapsed
 
     def valid_from(self) -> float:
-        """When a new certificate begins, in Unix seconds. Without a majority, a clock that was set ahead while the
-        replica was stopped looks like a long stop; so it begins no later than the last write before that."""
+        """Return the time from which a new certificate must be valid, in Unix seconds.
+
+        Without a majority, a clock that was set ahead while the replica was stopped looks like a long stop. So the
+        result is then no later than the last write before this worker started.
+        """
         return self.now() if self._has_majority or not self._logged_s else min(self.now(), self._logged_s)
 
     def offset_s(self) -> float:
-        """Return how far the system clock is ahead (negative: behind) of the time that is furthest from it."""
+        """Return the seconds by which the system clock is ahead of the agreed time; negative if it is behind.
+
+        If the time is unconfirmed, the result refers to the end of the range that is further away.
+        """
         system = self._system()
         return max((round(system - each) for each in self.bounds()), key=abs)
 
     def problem(self) -> str:
-        """Return what is wrong with the system clock, and what to do; "" if nothing is."""
+        """Return a message that says how far the system clock is off, with the remedy; "" if it is correct."""
         if not (offset_s := self.offset_s()):
             return ""
         text = f"the system clock is {abs(offset_s):.0f} s {'ahead of' if offset_s > 0 else 'behind'}"
@@ -110,7 +128,12 @@ class Clock:
         )
 
     def observe(self, others: Sequence[Reading], asked_at: float) -> None:
-        """Take the responses of the other replicas to a query that was sent at this elapsed time."""
+        """Update the agreed time from the clocks of the other replicas, and log when the system clock goes off or back.
+
+        Args:
+            others: One reading from each replica that responded.
+            asked_at: The value of the monotonic clock when the query was sent.
+        """
         own = self._system() - self._elapsed()
         clocks = [own, *(each.system - asked_at for each in others)]
         group = max(([each for each in clocks if _agree(each, one)] for one in clocks), key=len)
@@ -135,6 +158,11 @@ class Clock:
         self._range, self._before, self._has_majority = (agreed, agreed), agreed, True
 
     def _check_agreement(self, clocks: list[float], now: float) -> None:
+        """Set the range of possible times when there has never been a majority.
+
+        Args:
+            clocks: The system clocks as offsets from the monotonic clock, this replica's first.
+        """
         own = clocks[0]
         if self._unconfirmed_since is not None and now >= self._unconfirmed_since + UNCONFIRMED_S_MAX:
             self._before, self._floor = own, -math.inf
@@ -147,33 +175,38 @@ class Clock:
         elif self._unconfirmed_since is None:
             self._unconfirmed_since = now
 
-    # --- the shell ---
+    # --- queries to the other replicas ---
 
     async def start(self, workers: Workers | None, node_id: str, logged_s: float) -> None:
-        """Compare for the first time. logged_s: the time of the newest write in the log; 0 without one."""
+        """Compare the clocks for the first time.
+
+        Args:
+            workers: The channel to the other replicas' workers; None if there are none.
+            logged_s: The time of the newest write in the log, in Unix seconds; 0 if there is none.
+        """
         self._workers, self._node_id = workers, node_id
         self._logged_s, self._floor = logged_s, logged_s - self._elapsed()
         await self._compare()
 
     async def run(self) -> None:
-        """Compare until cancelled."""
+        """Compare the clocks periodically until cancelled."""
         while True:
             await asyncio.sleep(COMPARE_S if self._has_majority or not self._workers else FIRST_COMPARE_S)
             await self._compare()
 
     async def check(self) -> None:
-        """Compare now, unless there has been a majority: the other replicas may just have become reachable."""
+        """Compare the clocks now if there has been no majority yet: other replicas may just have become reachable."""
         if self._workers is not None and not self._has_majority:
             await self._compare()
 
     def reading(self) -> Reading:
-        """Return this worker's response to CLOCK."""
+        """Return this worker's response to another replica's clock comparison."""
         return Reading(self._system(), self.now() if self._has_majority else None)
 
     async def _compare(self) -> None:
         called_at = self._elapsed()
         async with self._comparing:
-            if self._compared_at > called_at:  # one query serves all who waited for it
+            if self._compared_at > called_at:  # a query was sent while this caller waited for the lock
                 return
             asked_at = self._compared_at = self._elapsed()
             others = await self._ask()

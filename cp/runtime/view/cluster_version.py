@@ -1,4 +1,4 @@
-"""Sets the cluster version (mesh/features.py): of a new cluster, and at the end of an upgrade."""
+"""Set the cluster version, which enables features (mesh/features.py), when a cluster is founded or upgraded."""
 
 from __future__ import annotations
 
@@ -19,13 +19,19 @@ from raftstore.types import Txn
 
 
 def upgrade_txn(view: View, version: int, actor: str, cause: str) -> Txn:
-    """Return the transaction that sets the version for views and for stores, unless it has changed since `view`."""
+    """Return the transaction that sets the cluster version, both in the workers' record and in the stores' record.
+
+    It applies only if the version has not changed since `view`.
+    """
     writes = (put_of(version_record(version)), put_version(version))
     return Txn(writes, (require_unchanged(view, CLUSTER_VERSION.key()),), actor=actor, cause=cause)
 
 
 def _founding_txn(view: View, actor: str, is_strict: bool) -> Txn:
-    """Return the first transaction of a cluster. It has the profile, so that no view has resources without it."""
+    """Return a new cluster's first transaction, which sets its version and its security profile.
+
+    The profile is part of it so that no view ever has resources without the profile.
+    """
     txn = upgrade_txn(view, build.VERSION, actor, "a new cluster")
     if not is_strict:
         return txn
@@ -40,7 +46,7 @@ def target_of(status: Status) -> int:
 
 
 def upgrade_blockers(status: Status) -> list[str]:
-    """Why the cluster cannot move to `target_of`: a sentence with the remedy for each voter or observer in the way."""
+    """Return a message with the remedy for each member that prevents an upgrade to the version `target_of(status)`."""
     target = target_of(status)
     return [
         f"{member.id} runs raftmesh {member.release}, which does not support cluster version {target}: upgrade it"
@@ -52,7 +58,7 @@ def upgrade_blockers(status: Status) -> list[str]:
 
 
 async def start_at_newest(store: Store, live: LiveView, actor: str, *, is_strict: bool) -> None:
-    """Give a cluster without resources the newest version and its profile. Returns once the view is not empty."""
+    """Give an empty cluster the newest cluster version and its security profile. Return once the view is not empty."""
     while not len(live.view):
         await live.become_current(lambda: len(live.view) > 0)
         if len(live.view):

@@ -1,9 +1,8 @@
-"""A window of the past: the most recent commits, each with the view after it.
+"""Keep a bounded window of the most recent commits, each with the view that resulted from it.
 
-Views share structure, so keeping one per commit costs about what the
-commit changed. That answers three requests at no further cost: the state at an index
-(`?at=`), the events after an index (watches that resume), and who changed what
-(`/history`). Before the window the result is `Compacted`, never a guess.
+Views share structure, so keeping one per commit costs about as much memory as the commit changed. The window serves
+three kinds of requests: the state at an index (`?at=`), the events after an index (watches that resume), and who
+changed what (`/history`). A request for an index before the window raises `Compacted`; the result is never guessed.
 """
 
 from __future__ import annotations
@@ -17,20 +16,22 @@ from mesh.view import View
 from raftstore.errors import Compacted
 from raftstore.types import Commit
 
-# Measured with tracemalloc. The paths that a commit copies in the maps of the view; an event and its resource without
-# the value, with their own paths.
+# The fixed memory cost of a commit and of an event, measured with tracemalloc. A commit copies paths in the view's
+# persistent maps. An event adds itself, its resource without the value, and further paths.
 _COMMIT_BYTES, _EVENT_BYTES = 2_000, 1_500
-# A decoded value takes several times its bytes, except for long strings, of which large values consist.
+# A decoded value takes several times its encoded size. Large values are mostly long strings, which do not grow.
 _DECODED_FACTOR, _DECODED_EXTRA_BYTES_MAX = 3, 16_000
-# Dropped entries are freed once they are one in so many.
+# Dropped entries are freed once they make up more than 1/_DROPPED_SHARE of the list.
 _DROPPED_SHARE = 200
 
 
 class Entry(NamedTuple):
-    """A commit and the view after it.
+    """A commit and the view that resulted from it.
 
-    time_ms: when it was committed, but never before the previous commit: a new leader's clock may
-    be behind the old one's, and times must not decrease.
+    Attributes:
+        size: The estimated memory that the entry keeps, in bytes.
+        time_ms: The time of the commit, in Unix milliseconds. It is never before that of the previous entry, even if a
+            new leader's clock is behind the old one's.
     """
 
     commit: Commit
@@ -40,7 +41,11 @@ class Entry(NamedTuple):
 
 
 class History:
-    """Entries in index order after a base view."""
+    """The most recent commits in index order, limited in number and in estimated memory.
+
+    Args:
+        base: The view before the first commit.
+    """
 
     def __init__(
         self,
@@ -50,17 +55,17 @@ class History:
         bytes_max: int = HISTORY_BYTES_MAX,
     ) -> None:
         self._base = base
-        # The time of the base; unknown for a snapshot, the beginning of time for an empty view.
+        # The time of the base view: None for a snapshot, whose time is unknown, and 0 for an empty log.
         self._base_time_ms: int | None = 0 if base.index == 0 else None
         self._entries: list[Entry] = []
-        self._start = 0  # earlier entries are dropped, and cut off from time to time
+        self._start = 0  # the position of the oldest retained entry; earlier ones are freed in batches
         self._bytes = 0
         self._commits_max = commits_max
         self._bytes_max = bytes_max
 
     @property
     def base_index(self) -> int:
-        """The oldest index whose state is available, and after which all events are."""
+        """The oldest index whose view is available. All commits after it are retained."""
         return self._base.index
 
     def __len__(self) -> int:
@@ -81,20 +86,18 @@ class History:
             self._bytes -= oldest.size
             self._start += 1
         if self._start * _DROPPED_SHARE > len(self._entries):
-            self._entries, self._start = (
-                self._entries[self._start :],
-                0,
-            )  # a new list: iterations keep the old one
+            # Make a new list, because running iterations still use the old one.
+            self._entries, self._start = self._entries[self._start :], 0
 
     def at(self, index: int) -> View:
-        """Return the view at `index`, i.e. after the last commit up to it. Raises Compacted."""
+        """Return the view after the last commit up to `index`. Raises Compacted if that is before the window."""
         if index < self.base_index:
             raise Compacted(index, self.base_index)
         position = self._after(index)
         return self._base if position == self._start else self._entries[position - 1].view
 
     def after(self, index: int) -> Sequence[Commit]:
-        """All commits later than `index`, oldest first. Raises Compacted."""
+        """Return all commits after `index`, oldest first. Raises Compacted if that is before the window."""
         if index < self.base_index:
             raise Compacted(index, self.base_index)
         return [entry.commit for entry in self._entries[self._after(index) :]]
@@ -109,7 +112,7 @@ class History:
         return self.base_index
 
     def time_ms_at(self, index: int) -> int | None:
-        """When the view at `index` began, in Unix milliseconds; None if that is unknown."""
+        """Return the time of the last commit up to `index`, in Unix milliseconds; None if that is unknown."""
         position = self._after(index)
         return self._entries[position - 1].time_ms if position > self._start else self._base_time_ms or None
 
@@ -119,15 +122,18 @@ class History:
 
     @property
     def oldest_time_ms(self) -> int | None:
-        """The earliest time for which `index_at` has a result; None when nothing is kept."""
+        """The earliest time for which `index_at` has a result, in Unix milliseconds; None if there is none."""
         if self._base_time_ms is not None:
             return self._base_time_ms
         return self._entries[self._start].time_ms if len(self) else None
 
     def oldest_first(self, after: int) -> Iterator[tuple[View, Entry]]:
-        """Entries later than `after`, each with the view before it. Raises Compacted.
+        """Yield each entry after the index `after`, oldest first, as a pair of the preceding view and the entry.
 
-        The iteration is over the present entries: later additions and removals do not affect it.
+        Entries that are added or dropped once the iteration has begun do not affect it.
+
+        Raises:
+            Compacted: The index is before the window.
         """
         before = self.at(after)
         for entry in self._entries[self._after(after) :]:
@@ -135,16 +141,17 @@ class History:
             before = entry.view
 
     def newest_first(self) -> Iterator[Entry]:
-        """Entries from the newest to the oldest that is kept."""
+        """Return an iterator over the retained entries, from the newest to the oldest."""
         entries, start = self._entries, self._start
         return (entries[i] for i in range(len(entries) - 1, start - 1, -1))
 
     def _after(self, index: int) -> int:
+        """Return the list position of the first retained entry after a log index."""
         return bisect.bisect_right(self._entries, index, lo=self._start, key=_index)
 
 
 def _memory_bytes(commit: Commit) -> int:
-    """An estimate of the memory that a commit and the view after it keep."""
+    """Estimate the bytes of memory that a commit and its resulting view keep."""
     sizes = (len(event.value or b"") for event in commit.events)
     return _COMMIT_BYTES + sum(
         _EVENT_BYTES + size + min(_DECODED_FACTOR * size, size + _DECODED_EXTRA_BYTES_MAX) for size in sizes

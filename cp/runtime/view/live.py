@@ -1,18 +1,17 @@
-"""The live view: one worker's state, folded from the store's feed.
+"""Maintain the live view: a worker's in-memory copy of all resources, updated from the store's feed of commits.
 
-Every worker holds all resources in memory and follows the log. A commit becomes visible
-in one step, between two iterations of the event loop: the view is replaced, its index moves, and the
-subscribers are notified of the changes. No reader ever sees half a transaction.
+A commit becomes visible in one step, between two iterations of the event loop: the view is replaced, its index
+advances, and the subscribers are notified of the changes. No reader ever sees half a transaction.
 
-At its start a worker requests the oldest state that the store keeps, and replays what followed
-into its history, so that time travel and the audit log survive a restart. Readers do not see these old
-states: the view appears when it has caught up.
+At startup, a worker requests the oldest state that the store keeps, and replays the later commits into its history, so
+that reads of past states and the audit log survive a restart. Readers do not see these old states as current: the view
+appears when it has caught up.
 
-The feed may break (the store process restarts). Then it resumes after the last index. If that index is
-compacted, a snapshot comes instead, and the difference to the previous view is
-reported to the subscribers as one change, so that none has to start again.
+The feed may break, for example when the store process restarts. It then resumes after the last index. If that index is
+compacted, a snapshot comes instead. Its difference from the previous view is reported to the subscribers as one change,
+so that none has to start again.
 
-A state with records that this build cannot read becomes visible only after `before_skipping` has allowed it.
+A state with records that this build cannot decode becomes visible only after `before_skipping` has allowed it.
 """
 
 from __future__ import annotations
@@ -57,18 +56,38 @@ Subscriber = Callable[[View, Changes, Commit | None], None]
 
 
 class Unreadable(NamedTuple):
-    """A record that this build cannot decode. version: the log index that wrote it."""
+    """A record that this build cannot decode.
+
+    Attributes:
+        version: The log index at which the record was written.
+        reason: The decoder's error message.
+    """
 
     version: int
     reason: str
 
 
 class _Undecided(Exception):
-    """An item of the feed must be folded again, once `before_skipping` has returned."""
+    """Raised when a feed item would skip an unreadable record. The item is applied again after `before_skipping`."""
 
 
 class LiveView:
-    """The view at the newest index known, and a window of the past."""
+    """A worker's newest view of all resources, with its recent history. `run` keeps it up to date.
+
+    Attributes:
+        view: The resources at the newest log index that this worker has applied.
+        ready: Whether the view has been loaded. It is False at startup, and while a snapshot is awaited because the
+            feed's position was compacted.
+        has_synced_view: Whether `catch_up` has returned, so that an empty view means an empty cluster.
+        was_current: Whether a quorum has confirmed the view at some time since this worker started.
+        stale_reason: The reason why other replicas may have newer state; otherwise "" (cp/runtime/view/catch_up.py).
+        cut_off: The reason why no quorum has confirmed the view for some time; "" if one has.
+        unreadable: The records that this build cannot decode. The view has their previous version, or none.
+        before_skipping: Awaited before a view without newly unreadable records becomes visible. It raises to prevent
+            that (cp/runtime/view/unreadable.py).
+        history: The most recent commits and their views.
+        clock: The wall-clock time on which the replicas agree.
+    """
 
     def __init__(self, store: Store, metrics: Metrics | None = None) -> None:
         self._store = store
@@ -80,22 +99,20 @@ class LiveView:
         self._snapshot: list[Record] | None = None
         self._closed = False
         self._following: asyncio.Timeout | None = None  # expires when the feed must restart
-        self._repaired: asyncio.Future[None] | None = None  # while a snapshot is to repair the view
+        self._repaired: asyncio.Future[None] | None = None  # set while a repair awaits its snapshot
         self._distrusted: frozenset[ResourceKey] = frozenset()  # resources to replace, whatever their version
-        self._replayed: View | None = None  # while the past is replayed: the state so far
+        self._replayed: View | None = None  # the state so far, while the history is replayed at startup
         self._is_undecided = False  # `unreadable` has grown since `before_skipping` returned
-        self.unreadable: dict[ResourceKey, Unreadable] = {}  # the view has their previous version, or none
-        self.before_skipping: Callable[[], Awaitable[None]] | None = None  # see cp/runtime/view/unreadable.py
+        self.unreadable: dict[ResourceKey, Unreadable] = {}
+        self.before_skipping: Callable[[], Awaitable[None]] | None = None
         self.view = View.empty()
         self.ready = False
-        self.has_synced_view = False  # see catch_up
-        self.stale_reason = (
-            ""  # why other replicas may have newer state, "" if not; see cp/runtime/view/catch_up.py
-        )
-        self.was_current = False  # a quorum has confirmed the view since this worker started
-        self.cut_off = ""  # why no quorum has confirmed it for some time, "" if one has
+        self.has_synced_view = False
+        self.stale_reason = ""
+        self.was_current = False
+        self.cut_off = ""
         self.history = History(self.view)
-        self.clock = Clock()  # the time of day on which the replicas agree
+        self.clock = Clock()
 
     @property
     def index(self) -> int:
@@ -118,19 +135,20 @@ class LiveView:
         return reached.done() and not reached.cancelled()
 
     async def catch_up(self) -> None:
-        """Wait until an empty view is known to be complete.
+        """If the view is empty, wait until it has commits, or until a quorum confirms that there are none.
 
-        A replica that joins, or whose log was lost, starts empty, and so does a new cluster. Only the
-        leader can tell these apart; a proxy that received an empty configuration would drop its own.
+        A replica that joins, or whose log was lost, starts empty, and so does a new cluster. Only the leader can tell
+        these apart. A proxy that received an empty configuration would drop its own.
         """
         if self.index == 0:
             await self.become_current(lambda: self.index > 0)
         self.has_synced_view = True
 
     async def become_current(self, suffices: Callable[[], bool] = lambda: False) -> None:
-        """Wait until the view includes all that was committed before this was called, which takes a quorum.
+        """Wait until the view includes all that was committed before this call. This needs a quorum.
 
-        suffices: called after each failed attempt; True ends the wait.
+        Args:
+            suffices: Called after each failed attempt. If it returns True, the wait ends early.
         """
         reported = ""
         while True:
@@ -148,21 +166,23 @@ class LiveView:
                 return
 
     def at(self, index: int) -> tuple[int, View]:
-        """Return the state at `index` within the window; the newest one for a later index.
+        """Return an index and the view at it. For an index in the future, return the newest index and view.
 
-        Returns the index of that state with it. Raises Compacted.
+        Raises:
+            Compacted: The index is before the retained history.
         """
         if index >= self.index:
             return self.index, self.view
         return index, self.history.at(index)
 
     async def commits(self, after: int) -> AsyncIterator[Commit | Bookmark]:
-        """Every commit later than `after`, until `close`; a Bookmark whenever it is up to date.
+        """Yield every commit after the index `after` until `close`, and a Bookmark whenever the reader has caught up.
 
-        Raises Compacted, at first or later, when the reader is behind the window.
+        Raises:
+            Compacted: The reader's position is before the retained history, at the start or later.
         """
         while not self._closed:
-            # The index now: commits that arrive while the reader processes these are for the next iteration.
+            # Read the index first: commits that arrive while the reader processes these are for the next iteration.
             moved, index = self._moved, self.index
             for commit in self.history.after(after):
                 yield commit
@@ -171,9 +191,9 @@ class LiveView:
             await moved.wait()
 
     def subscribe(self, subscriber: Subscriber) -> Callable[[], None]:
-        """Call `subscriber` after each change, on the event loop; returns a function that ends that.
+        """Call `subscriber` on the event loop after each change. Return a function that unsubscribes it.
 
-        If it raises, the same changes are reported again with the next change, or a few seconds later.
+        If the subscriber raises, the same changes are reported again with the next change, or a few seconds later.
         """
         self._subscribers[subscriber] = Changes.none()
 
@@ -184,21 +204,23 @@ class LiveView:
 
     @property
     def is_closed(self) -> bool:
-        """Whether the worker stops."""
+        """Whether `close` was called, because the worker is stopping."""
         return self._closed
 
     def close(self) -> None:
-        """End the iterators of `commits`: the worker stops."""
+        """End all iterators of `commits`, because the worker is stopping."""
         self._closed = True
         self._moved.set()
 
     # --- following the feed ---------------------------------------------------------------
 
     async def repair(self, keys: Iterable[ResourceKey] = ()) -> None:
-        """Replace a wrong view by a snapshot of the store, and restart the feed from there. Until the snapshot
-        has arrived, the view is served as it is.
+        """Replace an incorrect view with a snapshot of the store, and restart the feed from there.
 
-        keys: resources that may differ although their version is right.
+        The view is served as it is until the snapshot has arrived, which is when this returns.
+
+        Args:
+            keys: The resources to replace even if their version matches the store's.
         """
         loop = asyncio.get_running_loop()
         repaired = self._repaired = self._repaired or loop.create_future()
@@ -227,7 +249,7 @@ class LiveView:
             await asyncio.sleep(backoff.failed())
 
     async def _follow(self) -> None:
-        """Fold the feed until it ends; returns early when it must restart."""
+        """Apply the feed's items until it ends, or until `repair` interrupts it."""
         yielded_at = 0.0
         try:
             async with (
@@ -247,6 +269,7 @@ class LiveView:
             self._following = None
 
     async def _decide_and_fold(self, item: FeedItem) -> None:
+        """Await `before_skipping`, and then apply the item without its unreadable records."""
         decide = self.before_skipping
         assert decide is not None
         await decide()
@@ -257,8 +280,10 @@ class LiveView:
             self.before_skipping = decide
 
     async def _yield_to_others(self, yielded_at: float) -> float:
-        """Yield to other tasks after FOLD_S_MAX. A feed with a backlog never waits by itself, and requests must be
-        answered meanwhile. yielded_at, returned: when the event loop last ran other tasks."""
+        """Let other tasks run if FOLD_S_MAX has passed since `yielded_at`. Return when they last ran, in loop time.
+
+        A feed with a backlog never waits by itself, and requests must be answered meanwhile.
+        """
         loop = asyncio.get_running_loop()
         if loop.time() - yielded_at < FOLD_S_MAX:
             return yielded_at
@@ -266,7 +291,10 @@ class LiveView:
         return loop.time()
 
     def _wanted(self) -> int | None:
-        """Where the feed must begin. The past is requested only once: later it would turn the view back."""
+        """Return where the feed must begin: after an index, at OLDEST to replay the history, or None for a snapshot.
+
+        The history is requested only once, because a later replay would move the view backwards.
+        """
         if self._repaired is not None:
             return None
         if self.ready:
@@ -276,7 +304,7 @@ class LiveView:
         return OLDEST if is_first else None
 
     def fold(self, item: FeedItem) -> None:
-        """Process one item of the feed. No await inside: each step is visible as a whole or not at all."""
+        """Apply one item of the feed. This never awaits, so each step is visible as a whole or not at all."""
         match item:
             case SnapshotStart():
                 self._snapshot = []
@@ -298,6 +326,7 @@ class LiveView:
                     self._notify(Changes.none(), None)
 
     def _finish_snapshot(self, index: int) -> None:
+        """Replace the view with the received snapshot, and report the difference. A replay only starts from it."""
         records = self._snapshot or []
         if self.unreadable:
             kept = {(ResourceKey(*record.key), record.version) for record in records}
@@ -328,7 +357,7 @@ class LiveView:
             self._repaired, self._distrusted = None, frozenset()
 
     def _finish_replay(self, index: int) -> None:
-        """The past is replayed: show the present state, as one change."""
+        """Make the replayed state the view, and report all its resources to the subscribers as one change."""
         assert self._replayed is not None
         self._check_decided()
         view, _ = self._replayed.with_changes(index, ())
@@ -358,8 +387,10 @@ class LiveView:
         self._notify(changes, commit)
 
     def _put(self, record: Record) -> list[Change]:
-        """The change that a record makes. A record that this build cannot read changes nothing: the previous
-        state is better than a deletion that nobody requested."""
+        """Decode a record into a list with its change to the view. If it is unreadable, note that and return no change.
+
+        Keeping the previous state is better than a deletion that nobody requested.
+        """
         key = ResourceKey(*record.key)
         try:
             resource = decode_value(key, record.value, record.version, record.created_ms, record.modified_ms)
@@ -374,7 +405,7 @@ class LiveView:
         return [(key, resource)]
 
     def _check_decided(self) -> None:
-        """Raise _Undecided if the next view would skip a record without a decision."""
+        """Raise _Undecided if the next view would skip an unreadable record that `before_skipping` has not allowed."""
         if self._is_undecided and self.unreadable and self.before_skipping is not None:
             raise _Undecided
         self._is_undecided = False
@@ -390,6 +421,7 @@ class LiveView:
         moved.set()
 
     def _notify(self, changes: Changes, commit: Commit | None) -> None:
+        """Pass the changes to each subscriber, together with any that it failed to process earlier."""
         for subscriber, owed in tuple(self._subscribers.items()):
             unreported = owed.union(changes) if owed else changes
             if not unreported and commit is None:

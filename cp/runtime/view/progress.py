@@ -1,4 +1,7 @@
-"""How far the views of all replicas have got. Any replica can ask, whereas only the leader knows Raft's progress."""
+"""Query the log index that each replica's view has reached.
+
+Any replica can ask for this, whereas only the leader knows the progress of Raft's replication.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,11 @@ VIEW_INDEX = Query("view-index", NO_REQUEST, int)
 
 
 async def view_indexes(workers: Workers | None, live: LiveView, node_id: str) -> dict[str, int]:
-    """For each replica that answers in time, the index of its slowest worker's view. Raises Unavailable."""
+    """Return the view index of each replica's slowest worker, by node ID, for the replicas that answer in time.
+
+    Raises:
+        Unavailable: The query could not be sent to the other workers.
+    """
     if workers is None:
         return {node_id: live.view.index}
     responses = await ask_all(workers, VIEW_INDEX, None)

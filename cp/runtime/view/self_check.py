@@ -1,8 +1,7 @@
-"""The self-check of a worker: from time to time its view is compared with the store, by checksum at the same index.
+"""Periodically compare a worker's view with the store, by their checksums at the same index, and repair differences.
 
-A view is folded from single events, for weeks. A lost event, whatever the cause, would be
-missing for ever: a proxy that left would remain among the endpoints. So differences are detected here, logged, counted,
-and repaired from a snapshot.
+A view is built from single events, for weeks. A lost event, whatever the cause, would be missing for ever: a proxy that
+left would remain among the endpoints. So differences are detected here, logged, counted, and repaired from a snapshot.
 
     checksum of the store ──equal?──> done
                              └─no──> a snapshot, record by record ──differs?──> LiveView.repair
@@ -43,9 +42,12 @@ NAMES_LOGGED_MAX = 20
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The result of a check. differences: resources that were missing, stale or left over; they have been repaired.
+    """The result of one comparison of the view with the store.
 
-    standstill: the view had stopped following the store, which has been repaired as well.
+    Attributes:
+        index: The log index at which they were compared.
+        differences: The resources that were missing, stale or left over in the view. They have been repaired.
+        standstill: Whether the view had stopped following the store. That has been repaired too.
     """
 
     index: int
@@ -58,7 +60,11 @@ class Report:
 
 
 class ViewCheck:
-    """Compares `live` with `store`; `run` does so every `interval_s` seconds."""
+    """Compares a worker's view with the store, periodically or on request, and repairs it.
+
+    Attributes:
+        repaired: The number of resources repaired since the worker started. A stalled view counts as one.
+    """
 
     def __init__(self, store: Store, live: LiveView, metrics: Metrics, interval_s: float) -> None:
         self._store = store
@@ -66,7 +72,7 @@ class ViewCheck:
         self._interval_s = interval_s
         self._unlike: dict[ResourceKey, _Unlike] = {}
         self._checking = asyncio.Lock()
-        self.repaired = 0  # resources since the start; a standstill counts as one
+        self.repaired = 0
         self._begun = 0
         self._last: tuple[int, Report] = (0, Report(0))
         self._checks = Counter(
@@ -79,7 +85,7 @@ class ViewCheck:
         )
 
     async def run(self) -> None:
-        """Check until cancelled."""
+        """Check the view at each interval until cancelled."""
         while True:
             await asyncio.sleep(self._interval_s)
             try:
@@ -88,10 +94,12 @@ class ViewCheck:
                 log.debug("cannot compare the view with the store: %s", error)
 
     async def check(self) -> Report:
-        """Compare the view, as it is now or later, and repair it. One check runs at a time; callers that arrive during
-        one share the next.
+        """Compare the view with the store, repair any difference, and return the result.
 
-        Raises StoreError when the store does not answer.
+        The comparison begins after this call. One runs at a time, and callers that arrive during it share the next.
+
+        Raises:
+            StoreError: The store does not answer, or the comparison or repair cannot be completed now.
         """
         asked = self._begun
         async with self._checking:
@@ -137,7 +145,13 @@ class ViewCheck:
             raise Unavailable(f"the view is wrong, and no snapshot arrived within {REPAIR_S:g} s") from None
 
     async def _view_at(self, index: int) -> View:
-        """This worker's view at `index`, which the store has reached. Raises _Standstill, Compacted, Unavailable."""
+        """Wait until this worker has applied an index that the store has reached, and return the view at it.
+
+        Raises:
+            _Standstill: The view has not advanced for STANDSTILL_S.
+            Compacted: The index has already left the retained history.
+            Unavailable: The view is being loaded from a snapshot.
+        """
         looks = 0
         while looks < STANDSTILL_LOOKS:
             before = self._live.index
@@ -149,7 +163,7 @@ class ViewCheck:
         raise _Standstill(f"the view stopped at index {before}")
 
     async def _sum(self, view: View) -> int:
-        """What the store's checksum should be, according to this view."""
+        """Return the checksum that the store should have if this view is correct."""
         total = await sum_of(_record(resource) for resource in view.unordered())
         for key, unlike in self._unlike.items():
             if view.get(*key) is unlike.resource:
@@ -157,7 +171,7 @@ class ViewCheck:
         return total % MODULUS
 
     async def _compared(self) -> Report:
-        """Compare the view with a snapshot, record by record."""
+        """Compare the view with a snapshot of the store, record by record, and return the differences."""
         comparison = _Comparison(self._live.view)
         async with aclosing(cast("AsyncGenerator[FeedItem]", self._store.feed(None))) as items:
             async for item in items:
@@ -173,15 +187,19 @@ class ViewCheck:
 
 
 class _Standstill(Unavailable):
-    """The view does not follow the store."""
+    """The view has stopped advancing although the store is ahead of it."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Unlike:
-    """A record whose bytes differ from what this release would write for `resource`, which the view holds.
+    """A stored record whose bytes differ from this release's encoding of the resource in the view.
 
-    Another release wrote it, or this one cannot read it (resource: the previous one, if any). hash: of the
-    record.
+    Another release wrote the record, or this one cannot decode it. The view's checksum must use the stored record's
+    hash instead.
+
+    Attributes:
+        resource: The resource in the view. For an unreadable record, that is its previous version, if any.
+        hash: The hash of the stored record.
     """
 
     resource: Resource | None
@@ -198,6 +216,7 @@ class _Comparison:
     _seen: set[ResourceKey] = field(default_factory=set)
 
     def take(self, records: Iterable[Record]) -> None:
+        """Compare one chunk of the snapshot with the view."""
         for record in records:
             key = ResourceKey(*record.key)
             self._seen.add(key)
@@ -219,7 +238,7 @@ class _Comparison:
 
 
 def _record(resource: Resource) -> Record:
-    """The record that this release would write for a resource."""
+    """Return the record that this release would write for a resource."""
     value = encode_value(resource)
     return Record(Key(*resource.key), value, resource.version, resource.created_ms, resource.modified_ms)
 

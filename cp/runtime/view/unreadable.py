@@ -1,10 +1,10 @@
-"""Decides what a worker does about records that it cannot read (ADR 71).
+"""Decide whether a worker keeps serving when the log has records that it cannot decode (ADR 71).
 
 If another replica can read them, this build is too old for the log. The worker then *withdraws* before its view shows
 the state without them: it serves nothing, and its replica hands over the leadership (cp/process/locked.py).
 
 If no replica can, the records are damaged, and withdrawing would stop the whole cluster. The worker then serves the
-previous version of each, if it had one, reports them, and keeps asking.
+previous version of each, if it had one, reports them, and keeps asking the other replicas.
 """
 
 from __future__ import annotations
@@ -23,17 +23,23 @@ from raftstore.port import Workers
 
 log = logging.getLogger(__name__)
 
-# How often, and how far apart, the others are asked while the view waits: they may not have applied the record yet.
+# While the view waits, the other replicas are asked several times, because they may not have applied the record yet.
 ATTEMPTS, ATTEMPT_S = 3, 0.5
 RECHECK_S = 5.0
 ASKED_MAX, NAMED_MAX = 100, 5
 
 
 class Readability(Enum):
-    """Whether a worker can read the records that another worker cannot."""
+    """A worker's answer to whether it can read the records that another worker cannot.
 
-    READABLE = "read"  # its view has at least one of them
-    GONE = "gone"  # all of them have been replaced or deleted
+    Attributes:
+        READABLE: Its view has at least one of them.
+        GONE: All of them have been replaced or deleted.
+        UNREADABLE: It cannot read them either, or has not applied them yet.
+    """
+
+    READABLE = "read"
+    GONE = "gone"
     UNREADABLE = "not read"
 
 
@@ -42,7 +48,12 @@ READABILITY = Query("readability", list[tuple[ResourceKey, int]], Readability)
 
 
 class UnreadableRecords:
-    """The decisions of one worker. workers: None if it is the only one. withdraw(reason): stops the worker."""
+    """Asks the other replicas about the records that this worker cannot decode, and withdraws it if they can.
+
+    Args:
+        workers: The channel to the other workers; None if this is the only one.
+        withdraw: Stops this worker from serving. It is called with the reason.
+    """
 
     def __init__(self, live: LiveView, workers: Workers | None, withdraw: Callable[[str], None]) -> None:
         self._live = live
@@ -59,7 +70,10 @@ class UnreadableRecords:
                 self._stop(readers)
 
     async def may_return(self) -> bool:
-        """After withdrawing: whether the records are gone, or all replicas have answered that they cannot read them."""
+        """Return whether a withdrawn worker may serve again: the records are gone, or no replica can read them.
+
+        The latter counts only if every replica has answered.
+        """
         responses = await self._ask()
         if not responses or _having(responses, Readability.READABLE):
             return False
@@ -74,6 +88,7 @@ class UnreadableRecords:
         log.error("no replica can read %s; %s", describe_unreadable(self._live.unreadable), REMEDY)
 
     def _stop(self, readers: list[str]) -> str:
+        """Withdraw this worker, and return the reason, which names the replicas that are ahead of it."""
         self.has_withdrawn = True
         reason = (
             f"this replica does not serve, because it cannot read {describe_unreadable(self._live.unreadable)}, "
@@ -83,7 +98,7 @@ class UnreadableRecords:
         return reason
 
     async def _ask(self) -> Mapping[str, set[Readability]]:
-        """The responses of each member's workers; nothing if the store is away."""
+        """Ask all workers about the unreadable records. Return their answers by replica; empty if the query fails."""
         if self._workers is None:
             return {}
         asked = [(key, each.version) for key, each in islice(self._live.unreadable.items(), ASKED_MAX)]
@@ -94,7 +109,7 @@ class UnreadableRecords:
         return {member: set(answers) for member, answers in responses.by_replica.items()}
 
     def respond(self, asked: list[tuple[ResourceKey, int]]) -> Readability:
-        """Return this worker's response to READABILITY."""
+        """Return whether this worker can read the records, given by key and version, that another worker cannot."""
         view = self._live.view
         if any((held := view.get(*key)) is not None and held.version == version for key, version in asked):
             return Readability.READABLE
@@ -109,7 +124,7 @@ REMEDY = (
 
 
 def describe_unreadable(records: Mapping[ResourceKey, Unreadable]) -> str:
-    """Return the number of records, and the first names with their reasons."""
+    """Return a phrase for messages, with the number of unreadable records and the first few names and errors."""
     named = (
         f"{'/'.join(filter(None, key))} at index {each.version}: {each.reason}"
         for key, each in islice(records.items(), NAMED_MAX)
@@ -119,4 +134,5 @@ def describe_unreadable(records: Mapping[ResourceKey, Unreadable]) -> str:
 
 
 def _having(answers: Mapping[str, set[Readability]], *wanted: Readability) -> list[str]:
+    """Return the sorted IDs of the replicas at which some worker gave one of the wanted answers."""
     return sorted(member for member, found in answers.items() if found.intersection(wanted))
