@@ -137,41 +137,44 @@ def meanings(struct: mi.StructType) -> dict[str, str]:
     the struct's own docstring. Each text is one line, in which the Python names of fields are replaced as well.
 
     Raises:
-        ValueError: An `Attributes:` section is malformed, or names something that is not a field.
+        ValueError: The struct's own `Attributes:` section names something that is not a field.
     """
     names = {field.name: field.encode_name for field in struct.fields}
     by_field: dict[str, str] = {}
     for declared in reversed([base for base in struct.cls.__mro__ if base not in Struct.__mro__]):
         docstring = inspect.cleandoc(declared.__dict__.get("__doc__") or "")
+        is_base = declared is not struct.cls
         if section := _ATTRIBUTES.search(docstring):
             by_field[""] = _one_line(docstring[: section.start()] + docstring[section.end() :])
-            by_field |= _attributes(declared, section["entries"], names)
+            for name, meaning in _attributes(section["entries"]).items():
+                if name in names:
+                    by_field[names[name]] = meaning
+                elif not is_base:  # a base may describe fields that only some of its subclasses have
+                    raise ValueError(f"{declared.__name__}: {name!r} under `Attributes:` is not a field")
         else:
-            by_field |= _fields_in_running_text(docstring, names, is_base=declared is not struct.cls)
+            by_field |= _fields_in_running_text(docstring, names, is_base=is_base)
     return {
         name: re.sub(r"\w+", lambda word: names.get(word[0], word[0]), text)
         for name, text in by_field.items()
     }
 
 
-def _attributes(declared: type, entries: str, names: dict[str, str]) -> dict[str, str]:
-    """Parse the entries of an `Attributes:` section. Lines that are indented further continue an entry."""
-    by_field = {}
+def _attributes(entries: str) -> dict[str, str]:
+    """Parse the entries of an `Attributes:` section, and return their descriptions by attribute name.
+
+    An entry is `name: Description.` or `name, other: Description.`. Lines that are indented further continue it.
+    """
+    described: dict[str, str] = {}
     for entry in re.split(r"\n(?=\S)", textwrap.dedent(entries).strip()):
-        name, _, meaning = _one_line(entry).partition(": ")
-        if name not in names or not meaning:
-            raise ValueError(
-                f"{declared.__name__}: {name!r} under `Attributes:` must be `field: Description.`, "
-                f"with one of the fields {', '.join(names)}"
-            )
-        by_field[names[name]] = meaning
-    return by_field
+        head, _, meaning = _one_line(entry).partition(": ")
+        described |= dict.fromkeys(head.split(", "), meaning)
+    return described
 
 
 def _fields_in_running_text(docstring: str, names: dict[str, str], *, is_base: bool) -> dict[str, str]:
     """Parse a docstring that describes fields as `name: meaning.` after its summary, which gets the key "".
 
-    Only the settings (cp/runtime/settings) and the chart's values (raftmesh/cli/chart/values.py) have this form.
+    Only the chart's values (raftmesh/cli/chart/values.py) have this form.
     """
     summary, *parts = re.split(r"(?:^|(?<=\.) )(`?[a-z]\w*`?(?:, \w+)*): ", _one_line(docstring))
     by_field = {"": summary}

@@ -1,6 +1,6 @@
 """The values of the Helm chart. `make reference` writes values.yaml, its schema and the reference page from them.
 
-Names are those of Kuma's chart where they mean the same. Docstrings have the form of cp/runtime/settings/schema.py.
+Names are those of Kuma's chart where they mean the same. Docstrings describe each value as `name: meaning.`
 """
 
 from __future__ import annotations

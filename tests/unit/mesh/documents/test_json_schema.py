@@ -89,6 +89,22 @@ def test_attributes_are_inherited_and_can_be_overridden() -> None:
     }
 
 
+def test_a_base_can_describe_the_fields_of_some_subclasses() -> None:
+    class Server(Model):
+        """A server.
+
+        Attributes:
+            port, grpc_port: The port.
+        """
+
+    class GrpcServer(Server):
+        """A gRPC server."""
+
+        grpc_port: int = 0
+
+    assert _meanings(GrpcServer) == {"": "A gRPC server.", "grpcPort": "The port."}
+
+
 def test_an_attribute_must_be_a_field() -> None:
     class Misspelled(_Limits):
         """Other limits.
