@@ -30,11 +30,17 @@ Three rules keep releases compatible. Tests check them against recorded conversa
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Annotated
 
 import msgspec
 
+from kds.events.digests import BITS, PART_BITS
 from kds.events.limits import HELLO_BYTES_MAX, MESSAGE_BYTES_MAX, PART_BYTES
 from mesh.records.links import Allowed, Held
+
+# The size of a hash range, as a power of two. Without these bounds, a peer could make this side compute huge numbers.
+_Bits = Annotated[int, msgspec.Meta(ge=0, le=BITS)]
+_BitsToSplit = Annotated[int, msgspec.Meta(ge=PART_BITS, le=BITS)]
 
 PROTOCOL = 1
 # Increment this when kds/rules changes what is sent, so that each receiver compares its copies once.
@@ -175,7 +181,7 @@ class Digests(Frame, frozen=True):
     """
 
     id: int
-    ranges: tuple[tuple[int, int, tuple[int, ...], tuple[int, ...]], ...]
+    ranges: tuple[tuple[int, _BitsToSplit, tuple[int, ...], tuple[int, ...]], ...]
 
 
 class Contents(Frame, frozen=True):
@@ -187,7 +193,7 @@ class Contents(Frame, frozen=True):
     """
 
     id: int
-    ranges: tuple[tuple[int, int, tuple[int, ...], tuple[int, ...]], ...]
+    ranges: tuple[tuple[int, _Bits, tuple[int, ...], tuple[int, ...]], ...]
 
 
 class Ask(Frame, frozen=True):
@@ -198,8 +204,8 @@ class Ask(Frame, frozen=True):
         contents: The ranges for which it needs the list of resources.
     """
 
-    digests: tuple[tuple[int, int], ...] = ()
-    contents: tuple[tuple[int, int], ...] = ()
+    digests: tuple[tuple[int, _BitsToSplit], ...] = ()
+    contents: tuple[tuple[int, _Bits], ...] = ()
 
 
 class Differences(Frame, frozen=True):

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kds.events import frames
 from kds.events.comparison import Comparison
 from kds.events.differences import Differences
 from kds.events.digests import EVERYTHING, PARTS, Digests, Item, Range, item
@@ -90,3 +91,19 @@ def test_equal_sets_cost_sixteen_sums_and_one_difference_a_few_more() -> None:
 
 def test_a_range_names_its_parts() -> None:
     assert [part.start for part in Range(32, 5).parts()][:3] == [32, 34, 36]
+
+
+@pytest.mark.parametrize(
+    "frame",
+    [
+        Ask(digests=((0, 65),)),
+        Ask(digests=((0, 3),)),
+        Ask(contents=((0, -1),)),
+        Contents(1, ((0, 65, (), ()),)),
+        frames.Digests(1, ((0, 3, (), ()),)),
+    ],
+)
+def test_a_range_of_an_impossible_size_is_a_protocol_error(frame: frames.Frame) -> None:
+    (message,) = frames.encode_message([frame], counted=False)
+    with pytest.raises(frames.ProtocolError):
+        list(frames.Decoder().feed(message))
