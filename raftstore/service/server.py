@@ -89,8 +89,10 @@ class Service:
 
     async def close(self) -> None:
         """Stop listening, close all connections, and delete the socket file."""
-        if self._server is not None:
-            self._server.close()
+        if self._server is None:
+            # If `start` has failed, the socket file may belong to another running store.
+            return
+        self._server.close()
         for connection in list(self._connections):
             connection.close()
         with contextlib.suppress(FileNotFoundError):

@@ -221,8 +221,11 @@ async def test_what_is_no_request_closes_that_connection_only(served: Served) ->
 
 
 async def test_a_dead_socket_is_replaced_and_a_live_one_is_not(served: Served, tmp_path: Path) -> None:
+    second = Service(served.embedded.replica, served.path)
     with pytest.raises(AddressInUse, match=r"store\.sock"):
-        await Service(served.embedded.replica, served.path).start()
+        await second.start()
+    await second.close()
+    assert Path(served.path).exists()
     dead = tmp_path / "dead.sock"
     with socket.socket(socket.AF_UNIX) as leftover:
         leftover.bind(str(dead))
