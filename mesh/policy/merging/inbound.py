@@ -81,11 +81,6 @@ class InboundRules:
         configs = merge_configs(self.kind, [base.config, *(entry.config for entry in entries)])
         return Rule(tuple(configs), base.origins + own.origins, base.entries + own.entries)
 
-    def merged(self) -> PolicyConfig:
-        """Merge the configs of all rules, ignoring their `matches`. This suits kinds whose configs select clients."""
-        configs = merge_configs(self.kind, [rule.config for rule in self.rules])
-        return configs[0] if configs else {}
-
     def origins(self) -> tuple[Source, ...]:
         """Return the distinct policy elements that the rules come from, in ascending precedence."""
         return tuple(dict.fromkeys(rule.source for rule in self.rules))
