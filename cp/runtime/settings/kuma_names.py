@@ -95,7 +95,7 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "runtime.kubernetes.marshalingCacheExpirationTime": "all reads are served from memory, without a cache",
     "runtime.kubernetes.nodeTaintController": "raftmesh has no CNI plugin",
     "runtime.kubernetes.skipMeshOwnerReference": "raftmesh sets no owner references",
-    "runtime.kubernetes.supportGatewaySecretsInAllNamespaces": "Secrets are read in the system namespace only",
+    "runtime.kubernetes.supportGatewaySecretsInAllNamespaces": "use runtime.kubernetes.gatewaySecrets",
     "runtime.universal.meshServiceGenerationInterval": _EVENTS,
     "runtime.universal.spire": MISSING,
     "runtime.universal.vipRefreshInterval": _EVENTS,

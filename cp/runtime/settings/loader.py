@@ -157,14 +157,7 @@ def redact_settings(config: Config) -> dict[str, Any]:
 def check(config: Config) -> list[str]:
     """Return a message for each error that the types cannot catch, such as conflicting settings or a missing file."""
     problems = []
-    kds, webhooks = config.multizone.global_.kds, config.runtime.kubernetes.admission_server
-    for section, cert, key in (
-        ("general", config.general.tls_cert_file, config.general.tls_key_file),
-        ("apiServer.https", config.api_server.https.tls_cert_file, config.api_server.https.tls_key_file),
-        ("dpServer", config.dp_server.tls_cert_file, config.dp_server.tls_key_file),
-        ("multizone.global.kds", kds.tls_cert_file, kds.tls_key_file),
-        ("runtime.kubernetes.admissionServer", webhooks.tls_cert_file, webhooks.tls_key_file),
-    ):
+    for section, (cert, key) in _key_pairs(config).items():
         if bool(cert) != bool(key):
             problems.append(f"{section}.tlsCertFile, {section}.tlsKeyFile: must be set together")
         problems += [
@@ -199,7 +192,7 @@ def check(config: Config) -> list[str]:
             problems.append(
                 f"apiServer.corsAllowedDomains: {domain!r} is not a valid regular expression: {error}"
             )
-    checks = kds.zone_health_check
+    checks = config.multizone.global_.kds.zone_health_check
     if bool(checks.poll_interval) != bool(checks.timeout):
         problems.append("multizone.global.kds.zoneHealthCheck: pollInterval and timeout must be set together")
     for address in addresses_of(config.multizone.zone.global_address):
@@ -211,6 +204,23 @@ def check(config: Config) -> list[str]:
             "alphanumeric characters or '-', at most 63 of them"
         )
     return problems
+
+
+def _key_pairs(config: Config) -> dict[str, tuple[str, str]]:
+    """Return the paths of each server's TLS certificate and key, by the name of its section; "" if one is unset."""
+    general = config.general
+    https = config.api_server.https
+    kds = config.multizone.global_.kds
+    webhooks = config.runtime.kubernetes.admission_server
+    monitoring = config.monitoring_assignment_server
+    return {
+        "general": (general.tls_cert_file, general.tls_key_file),
+        "apiServer.https": (https.tls_cert_file, https.tls_key_file),
+        "dpServer": (config.dp_server.tls_cert_file, config.dp_server.tls_key_file),
+        "multizone.global.kds": (kds.tls_cert_file, kds.tls_key_file),
+        "runtime.kubernetes.admissionServer": (webhooks.tls_cert_file, webhooks.tls_key_file),
+        "monitoringAssignmentServer": (monitoring.tls_cert_file, monitoring.tls_key_file),
+    }
 
 
 def _check_networks(config: Config) -> list[str]:
@@ -250,10 +260,10 @@ def _check_source_dir(config: Config) -> list[str]:
         "raft.dataDir": config.raft.data_dir,
         "raft.tlsDir": config.raft.tls_dir,
         "general.workDir": config.general.work_dir,
-        "general.tlsKeyFile": config.general.tls_key_file,
-        "apiServer.https.tlsKeyFile": config.api_server.https.tls_key_file,
-        "dpServer.tlsKeyFile": config.dp_server.tls_key_file,
-        "multizone.global.kds.tlsKeyFile": config.multizone.global_.kds.tls_key_file,
+        "dpServer.additionalCertDir": config.dp_server.additional_cert_dir,
+        "multizone.zone.kds.auth.tokenPath": config.multizone.zone.kds.auth.token_path,
+        "runtime.kubernetes.kubeconfig": config.runtime.kubernetes.kubeconfig,
+        **{f"{section}.tlsKeyFile": key for section, (_, key) in _key_pairs(config).items()},
         **credential_files(config),
     }
     return [

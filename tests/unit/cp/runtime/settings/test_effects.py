@@ -30,7 +30,7 @@ def sources() -> list[str]:
         for file in (
             path for name in ("cp", "kube", "raftmesh") for path in ROOT.with_name(name).rglob("*.py")
         )
-        if "settings" not in file.parts
+        if "settings" not in file.relative_to(ROOT.parent).parts
     ]
     files += [
         ROOT / "runtime" / "settings" / f"{name}.py"

@@ -120,6 +120,25 @@ def test_files_for_meshes_are_kept_apart_from_the_replicas_own(tmp_path: Path) -
     assert "absolute path" in faults("meshes")[0]
 
 
+@pytest.mark.parametrize(
+    ("variable", "setting"),
+    [
+        ("MONITORING_ASSIGNMENT_SERVER_TLS_KEY_FILE", "monitoringAssignmentServer.tlsKeyFile"),
+        ("RUNTIME_KUBERNETES_ADMISSION_SERVER_TLS_KEY_FILE", "runtime.kubernetes.admissionServer.tlsKeyFile"),
+        ("RUNTIME_KUBERNETES_KUBECONFIG", "runtime.kubernetes.kubeconfig"),
+        ("DP_SERVER_ADDITIONAL_CERT_DIR", "dpServer.additionalCertDir"),
+        ("MULTIZONE_ZONE_KDS_AUTH_TOKEN_PATH", "multizone.zone.kds.auth.tokenPath"),
+    ],
+)
+def test_no_credential_may_be_among_the_files_for_meshes(tmp_path: Path, variable: str, setting: str) -> None:
+    environ = {
+        "RAFTMESH_GENERAL_DATA_SOURCE_DIR": str(tmp_path),
+        f"RAFTMESH_{variable}": str(tmp_path / "key"),
+    }
+    with pytest.raises(SettingsError, match=f"general.dataSourceDir: must not contain {setting}"):
+        load(None, environ)
+
+
 def test_a_file_that_cannot_be_read(tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match=r"absent\.yaml: No such file or directory"):
         load(tmp_path / "absent.yaml", {})
