@@ -1,4 +1,4 @@
-"""Limits the connections of each address, so that one client cannot use all file descriptors of a process."""
+"""Limit the connections per client address, so that one client cannot use up a process's file descriptors."""
 
 from __future__ import annotations
 
@@ -14,9 +14,11 @@ log = logging.getLogger(__name__)
 
 
 class PerAddress:
-    """Allows `each_max` connections per IPv4 address, or per /64 network of IPv6, all of which one client may have.
+    """A limit on the open connections of each IPv4 address or IPv6 /64 network, since one host may own a /64.
 
-    setting: the path of that limit's setting, for the log.
+    Args:
+        each_max: The most connections of one address or network.
+        setting: The name of the setting for this limit, which the log mentions when a connection is refused.
     """
 
     def __init__(self, each_max: int, setting: str) -> None:
@@ -26,7 +28,10 @@ class PerAddress:
         self._throttled = ThrottledLog(log, time.monotonic)
 
     def open(self, address: str) -> bool:
-        """Count a new connection, which needs a `close`. Returns False if the client has reached the limit."""
+        """Count a new connection and return True, or return False if its address has reached the limit.
+
+        The caller must call `close` when a counted connection ends.
+        """
         client = network_of(address)
         if self._open[client] >= self._each_max:
             text = f"{address}: connection refused: it already has {self._each_max} open; the limit is {self._setting}"
@@ -43,11 +48,11 @@ class PerAddress:
             del self._open[client]
 
     def alike(self) -> PerAddress:
-        """The same limit with a separate count."""
+        """Return a new limiter with the same limit and its own, empty counts."""
         return PerAddress(self._each_max, self._setting)
 
 
 def descriptors(part: int) -> int:
-    """Return one `part`-th of the file descriptors that this process may open; at least 1."""
+    """Return the process's limit of open files divided by `part`, but at least 1."""
     allowed, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return max(1, allowed // part)

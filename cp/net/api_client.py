@@ -1,7 +1,7 @@
-"""An asynchronous client of our own HTTP API, for the demo, fault injection and benchmarks.
+"""An asynchronous client of the control plane's HTTP API, for the demo, fault injection and benchmarks.
 
-Each call sends one request to one replica. The caller decides about retries and other replicas: a test has to know
-which replica responded. Commands and users have raftmesh/client, which fails over.
+Each call sends one request to one replica, without retries or failover, because a test has to know which replica
+responded. The command line and users' programs use raftmesh/client, which does fail over.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ FAILURES = (aiohttp.ClientError, TimeoutError)
 
 
 class ApiClient:
-    """An async context manager. `url` in each call is the whole URL, so that one client serves all replicas."""
+    """An HTTP client of the API, used with `async with`. Each call takes a full URL, so it can reach any replica."""
 
     def __init__(
         self,
@@ -43,7 +43,15 @@ class ApiClient:
         read_timeout_s: float | None = None,
         connect_s: float = CONNECT_S,
     ) -> None:
-        """headers: of every request. timeout_s: for a complete response. read_timeout_s: between two parts of one."""
+        """Configure the client. Its connection pool is opened by `async with`.
+
+        Args:
+            token: The bearer token to send, or "" for none.
+            headers: Headers that are added to every request.
+            timeout_s: The time limit for a whole request, including the response body.
+            read_timeout_s: The longest pause between two parts of a response.
+            connect_s: The time limit for opening a connection.
+        """
         self._headers = dict(headers or {})
         if token:
             self._headers["Authorization"] = f"Bearer {token}"
@@ -76,7 +84,7 @@ class ApiClient:
         params: Mapping[str, str] | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
-        """Send a request. The caller reads the body of the response."""
+        """Return a context manager that sends a request with an optional JSON body, and gives the unread response."""
         assert self._session is not None, "use `async with`"
         sent = dict(headers or {})
         data = None
@@ -96,7 +104,12 @@ class ApiClient:
         params: Mapping[str, str] | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> ApiResponse:
-        """Send a request and read the complete response, whatever its status. Raises FAILURES, ResponseTooLarge."""
+        """Send a request and return the complete response, whatever its status.
+
+        Raises:
+            aiohttp.ClientError, TimeoutError: The replica cannot be reached, or its response is incomplete.
+            ResponseTooLarge: The body exceeds the size limit.
+        """
         async with self.open(method, url, body=body, params=params, headers=headers) as response:
             return ApiResponse(response.status, await read_body(response), response.headers)
 
@@ -126,9 +139,11 @@ async def events(response: aiohttp.ClientResponse) -> AsyncIterator[Event]:
 
 
 def why(error: Exception, *, is_replica: bool = True) -> str:
-    """Return the reason why a request failed, in the words of the system, e.g. "Connection refused".
+    """Return a short reason why a request failed, such as the operating system's "Connection refused".
 
-    is_replica: whether the server is one, so that the remedy for a certificate is a flag of the command line.
+    Args:
+        is_replica: Whether the server is a raftmesh replica. If so, the text for a certificate error includes a remedy
+            for users of the command line.
     """
     if isinstance(error, TimeoutError):
         return "timed out"

@@ -1,7 +1,7 @@
-"""Requests from the control plane to other servers: Vault, login providers, Envoys, workers and other replicas.
+"""Send HTTP requests from the control plane to other servers: Vault, login providers, Envoys, workers and replicas.
 
-No server is trusted with the control plane's memory or credentials. Every request has a time limit and every body a
-size limit, a redirect is returned instead of followed, and nothing is decompressed.
+No server may exhaust the control plane's memory or redirect its credentials. So every request has a time limit, every
+body has a size limit, redirects are returned instead of followed, and nothing is decompressed.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ T = TypeVar("T")
 
 
 class FetchError(Exception):
-    """A request has no usable response. The message begins with the URL, and contains nothing of either body."""
+    """An HTTP request got no usable response. The message begins with the URL, and quotes neither body."""
 
 
 class Response(NamedTuple, Generic[T]):
-    """A complete response, whatever its status."""
+    """The status code and the complete body of an HTTP response, which may be an error response."""
 
     status: int
     body: T
@@ -38,13 +38,13 @@ def open_session(
     tls: ssl.SSLContext | bool = True,
     connector: aiohttp.BaseConnector | None = None,
 ) -> aiohttp.ClientSession:
-    """Return a pool of connections, which the caller closes.
+    """Return an HTTP client session with timeouts and without decompression. The caller must close it.
 
     Args:
-        timeout_s: The limit of each request, including its body.
+        timeout_s: The time limit for each request, including the response body.
         read_timeout_s: The longest pause between two parts of a response.
-        tls: Verifies servers; True uses the system's CAs.
-        connector: Replaces `tls`, for a Unix socket or another resolver.
+        tls: The context that verifies servers, or True to use the system's CAs.
+        connector: A custom connector, such as for a Unix socket or another resolver. With it, `tls` is ignored.
     """
     return aiohttp.ClientSession(
         connector=connector or aiohttp.TCPConnector(ssl=tls),
@@ -65,10 +65,12 @@ def send(
     data: bytes | Mapping[str, str] | None = None,
     json: object = None,
 ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
-    """Send a GET, or a POST if there is a body, for a caller that streams the response. Raises aiohttp's errors.
+    """Return a context manager that sends a GET, or a POST if there is a body, and gives the unread response.
+
+    Redirects are not followed, and aiohttp's errors are passed on.
 
     Args:
-        data: The body, or the fields of a form.
+        data: The raw request body, or the fields of a form.
     """
     method = "GET" if data is None and json is None else "POST"
     return session.request(
@@ -77,7 +79,7 @@ def send(
 
 
 async def read_at_most(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
-    """Return the body, or its first `bytes_max` bytes."""
+    """Read a response's body, and return at most its first `bytes_max` bytes."""
     body = bytearray()
     while len(body) < bytes_max and (chunk := await response.content.readany()):
         body += chunk
@@ -88,10 +90,13 @@ async def read_at_most(response: aiohttp.ClientResponse, bytes_max: int) -> byte
 async def fetch(
     session: aiohttp.ClientSession, url: str, *, bytes_max: int, **request: Any
 ) -> Response[bytes]:
-    """Send a request with the arguments of `send`, and read its response.
+    """Send an HTTP request, and return the status and body of its response.
+
+    Args:
+        request: The keyword arguments of `send`.
 
     Raises:
-        FetchError: The server cannot be reached, is too slow, or sends more than `bytes_max`.
+        FetchError: The server cannot be reached, is too slow, or sends more than `bytes_max` bytes.
     """
     try:
         async with send(session, url, **request) as response:
@@ -106,10 +111,10 @@ async def fetch(
 async def fetch_json(
     session: aiohttp.ClientSession, url: str, body_type: type[T], *, bytes_max: int, **request: Any
 ) -> Response[T]:
-    """Like `fetch`, and decode the body.
+    """Send an HTTP request as `fetch` does, and decode the response's JSON body as `body_type`.
 
     Raises:
-        FetchError: Also if the body is not JSON of that type.
+        FetchError: The request failed, or the body is not JSON of that type.
     """
     status, body = await fetch(session, url, bytes_max=bytes_max, **request)
     try:

@@ -1,14 +1,15 @@
-"""Keeps gRPC's network thread from blocking on a busy event loop.
+"""Keep grpcio's network thread from blocking while the event loop is busy.
 
-grpc.aio has one thread that polls the network. For each event it writes a byte to a socket pair, to wake the
-event loop, which reads one byte in each iteration and then processes all queued events. A loop whose iterations are
-long therefore reads fewer bytes than are written; after some 280 of them the socket is full, and because it
-blocks, the thread that reads the network stops: new clients are not accepted, requests are not read, at one event
-an iteration. With that socket non-blocking, a byte that does not fit is dropped. Nothing is lost: the
-event is queued before the byte is written, and a full socket wakes the loop anyway.
+grpc.aio polls the network in one thread. For each event, it wakes the event loop by writing a byte to a socket pair.
+The loop reads one byte per iteration and then processes all queued events, so with long iterations it reads fewer bytes
+than are written. After some 280 unread bytes the socket is full, and the write blocks. From then on, the thread accepts
+clients and reads requests at only one event per iteration.
 
-grpcio has no option for this, so three private names of it are used, all of them in `poller` and `sockets_of`. If one
-has changed, `Moved` names it; tests/integration/xds/server/test_grpc_wakeup.py fails with the same message.
+This module makes the socket non-blocking, so a byte that does not fit is dropped. No event is lost, because each is
+queued before its byte is written, and a full socket wakes the loop anyway.
+
+grpcio has no option for this, so `poller` and `sockets_of` rely on three private details. If one of them changes, they
+raise `Moved`, and tests/integration/xds/server/test_grpc_wakeup.py fails with the same message.
 """
 
 from __future__ import annotations
@@ -19,25 +20,28 @@ import threading
 
 import grpc
 
-# The class whose method the network thread runs, and the sockets it holds: one to write, one to read.
+# The class whose method the network thread runs, and its number of sockets: one to write, one to read.
 POLLER, SOCKETS = "PollerCompletionQueue", 2
 
 
 class Moved(RuntimeError):
-    """grpcio is not built as this module expects."""
+    """The private details of grpcio on which this module relies have changed."""
 
 
 def unblock() -> None:
-    """Make the wake-up socket non-blocking. Call after grpc.aio created its first server or channel.
+    """Make grpc.aio's wake-up sockets non-blocking. Idempotent.
 
-    Idempotent. Raises Moved.
+    Call this after grpc.aio has created its first server or channel.
+
+    Raises:
+        Moved: The sockets cannot be found in this version of grpcio.
     """
     for sock in sockets_of(poller()):
         sock.setblocking(False)
 
 
 def poller() -> object:
-    """grpc.aio's poller, of which a process has one for all servers and channels. Raises Moved."""
+    """Return grpc.aio's poller, which all servers and channels of a process share. Raises Moved if none is found."""
     for thread in threading.enumerate():
         owner: object = getattr(getattr(thread, "_target", None), "__self__", None)
         if type(owner).__name__ == POLLER:
@@ -46,7 +50,7 @@ def poller() -> object:
 
 
 def sockets_of(poller: object) -> list[socket.socket]:
-    """Return the pair through which a poller wakes the event loop. Raises Moved."""
+    """Return the socket pair through which a poller wakes the event loop. Raises Moved if it is not found."""
     held = [each for each in gc.get_referents(poller) if isinstance(each, socket.socket)]
     if len(held) != SOCKETS:
         raise Moved(_moved(f"{POLLER} holds {len(held)} sockets, not {SOCKETS}"))

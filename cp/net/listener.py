@@ -1,15 +1,16 @@
-"""Ports with gRPC and HTTP behind one listener, with TLS: for data-plane proxies (5678), and for zones (5685).
+"""Serve gRPC and HTTP/1.1 on one TLS port. The data-plane port (5678) and the port for zones (5685) use this.
 
-The first bytes of a connection identify its protocol: the HTTP/2 preface means gRPC, anything else is
-HTTP/1.1 (`/bootstrap`). TLS ends here for both, so there is one certificate and one context:
+TLS is terminated here for both protocols, so they share one certificate. Then a connection's first bytes identify its
+protocol: the HTTP/2 preface means gRPC, and anything else is HTTP/1.1, such as `POST /bootstrap`.
 
     TLS ── "PRI * HTTP/2.0" ──> proxies: the ADS server takes the transport over
        │                       zones: relayed to grpc.aio on a private Unix socket
        └── otherwise ─────────> aiohttp's protocol takes the transport over
 
-grpc.aio opens its own sockets and cannot take over a connection, hence the relay: it adds a few microseconds
-per message and one more buffer for slow clients, which is bounded by pausing the other side. A client that
-offers both protocols in ALPN gets HTTP/1.1, because it is an HTTP client; gRPC clients offer only h2.
+The relay exists because grpc.aio opens its own sockets, and cannot take over a connection. It adds a few microseconds
+per message, and one more buffer for slow clients, which is bounded by pausing the other side.
+
+A client that offers both protocols in ALPN gets HTTP/1.1, because gRPC clients offer only h2.
 """
 
 from __future__ import annotations
@@ -40,14 +41,14 @@ from xds.server.budgets import CpuBudget
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
-# Go's ReadHeaderTimeout of Kuma's dp-server: a connection that sends nothing is closed.
+# A connection that sends nothing for this long is closed. It corresponds to ReadHeaderTimeout in Kuma's dp-server.
 FIRST_BYTES_TIMEOUT_S = 5.0
 HANDSHAKE_TIMEOUT_S = 10.0
-# A header may hold a token.
+# One header must be able to hold the longest token.
 HEADER_BYTES_MAX, HEADERS_MAX = TOKEN_CHARS_MAX + 64, 64
 KEEPALIVE_S = 15.0
 
-# Timeout for the last bytes of ended streams to reach the proxies.
+# How long a closing connection waits for its last bytes to reach the client.
 FLUSH_TIMEOUT_S = 1.0
 
 # Bytes in flight between the two halves of a relay before the faster side is paused.
@@ -58,40 +59,49 @@ DESCRIPTORS_PER_CONNECTION = 3
 
 
 def connections_per_address() -> int:
-    """The limit of connections per address: one address can use at most half of the process's file descriptors."""
+    """Return the default limit of connections per address, with which one can use half of the file descriptors."""
     return descriptors(2 * DESCRIPTORS_PER_CONNECTION)
 
 
 class GrpcServer(Protocol):
-    """Listens on an address such as "unix:/run/ads.sock" until `stop`."""
+    """A gRPC server that opens its own listening socket, at an address such as "unix:/run/ads.sock"."""
 
     async def start(self, address: str) -> int: ...
     async def stop(self, grace: float = 1.0) -> None: ...
 
 
 class GrpcService(Protocol):
-    """Serves the gRPC connections of a port: the ADS server, or a Relay."""
+    """The handler of a port's gRPC connections: either the ADS server or a `Relay`."""
 
     @property
     def cpu(self) -> CpuBudget:
-        """The budget of addresses, which is also charged for handshakes and HTTP requests."""
+        """The per-address CPU budget, to which the port also charges TLS handshakes and HTTP requests."""
 
     @property
     def unbuffered(self) -> bool:
-        """Whether its connections are mostly idle, and should hold no TLS buffers (tls_socket.py)."""
+        """Whether the connections are mostly idle, and so should keep no TLS buffers (cp/net/tls/sockets.py)."""
 
     def protocol(self, address: str, on_lost: Callable[[], None]) -> asyncio.Protocol:
-        """Return the protocol for one connection from an IP address. on_lost: called when it has closed."""
+        """Return an asyncio protocol for one gRPC connection.
+
+        Args:
+            address: The client's IP address.
+            on_lost: Called when the connection has closed.
+        """
 
     async def stop(self, grace: float) -> None:
         """End all calls within `grace` seconds."""
 
 
 class DpServer:
-    """Serves one gRPC server and one HTTP application on a socket.
+    """A server that offers one gRPC service and one HTTP application on the same socket.
 
-    tls: a server context with its certificate; its ALPN protocols are set here. None: without TLS. setting: the name
-    of the limit `per_address`, for the log.
+    Args:
+        tls: The server's TLS context, whose ALPN protocols are set here, or None to serve plaintext.
+        first_bytes_timeout: The seconds that a new connection may take to send the bytes that identify its protocol.
+        head_timeout: The seconds that a client may take to send the headers of an HTTP request.
+        per_address: The most connections of one client address, or None for the default.
+        setting: The name of the setting for `per_address`, which the log mentions when a connection is refused.
     """
 
     def __init__(
@@ -125,13 +135,13 @@ class DpServer:
         )
         self._first_bytes_timeout = first_bytes_timeout
         self._listener: TlsServer | None = None
-        # Each with the address that it counts for; None for one that was refused.
+        # The client address against which each connection counts, or None if the connection was refused.
         self._connections: dict[asyncio.BaseTransport, str | None] = {}
         self._empty = asyncio.Event()
         self._empty.set()
 
     async def start(self, listening: socket.socket) -> None:
-        """Serve on a bound socket, and close it in `stop`. Raises OSError."""
+        """Start serving on a bound socket, which `stop` closes. Raises OSError."""
         await self._runner.setup()
         self._timeouts = ClientTimeouts(self._head_timeout, API_WRITE_S)
         self._timeouts.cpu = self._grpc.cpu
@@ -147,7 +157,11 @@ class DpServer:
         )
 
     async def stop(self, grace: float = 10.0) -> None:
-        """End the streams, so that proxies connect to another replica, finish HTTP requests and close. Idempotent."""
+        """Stop accepting, end the gRPC streams, finish the HTTP requests, and close all connections. Idempotent.
+
+        Args:
+            grace: The seconds within which the streams are ended. Their clients then connect to another replica.
+        """
         if self._listener is not None:
             self._listener.close()
             self._listener = None
@@ -160,13 +174,13 @@ class DpServer:
             cast("asyncio.Transport", connection).abort()
 
     def http_protocol(self) -> asyncio.Protocol:
-        """A new HTTP/1.1 protocol for one connection."""
+        """Return a new asyncio protocol that serves HTTP/1.1 on one connection."""
         server, timeouts = self._runner.server, self._timeouts
         assert server is not None and timeouts is not None, "both are set before connections are accepted"
         return _Http(server(), timeouts, self)
 
     def grpc_protocol(self, transport: asyncio.BaseTransport) -> asyncio.Protocol:
-        """A new gRPC protocol for one connection."""
+        """Return a new asyncio protocol that serves gRPC on one connection."""
         address = self._connections.get(transport)
         return self._grpc.protocol(plain_address(address) if address else "", partial(self.closed, transport))
 
@@ -175,7 +189,7 @@ class DpServer:
         return self._first_bytes_timeout
 
     def opened(self, transport: asyncio.BaseTransport) -> bool:
-        """Count a connection. Returns False if its address exceeds the limit."""
+        """Track a new connection, and return whether its address is within the connection limit."""
         address = address_of(transport)
         is_allowed = self._per_address.open(address)
         self._connections[transport] = address if is_allowed else None
@@ -192,7 +206,7 @@ class DpServer:
 
 
 class _Http(Connection):
-    """An HTTP connection, counted by the dp-server until it ends."""
+    """An HTTP connection that tells its `DpServer` when it closes, so that it is no longer counted."""
 
     def __init__(self, inner: asyncio.Protocol, timeouts: ClientTimeouts, server: DpServer) -> None:
         super().__init__(inner, timeouts)
@@ -204,7 +218,7 @@ class _Http(Connection):
 
 
 class ProtocolDetector(asyncio.Protocol):
-    """A new connection, until its first bytes identify the protocol."""
+    """The initial handler of a connection. It reads the first bytes, and hands the connection to gRPC or HTTP/1.1."""
 
     def __init__(self, server: DpServer) -> None:
         self._server = server
@@ -240,7 +254,7 @@ class ProtocolDetector(asyncio.Protocol):
 
 
 class Relay:
-    """A GrpcService that forwards connections to a server of grpc.aio on a private Unix socket."""
+    """A `GrpcService` that forwards connections to a grpc.aio server on a private Unix socket."""
 
     unbuffered = False
 
@@ -251,22 +265,26 @@ class Relay:
         self.unauthenticated = unauthenticated.UnauthenticatedConnections()
 
     async def start(self) -> None:
-        """Start the server. Raises OSError."""
+        """Start the gRPC server on a Unix socket in a new private directory. Raises OSError."""
         self._directory = tempfile.mkdtemp(prefix="raftmesh-grpc-")  # mode 0700: other users have no access
         await self._server.start(f"unix:{self._path}")
 
     async def stop(self, grace: float) -> None:
-        """Stop the server. Idempotent."""
+        """Stop the gRPC server within `grace` seconds, and remove its socket. Idempotent."""
         await self._server.stop(grace)
         if self._directory:
             shutil.rmtree(self._directory, ignore_errors=True)
 
     def protocol(self, address: str, on_lost: Callable[[], None]) -> asyncio.Protocol:
-        """See GrpcService."""
+        """Return an asyncio protocol that relays one client connection to the gRPC server."""
         return _Relayed(self._path, self.unauthenticated, on_lost)
 
     def record_admission(self, peer: str, is_admitted: bool) -> None:
-        """Record that the server has admitted or refused a call. peer: gRPC's `peer()` of it."""
+        """Record that the gRPC server has admitted or refused a call, which decides its connection's limits.
+
+        Args:
+            peer: The result of gRPC's `peer()` for the call.
+        """
         self.unauthenticated.record_admission(name_of(peer), is_admitted)
 
     @property
@@ -275,7 +293,7 @@ class Relay:
 
 
 async def _connected(path: str, name: bytes) -> socket.socket:
-    """A connection to gRPC from a socket of this name. Raises OSError."""
+    """Return a Unix socket that is bound to the abstract `name` and connected to `path`. Raises OSError."""
     inner = socket.socket(socket.AF_UNIX)
     try:
         inner.setblocking(False)
@@ -288,10 +306,14 @@ async def _connected(path: str, name: bytes) -> socket.socket:
 
 
 class _Half(asyncio.Protocol):
-    """One side of a relay: forwards received data to `peer`, and pauses `peer` while it cannot write.
+    """One side of a relay. It forwards received data to the other side, `peer`, and pauses that while it cannot write.
 
-    A transport may deliver decrypted data although reading is paused, so data that arrives before
-    `peer` is set is kept. allowance: how many bytes are forwarded until `lift_limit`; None for no limit.
+    Data that arrives before `peer` is set is kept, because a TLS transport may deliver decrypted data although reading
+    is paused.
+
+    Args:
+        lost: Called when this side's connection has closed.
+        allowance: The most bytes that are forwarded before `lift_limit` is called, or None for no limit.
     """
 
     def __init__(self, lost: Callable[[], None], received: bytes = b"", allowance: int | None = None) -> None:
@@ -302,12 +324,12 @@ class _Half(asyncio.Protocol):
         self.peer: asyncio.Transport | None = None
 
     def join(self, peer: asyncio.Transport) -> None:
-        """Forward to `peer` from now on."""
+        """Set the other side's transport, and forward the data that has been kept for it."""
         self.peer = peer
         self.data_received(b"")
 
     def lift_limit(self) -> None:
-        """Forward everything from now on."""
+        """Remove the limit on forwarded bytes, and resume reading if that limit had paused it."""
         was_paused, self._allowance = self._allowance == 0, None
         if was_paused and self.transport is not None and not self.transport.is_closing():
             self.transport.resume_reading()
@@ -342,7 +364,7 @@ class _Half(asyncio.Protocol):
 
 
 class _Relayed(_Half):
-    """The client's side of a relay, which connects the other side to the Unix socket at `path`."""
+    """The client-facing side of a relay. It opens the other side, a connection to the gRPC server's Unix socket."""
 
     def __init__(
         self, path: str, unknown: unauthenticated.UnauthenticatedConnections, on_lost: Callable[[], None]
@@ -373,7 +395,7 @@ class _Relayed(_Half):
                 client.resume_reading()
                 self.join(inner.transport)
         finally:
-            if self.peer is None:  # for any reason: otherwise the client would wait for a response for ever
+            if self.peer is None:  # connecting failed, and the client must not wait for ever
                 client.close()
 
     def connection_lost(self, exc: Exception | None) -> None:

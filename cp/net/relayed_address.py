@@ -1,7 +1,7 @@
-"""The IP address of a client whose connection is relayed to gRPC over a Unix socket.
+"""Pass a client's IP address through the relay that forwards its connection to grpc.aio over a Unix socket.
 
-gRPC only reports the peer address of a connection. The relay therefore binds its end of the Unix socket to an
-abstract name (https://man7.org/linux/man-pages/man7/unix.7.html) that contains the address of the client.
+grpc.aio only reports the address of its direct peer, which is the relay. So the relay binds its end of the Unix socket
+to an abstract name (https://man7.org/linux/man-pages/man7/unix.7.html) that contains the client's address.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ _numbers = itertools.count(1)
 
 
 def socket_name(client: str) -> bytes:
-    """Return a unique socket name for a connection. client: the client's IP address, e.g. "10.0.0.7"."""
+    """Return a unique abstract socket name that contains a client's IP address, such as "10.0.0.7"."""
     return f"\0{_PREFIX}|{client}|{os.getpid()}|{next(_numbers)}".encode()
 
 
 def name_of(peer: str) -> bytes:
-    """Return the socket name of a relayed connection, from gRPC's `peer()`."""
+    """Return the relay's socket name for a connection, given the result of gRPC's `peer()`."""
     return b"\0" + unquote(peer.partition(":")[2]).encode()
 
 
 def client_of(peer: str) -> str:
-    """Return the client's IP address, from gRPC's `peer()`; "" if the connection was not relayed."""
+    """Return the client's IP address, given the result of gRPC's `peer()`, or "" if the connection is not relayed."""
     scheme, _, name = peer.partition(":")
     parts = unquote(name).split("|")
     if scheme != "unix-abstract" or parts[0] != _PREFIX:

@@ -1,8 +1,8 @@
-"""Reads the documents in the body of a request: checks limits, then the syntax.
+"""Read and parse the JSON or YAML body of an HTTP request, within size limits.
 
-The API uses JSON; YAML is accepted as well, because all examples are written in it. Documents that cannot be
-processed are refused here with a reason: excessive nesting, YAML aliases that expand excessively, and numbers and
-strings that JSON cannot represent.
+The API uses JSON, but also accepts YAML, in which all examples are written. Documents that could not be processed later
+are refused here with a reason: those that are nested too deeply, whose YAML aliases expand too much, or that contain
+numbers or strings which JSON cannot represent.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from cp.limits import (
 )
 from mesh.formats.yaml_loader import YamlError, load_all
 
-# The timeout for the body of a request in seconds, for applications with a setting for it.
+# An application may store its own timeout for reading a request body under this key, in seconds.
 BODY_TIMEOUT: web.AppKey[float] = web.AppKey("body timeout", float)
 TITLE = "Could not process a resource"
 _YAML_TYPES = ("application/yaml", "application/x-yaml", "text/yaml", "text/x-yaml", "text/vnd.yaml")
@@ -41,7 +41,14 @@ _YAML_THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="yaml")
 
 
 async def read_object(request: web.Request, title: str = TITLE) -> dict[str, Any]:
-    """Return the request's body as one JSON object. Raises Problem (400 with that title, 413, 415)."""
+    """Return the single JSON or YAML object in a request's body.
+
+    Args:
+        title: The title of a 400 error response.
+
+    Raises:
+        Problem: The body is not one valid object (400), is too large (413), or has an unsupported format (415).
+    """
     try:
         documents = await read_documents(request, limit=BODY_BYTES_MAX)
     except Problem as problem:
@@ -55,22 +62,29 @@ async def read_object(request: web.Request, title: str = TITLE) -> dict[str, Any
 
 
 async def read_json(request: web.Request, limit: int) -> Any:
-    """Return the body as JSON, whatever its type: for requests without a user, as YAML takes a thousand times as long.
+    """Parse a request's body of at most `limit` bytes as JSON, whatever its Content-Type.
 
-    Raises Problem.
+    Use this for unauthenticated requests, because parsing YAML takes a thousand times as long.
+
+    Raises:
+        Problem: The body is invalid (400), too large (413) or compressed (415).
     """
     return checked_json(await read_bytes(request, limit))
 
 
 def checked_json(raw: bytes) -> Any:
-    """Return the document of a JSON text, within the limits of all documents. Raises Problem."""
+    """Parse a JSON text. Raises Problem (400) if it is invalid, or exceeds the limits of `check_document`."""
     document = _parse_json(raw)
     check_document(document)
     return document
 
 
 async def read_documents(request: web.Request, limit: int) -> list[Any]:
-    """Return the documents of the body: one of JSON, any number of YAML. Raises Problem."""
+    """Return the documents in a request's body of at most `limit` bytes: one for JSON, or any number for YAML.
+
+    Raises:
+        Problem: The body is invalid (400), is too large (413), or has an unsupported format (415).
+    """
     is_yaml = _is_yaml(request)
     raw = await read_bytes(request, limit)
     documents = await parse_yaml(raw) if is_yaml else [_parse_json(raw)]
@@ -81,13 +95,17 @@ async def read_documents(request: web.Request, limit: int) -> list[Any]:
 
 
 async def parse_yaml(raw: bytes) -> list[Any]:
-    """The documents of a YAML stream. A long one is parsed in a thread, to keep the event loop free. Raises Problem."""
+    """Return the non-empty documents of a YAML stream. Raises Problem (400) if it is invalid.
+
+    A long stream is parsed in a thread, so that it does not block the event loop.
+    """
     if len(raw) <= YAML_INLINE_BYTES_MAX:
         return parse_yaml_inline(raw)
     return await asyncio.get_running_loop().run_in_executor(_YAML_THREAD, parse_yaml_inline, raw)
 
 
 def _is_yaml(request: web.Request) -> bool:
+    """Return whether a request's Content-Type is YAML rather than JSON. Raises Problem (415) if it is neither."""
     if "Content-Type" not in request.headers:
         return False
     kind = request.content_type.lower()
@@ -103,6 +121,12 @@ def _is_yaml(request: web.Request) -> bool:
 
 
 async def read_bytes(request: web.Request, limit: int) -> bytes:
+    """Return a request's raw body.
+
+    Raises:
+        Problem: The body is empty (400), longer than `limit` bytes (413), or compressed (415).
+        TimeoutError: The client sends it too slowly.
+    """
     too_large = Problem(413, "Request Entity Too Large", f"body: exceeds the limit of {limit} bytes")
     if (request.content_length or 0) > limit:
         raise too_large
@@ -133,7 +157,10 @@ def _parse_json(raw: bytes) -> Any:
 
 
 def parse_yaml_inline(raw: bytes) -> list[Any]:
-    """The same, on the event loop: for a text of at most YAML_INLINE_BYTES_MAX. Raises Problem."""
+    """Parse a YAML stream in the calling thread, and return its non-empty documents. Raises Problem (400).
+
+    On the event loop, use this only for texts of at most YAML_INLINE_BYTES_MAX bytes.
+    """
     try:
         return [document for document in load_all(raw.decode()) if document is not None]
     except UnicodeDecodeError as error:
@@ -143,9 +170,13 @@ def parse_yaml_inline(raw: bytes) -> list[Any]:
 
 
 def check_document(document: Any, nodes: int = 0) -> int:
-    """Refuse documents that are too large or cannot be represented in JSON. Raises Problem.
+    """Check a parsed document's size and values, and return the number of values in the request so far.
 
-    nodes: the number of values in the earlier documents of the request; returned with those of this one.
+    Args:
+        nodes: The number of values in the request's earlier documents, which count towards the same limit.
+
+    Raises:
+        Problem: The document is too deep or too large, or has a value that JSON cannot represent (400).
     """
     pending = [(document, 0)]
     while pending:

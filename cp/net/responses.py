@@ -1,4 +1,4 @@
-"""JSON responses of the API, for bodies that are small enough to be encoded at once."""
+"""Build the API's JSON responses, for bodies that are small enough to be encoded at once."""
 
 from __future__ import annotations
 
@@ -20,10 +20,11 @@ def json_response(
     with_keys: bool = False,
     indented: bool = False,
 ) -> web.Response:
-    """`body` as JSON. Keys keep their order, which for resources is Kuma's.
+    """Return an HTTP response with `body` as JSON. Fields keep their order, which for resources is Kuma's.
 
-    with_keys: whether the user may see private keys and tokens; otherwise they are removed, wherever they are.
-    indented: for long documents that clients print as they are.
+    Args:
+        with_keys: Whether the user may see private keys and tokens. If not, they are removed from the whole body.
+        indented: Whether to indent the JSON, for long documents that clients print unchanged.
     """
     text = orjson.dumps(body, option=orjson.OPT_INDENT_2 if indented else None)
     return web.Response(
@@ -39,7 +40,7 @@ _GO_ESCAPES = str.maketrans({"<": "\\u003c", ">": "\\u003e", "&": "\\u0026"})
 
 
 def error_response(body: Any, status: int, headers: Mapping[str, str] | None = None) -> web.Response:
-    """Return the body of an error, formatted exactly as by Kuma, because scripts search for its text."""
+    """Return an HTTP error response. Its JSON is formatted exactly like Kuma's, because scripts search its text."""
     text = json.dumps(body, indent=1, ensure_ascii=False).translate(_GO_ESCAPES) + "\n"
     return web.Response(
         status=status,

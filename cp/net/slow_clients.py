@@ -1,15 +1,15 @@
-"""Timeouts for slow clients, which aiohttp lacks: for the head of a request, and for writing a response.
+"""Add the timeouts for slow HTTP clients that aiohttp lacks: for reading request headers and for writing a response.
 
-Kuma's server (in Go) limits reading the head of a request to one second and writing a response to thirty. aiohttp has
-no such limits: a client that sends half a head, or does not read the response, keeps its connection for ever. So each
-connection is wrapped: the wrapper sees when bytes arrive and when writing has to pause, and the application's
-middleware reports when a head was read and when the response is complete.
+Kuma's Go server allows one second for a request's headers, and thirty for writing a response. With aiohttp, a client
+that sends half of its headers, or does not read the response, keeps its connection for ever. So each connection is
+wrapped in a `Connection`, which sees when bytes arrive and when writing has to pause. The application's middleware
+tells it when the headers have been read and when the response is complete.
 
-The write timeout starts when writing has to pause for the client, not with the response, so that a watch may stay open
-for days as long as it is read. `Deadlines` is the pure part; one timer per site checks all its connections.
+The write timeout runs only while writing is paused, so a watch may stay open for days as long as its client reads. One
+timer per listening socket checks all connections.
 
-The wrapper also charges the budgets of the client's address (ADR 64): memory for a request until it is authenticated or
-answered, and processor time for handshakes and requests, which is refunded to authenticated clients.
+The wrapper also charges the budgets of the client's address (ADR 64). A request's memory counts until it is
+authenticated or answered. The CPU time of handshakes and requests is refunded to clients that authenticate.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ C = TypeVar("C", bound=Hashable)
 
 
 class Deadlines(Generic[C]):
-    """Items with the same timeout, ordered by their start."""
+    """The running timeouts of items that all have the same duration, oldest first. The caller supplies the time."""
 
     def __init__(self, timeout_s: float) -> None:
         self.timeout_s = timeout_s
@@ -45,7 +45,11 @@ class Deadlines(Generic[C]):
         return bool(self._since)
 
     def begin(self, item: C, now: float) -> None:
-        """Start the timeout of an item, unless it is running. now: seconds of one clock."""
+        """Start an item's timeout unless it is already running.
+
+        Args:
+            now: The current time in seconds. All calls must use the same monotonic clock.
+        """
         self._since.setdefault(item, now)
 
     def end(self, item: C) -> None:
@@ -65,7 +69,13 @@ class Deadlines(Generic[C]):
 
 
 class ClientTimeouts:
-    """The timeouts of the connections of one site, and the limit of connections per address (None: no limit)."""
+    """The timeouts and per-address budgets that the HTTP connections of one listening socket share.
+
+    Args:
+        head_s: The seconds that a client may take to send a request's headers.
+        write_s: The seconds for which writing may stay paused because the client does not read.
+        connections: The limit of connections per address, or None for no limit.
+    """
 
     def __init__(self, head_s: float, write_s: float, connections: PerAddress | None = None) -> None:
         self.connections = connections
@@ -80,6 +90,7 @@ class ClientTimeouts:
         self._timer: asyncio.TimerHandle | None = None
 
     def begin(self, deadlines: Deadlines[Connection], connection: Connection) -> None:
+        """Start one of a connection's timeouts, and the shared timer if it is not running."""
         deadlines.begin(connection, self._loop.time())
         if self._timer is None:
             self._timer = self._loop.call_later(self._every_s, self._check)
@@ -95,7 +106,7 @@ class ClientTimeouts:
 
 
 class Connection(asyncio.Protocol):
-    """One connection: forwards everything to aiohttp's protocol, and controls the timeouts."""
+    """A wrapper around aiohttp's protocol that applies the timeouts and budgets to one HTTP connection."""
 
     transport: asyncio.Transport
 
@@ -104,22 +115,25 @@ class Connection(asyncio.Protocol):
         self._timeouts = timeouts
         self._is_idle = False
         self._is_refused = False
-        self._address = ""  # for which this connection is counted
+        self._address = ""  # the client address against which this connection counts
         self._network = ""
         self._held_bytes: int | None = 0  # of the current request; None once it is authenticated
-        self._owed_s = 0.0
-        self._is_trusted = False  # its last request was authenticated
+        self._owed_s = 0.0  # CPU time charged to the address, which authentication refunds
+        self._is_trusted = False  # whether the last request was authenticated
         self._waiting: asyncio.Task[object] | None = None
 
     # --- called by the application -------------------------------------------------------
 
     def head_read(self) -> None:
-        """The head of a request is complete. Its handler has no timeout."""
+        """Stop the header timeout, because a request's headers are complete. The handler itself has no timeout."""
         self._timeouts.heads.end(self)
 
     async def turn(self) -> None:
-        """Wait until the client's address can pay for a request; not if its last one was authenticated. Cancelled if
-        the client leaves meanwhile."""
+        """Charge a request to the CPU budget of the client's address, and first wait if that is overdrawn.
+
+        A connection whose last request was authenticated does not wait. If the client disconnects during the wait, the
+        calling task is cancelled.
+        """
         cpu, self._waiting = self._timeouts.cpu, asyncio.current_task()
         try:
             if self._is_trusted or not self._network:
@@ -131,13 +145,16 @@ class Connection(asyncio.Protocol):
         self._owed_s += CALL_CPU_S
 
     def authenticated(self) -> None:
-        """The request does not count for the budgets of unauthenticated clients. Idempotent."""
+        """Mark the current request as authenticated: stop charging its memory, and refund its CPU time. Idempotent."""
         self._hold(None)
         self._timeouts.cpu.spend(self._network, -self._owed_s)
         self._owed_s, self._is_trusted = 0.0, True
 
     def response_sent(self) -> None:
-        """The response is complete: the next byte starts the head of another request."""
+        """Finish the current request, and charge for parsing it if it was not authenticated.
+
+        The next byte that arrives starts the header timeout of another request.
+        """
         if self._held_bytes is not None:
             self._timeouts.cpu.spend(self._network, self._held_bytes * PARSED_BYTE_CPU_S)
             self._owed_s, self._is_trusted = 0.0, False
@@ -145,7 +162,11 @@ class Connection(asyncio.Protocol):
         self._is_idle = True
 
     def _hold(self, size_bytes: int | None) -> None:
-        """Count bytes for the address, and abort the oldest connections that exceed a budget."""
+        """Set the memory charged for the current request, and abort the oldest connections if a budget is exceeded.
+
+        Args:
+            size_bytes: The bytes received for the request, or None to exempt it because it is authenticated.
+        """
         self._held_bytes, memory = size_bytes, self._timeouts.memory
         memory.hold(self._network, self, size_bytes or 0)
         while size_bytes and (oldest := memory.excess(self._network)) is not None:
@@ -209,7 +230,10 @@ def address_of(transport: asyncio.BaseTransport) -> str:
 
 @web.middleware
 async def timed(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Middleware that reports requests to their connection, for applications without one that does."""
+    """Report each request's progress to its `Connection`, as the middleware of an aiohttp application.
+
+    A response with a status below 400 counts as authenticated. The API has its own middleware instead (cp/api/app.py).
+    """
     connection = connection_of(request)
     if connection is None:
         return await handler(request)
@@ -217,7 +241,7 @@ async def timed(request: web.Request, handler: Handler) -> web.StreamResponse:
     try:
         await connection.turn()
         response = await handler(request)
-        if response.status < 400:  # on these ports, a handler decides who may ask
+        if response.status < 400:  # on these ports, each handler authenticates its own clients
             connection.authenticated()
         return response
     finally:
@@ -225,14 +249,16 @@ async def timed(request: web.Request, handler: Handler) -> web.StreamResponse:
 
 
 def connection_of(request: web.Request) -> Connection | None:
-    """Return the connection of a request; None if it has no timeouts."""
+    """Return the `Connection` that wraps a request's transport, or None if it is not wrapped or has closed."""
     protocol = request.transport.get_protocol() if request.transport is not None else None
     return protocol if isinstance(protocol, Connection) else None
 
 
 class Site(web.BaseSite):
-    """A listening socket with timeouts for its clients. The application's middleware has to call `head_read` and
-    `answered` of each connection."""
+    """An aiohttp site that serves a bound socket with timeouts for slow clients.
+
+    For each request, the application's middleware must call `head_read` and `response_sent` of its `Connection`.
+    """
 
     def __init__(
         self,

@@ -1,8 +1,8 @@
-"""Budgets of relayed gRPC connections until one of their calls is admitted. On the port for zones, all are relayed.
+"""Limit the gRPC connections on the port for zones until one of their calls has been admitted.
 
-gRPC buffers what arrives for a call even if no handler reads it, so the relay passes on only a little before admission.
-Beyond a number of such connections, the oldest one is closed: a zone is admitted within milliseconds, so clients that
-keep connections open cannot lock it out.
+These connections are relayed to grpc.aio, which buffers a call's data even if no handler reads it. So the relay
+forwards only a limited amount before admission. If there are too many unauthenticated connections, the oldest is
+closed. A real zone is admitted within milliseconds, so clients that keep connections open cannot lock it out.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ log = logging.getLogger(__name__)
 
 CONNECTIONS_MAX = 256
 CONNECTIONS_PER_ADDRESS_MAX = 64
-# Passed on before admission. The metadata of a call, which come first, have at most 16 KiB.
+# The bytes that the relay forwards before admission. A call's metadata, which come first, have at most 16 KiB.
 BYTES_MAX = 64 << 10
-# A zone opens seven calls at once, and should get the reason for its refusal.
+# A connection is closed after more refused calls than this. A zone opens seven at once, and should learn the reason.
 REFUSED_CALLS_MAX = 16
 ADMISSION_S_MAX = 30.0
 
@@ -37,14 +37,21 @@ class _Connection:
 
 
 class UnauthenticatedConnections:
-    """The connections without an admitted call, oldest first, by the name of their relay's socket."""
+    """The relayed connections that have no admitted call yet. Each is identified by its relay's socket name."""
 
     def __init__(self) -> None:
         self._open: dict[bytes, _Connection] = {}
         self._throttled = ThrottledLog(log, time.monotonic)
 
     def add(self, name: bytes, address: str, admit: Callable[[], None], close: Callable[[], None]) -> None:
-        """Count a connection until `forget`. admit: lifts its limit of bytes. close: aborts it."""
+        """Track a new connection, and close it unless it is admitted in time. Close the oldest if there are too many.
+
+        Args:
+            name: The socket name of the connection's relay.
+            address: The client's IP address.
+            admit: Lifts the limit on the bytes that the relay forwards.
+            close: Aborts the connection.
+        """
         network = network_of(address)
         of_network = [key for key, each in self._open.items() if each.network == network]
         if len(of_network) >= CONNECTIONS_PER_ADDRESS_MAX:
@@ -56,7 +63,7 @@ class UnauthenticatedConnections:
         self._open[name] = _Connection(network, admit, close, timer)
 
     def record_admission(self, name: bytes, is_admitted: bool) -> None:
-        """A call of a connection was admitted or refused."""
+        """Lift a connection's limits if a call was admitted. Otherwise count a refusal, and close it after too many."""
         if (connection := self._open.get(name)) is None:
             return
         if is_admitted:

@@ -1,6 +1,6 @@
-"""Adds the warnings of analyzers to a write, and declares the analyzers that depend on xds or kds (ADR 174).
+"""Add the analyzers' warnings to a write's results, and declare the analyzers that depend on xds or kds (ADR 174).
 
-The planner runs the analyzers that `lint` can also run. cp/diagnosis/consequences.py runs the others.
+The planner runs the analyzers that `raftmesh lint` can also run. cp/diagnosis/consequences.py runs the others.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from xds.envoy.policies import proxypatch_values
 def analysis_context(
     config: Config, view: Reader, write: Write | None = None, *, counts_proxies: bool = False
 ) -> AnalysisContext:
-    """Return the context in which a control plane with these settings analyzes a view."""
+    """Return the input for analyzers: a view of the resources, together with the control plane's settings."""
     return AnalysisContext(
         view,
         control_plane_of(config, view),
@@ -42,7 +42,12 @@ def analysis_context(
 
 
 def context_of_plan(plan: Plan, *, is_single: bool = False, is_dry_run: bool = False) -> AnalysisContext:
-    """Return the context for the state after a planned transaction. See `Write` for the arguments."""
+    """Return the input with which analyzers examine the state after a planned transaction.
+
+    Args:
+        is_single: Whether the client can write only one resource at a time, as with PUT and DELETE.
+        is_dry_run: Whether the transaction is only previewed.
+    """
     unidentified: dict[ResourceKey, list[tuple[Resource, Gap]]] = {}
     for proxy, gap, cause in plan.unidentified:
         unidentified.setdefault(cause, []).append((proxy, gap))
@@ -51,13 +56,17 @@ def context_of_plan(plan: Plan, *, is_single: bool = False, is_dry_run: bool = F
 
 
 def with_warnings(results: Sequence[Result], context: AnalysisContext, *needs: Needs) -> list[Result]:
-    """Return the results of a transaction, with the warnings of the analyzers that have these needs."""
+    """Run analyzers on the written resources, and return the transaction's results with their warnings added.
+
+    Args:
+        needs: Selects the analyzers by the data that they read, such as only the document.
+    """
     warnings = write_warnings([result.key for result in results], context, *needs)
     return [add_warnings(result, warnings.get(result.key, ())) for result in results]
 
 
 def add_warnings(result: Result, warnings: Sequence[str]) -> Result:
-    """Return a result with further warnings."""
+    """Return an operation's result with these warnings appended."""
     return replace(result, warnings=(*result.warnings, *warnings)) if warnings else result
 
 

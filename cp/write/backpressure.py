@@ -1,12 +1,11 @@
-"""Backpressure for client writes: when one worker refuses new ones.
+"""Refuse new client writes while a worker cannot keep up with its pending ones.
 
-How many writes a second are possible depends on the machine, the disks and what is written, so
-a fixed limit is either too high or too low. What clients notice is latency: a write ends at its
-deadline, WRITE_TIMEOUT_S, and then its outcome may be unknown. So it is better to refuse a write
-before it is submitted, when it is certain that nothing was written, than to accept one that will time
-out: when the oldest of many pending writes has waited for half of the timeout, new ones are refused and
-may be retried. (Judging a queue by the age of its head is the idea of CoDel: Nichols and Jacobson,
-Controlling Queue Delay, 2012.)
+The possible write rate depends on the machine, the disks and the resources, so a fixed limit would be too high or too
+low. Latency is the better signal. A write that reaches its deadline, WRITE_TIMEOUT_S, may have an unknown outcome,
+whereas one that is refused before submission has certainly not been applied, and can be retried. So new writes are
+refused when many are pending and the oldest has waited for half of the timeout.
+
+Judging a queue by the age of its head is the idea of CoDel (Nichols and Jacobson, Controlling Queue Delay, 2012).
 """
 
 from __future__ import annotations
@@ -22,19 +21,27 @@ from raftstore.errors import Overloaded
 
 
 class Backpressure:
-    """Pending client writes of one worker. clock: returns seconds, monotonic."""
+    """Track one worker's pending client writes, and refuse new ones while they take too long.
+
+    Args:
+        clock: Returns monotonic seconds.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._numbers = count()
-        self._since: OrderedDict[int, float] = OrderedDict()  # the oldest first
+        self._since: OrderedDict[int, float] = OrderedDict()  # the start of each write, oldest first
 
     def __len__(self) -> int:
         return len(self._since)
 
     @contextmanager
     def pending_write(self) -> Iterator[None]:
-        """Context of one write. Raises Overloaded if the write is refused."""
+        """Count a write as pending for the duration of the `with` block.
+
+        Raises:
+            Overloaded: Many writes are already pending, and the oldest has waited too long.
+        """
         now = self._clock()
         waited_s = now - next(iter(self._since.values()), now)
         if len(self._since) >= WRITES_FEW and waited_s > WRITES_WAIT_S_MAX:

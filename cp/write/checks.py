@@ -1,4 +1,4 @@
-"""Checks of a write that need no plan: whether the caller may write here, and what the document says of itself."""
+"""The checks of a write that need no transaction: whether this control plane accepts it, and whether it decodes."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ MESH_NOT_FOUND = "Mesh is not found"
 
 
 class Allowed(Protocol):
-    """Whether the caller may do this; raises Problem. Called once the mesh is known to exist."""
+    """The authorization check for the author of a write. It is called once the mesh is known to exist."""
 
     def __call__(self, kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
-        """Whether a resource may be written in this way; without `edit`, whether its existence may be disclosed."""
+        """Raise Problem unless the author may make this edit or, without `edit`, may learn of the resource."""
 
 
 def control_plane_of(config: Config, reader: Reader) -> ControlPlane:
-    """Return the facts about this control plane that admission needs."""
+    """Return the facts about this control plane, such as its mode and zone, that admission of a resource needs."""
     zone = config.multizone.zone
     named = ZONE_NAME.get(reader)
     return ControlPlane(
@@ -52,7 +52,12 @@ def control_plane_of(config: Config, reader: Reader) -> ControlPlane:
 
 
 def document_of_object(obj: Mapping[str, Any], control_plane: ControlPlane, reader: Reader) -> dict[str, Any]:
-    """Return the document of an object of Kubernetes. Raises Problem: 403 or 405 if it must not be where it is."""
+    """Convert a Kubernetes object into a resource document.
+
+    Raises:
+        Problem: The kind is unsupported or the object is misplaced (403), this control plane does not accept the kind
+            (405), or the object is invalid (400).
+    """
     kind = custom_resources.kind_of(obj)
     if kind is None:
         name = str(obj.get("kind"))[:60]
@@ -71,7 +76,14 @@ def document_of_object(obj: Mapping[str, Any], control_plane: ControlPlane, read
 
 
 def decode_resource(admitted: AdmissionResult, operation: PutOp, *, own: bool) -> Resource:
-    """The decoded resource, which may still have errors. Raises Problem if it is invalid or differs from the URL."""
+    """Return the resource that admission has decoded from a put. It may still have validation errors.
+
+    Args:
+        own: Whether the control plane itself writes, which may also write kinds that the API does not serve.
+
+    Raises:
+        Problem: The document cannot be decoded, or its type, mesh or name differs from the URL (400).
+    """
     resource = admitted.resource
     if resource is None:
         if admitted.refusal:
@@ -97,7 +109,11 @@ def _differences(operation: PutOp, resource: Resource) -> Iterator[FieldError]:
 
 
 def check_target(view: Reader, config: Config, key: ResourceKey, allowed: Allowed) -> None:
-    """The checks of a put that do not need its document. Raises Problem."""
+    """Check, before a put's document is read, that its kind is writable, its mesh exists and its author has access.
+
+    Raises:
+        Problem: One of these checks fails.
+    """
     kind = KINDS[key.kind]
     check_writable(kind, config, view)
     if kind.scope == "mesh":
@@ -113,8 +129,10 @@ def expect_mesh(view: Reader, mesh: str) -> None:
 
 
 def precondition_failed(key: ResourceKey, current: Resource | None) -> Problem:
-    """Return the 412 response for a failed precondition: with the current ETag, and the resource without key
-    material."""
+    """Return the 412 error for a client's failed precondition, such as If-Match.
+
+    If the resource exists, the error includes its current ETag, and its content without key material.
+    """
     named = f"{key.kind} {key.mesh}/{key.name}" if key.mesh else f"{key.kind} {key.name}"
     title = "Precondition Failed"
     if current is None:
@@ -139,6 +157,7 @@ def check_writable(kind: Kind, config: Config, reader: Reader) -> None:
 
 
 def _check_provided_here(kind: Kind, mode: Mode, federated: bool) -> None:
+    """Raise Problem (405) for a kind that may only be written on the other side: on Global, or in a zone."""
     here, there = ("GLOBAL", "ZONE") if mode == "global" else ("ZONE", "GLOBAL")
     writable = kind.writable_on_global if mode == "global" else kind.writable_on_zone
     if not writable and (mode == "global" or federated):
@@ -151,7 +170,10 @@ def _check_provided_here(kind: Kind, mode: Mode, federated: bool) -> None:
 
 
 def check_not_of_namespace(document: Mapping[str, Any], config: Config) -> None:
-    """Check that a write through the API is no manifest of a namespace, which would apply in all. Raises Problem."""
+    """Refuse a Kubernetes manifest with a tenant's namespace that is written through the API. Raises Problem (400).
+
+    Written this way, the resource would apply in all namespaces.
+    """
     namespace = custom_resources.namespace_of(document) if "apiVersion" in document else ""
     if config.on_kubernetes and namespace not in ("", config.system_namespace):
         reason = "a manifest of a namespace belongs into Kubernetes; use `kubectl apply`"
@@ -159,9 +181,13 @@ def check_not_of_namespace(document: Mapping[str, Any], config: Config) -> None:
 
 
 def check_owner(stored: Resource | None, new: Resource | None, config: Config) -> None:
-    """Check that a write neither changes a copy from Kubernetes (405) nor poses as one (400). Raises Problem.
+    """Refuse a write that changes a resource managed in Kubernetes, or that labels a resource as such.
 
-    This also holds for the control plane's own writes, such as a revocation: they would be undone at once.
+    This also applies to the control plane's own writes, such as a revocation, because the next synchronization from
+    Kubernetes would undo them.
+
+    Raises:
+        Problem: The stored resource comes from Kubernetes (405), or the new one claims to (400).
     """
     if not config.on_kubernetes:
         return

@@ -1,12 +1,13 @@
-"""What is special about writing each kind: one table of hooks for each phase of a client's write (ADR 87).
+"""The kind-specific rules of a write, as one table of hooks for each phase of planning (ADR 87).
 
-for each operation       VALIDATE       the errors of a put, beyond those that admission finds; VALIDATE_DELETE
-                                        those of a deletion
-                         AFTER_PUT      further writes of the same transaction
-                         BEFORE_DELETE  the same for a deletion, which these hooks may also refuse
-once, on the result      CHECK          refuses the whole transaction, or adds preconditions
+    VALIDATE         returns the errors of a put, in addition to those that admission finds
+    VALIDATE_DELETE  returns the errors of a deletion
+    AFTER_PUT        adds further writes to the transaction of a put
+    BEFORE_DELETE    adds further writes to the transaction of a deletion, or refuses it
+    CHECK            refuses the whole transaction, or adds preconditions to it
 
-Warnings come from analyzers; see cp/write/analysis.py.
+CHECK runs once, after all operations are planned. The others run for each operation. Warnings do not come from hooks,
+but from analyzers; see cp/write/analysis.py.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ from mesh.write_hooks import Hooks
 from raftstore.types import Absent, Key
 from xds.envoy.policies import proxypatch_values
 
-# For compiling the Rego of one transaction. If that takes longer, the proxies report its errors.
+# The time limit for compiling one transaction's Rego. After it, the write is accepted, and proxies report any errors.
 REGO_CHECK_S = 3.0
 ZONE_CONNECTED = FieldError(
     "zone", "unable to delete Zone, Zone CP is still connected, please shut it down first"
@@ -60,38 +61,41 @@ ZONE_CONNECTED = FieldError(
 
 
 def _mesh_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
-    """Find the files and external CAs that the settings do not allow."""
+    """Yield an error for each file or external CA that a Mesh names, but the settings do not allow."""
     if update.admitted.step == "resource":
         yield from file_errors(update.resource, plan.config.general.data_source_dir)
         yield from unusable_ca_errors(update.resource, plan.config)
 
 
 def _feature_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
-    """Refuse a kind that some replica cannot read yet."""
+    """Yield an error if the resource's kind is newer than some replica of the cluster can read."""
     feature = FEATURE_OF_KIND.get(update.resource.kind)
     if feature is not None and (refusal := feature.refusal(plan.view)):
         yield FieldError("type", refusal)
 
 
 def _mode_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
-    """A rollback, which asks for no initial policies, restores a Mesh as it was."""
+    """Return an error if a Mesh update omits `meshServices`, and so would delete MeshServices that are in use.
+
+    A rollback is exempt, because it restores the Mesh as it was. It is recognized by asking for no initial policies.
+    """
     if update.previous is None or plan.own or not update.operation.initial_policies:
         return ()
     return service_modes.omitted_mode_errors(plan.view, update.previous, update.resource)
 
 
 def _patch_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
-    """Find what Envoy would refuse."""
+    """Return the errors for which Envoy would reject the values in a MeshProxyPatch."""
     return proxypatch_values.validation_errors(update.resource.spec, plan.patch_budget)
 
 
 def _format_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
-    """Find the log formats and header values that Envoy would refuse."""
+    """Return the errors for which Envoy would reject a policy's log formats and header values."""
     return islice(format_errors(update.resource.kind, plain(update.resource.spec)), ERRORS_MAX)
 
 
 def _proxyless_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
-    """Find an invalid label, and a new proxyless workload in a mesh that admits none."""
+    """Yield an error for an invalid proxyless label, or a new proxyless Dataplane in a mesh that allows none."""
     resource, field = update.resource, f'labels["{PROXYLESS}"]'
     if resource.labels.get(PROXYLESS, "false") == "false":
         return
@@ -104,7 +108,10 @@ def _proxyless_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[F
 
 
 def _revocation_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
-    """Find too many revoked instances. They also take memory in a ZoneEgress, which serves all meshes."""
+    """Yield an error if a mesh's revocation list would grow beyond the limit of revoked instances.
+
+    The list is limited because it also takes memory in a ZoneEgress, which serves all meshes.
+    """
     secret, previous = update.resource, update.previous
     if secret.name != revocation_list_name(secret.mesh) or update.admitted.faults:
         return
@@ -118,7 +125,7 @@ def _revocation_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[
 
 
 def _add_default_policies(plan: Plan, update: RequestedUpdate) -> None:
-    """Write the default policies in the same transaction, so that the mesh never exists without them."""
+    """Add a new Mesh's default policies to its transaction, so that the mesh never exists without them."""
     if update.previous is not None or not update.operation.initial_policies:
         return
     for policy in default_policies(update.resource):
@@ -133,7 +140,10 @@ def _refuse_mesh_in_use(plan: Plan, mesh: Resource) -> None:
 
 
 def _begin_zone_removal(plan: Plan, zone: Resource) -> None:
-    """What came from the zone is removed afterwards, in transactions of limited size (cp/zones/removal.py)."""
+    """Refuse to delete a Zone that is still connected. Otherwise, on Global, record that its removal is pending.
+
+    cp/zones/removal.py then deletes the zone's resources, in transactions of limited size.
+    """
     insight = ZONE_INSIGHT.get(plan.view, "", zone.name)
     if insight is not None and insight.spec.is_online and not plan.config.store.unsafe_delete:
         raise not_valid(DELETE, [ZONE_CONNECTED])
@@ -157,7 +167,7 @@ def _check_rego(plan: Plan) -> None:
     """Refuse inline Rego that does not compile, if this replica has OPA (ADR 126)."""
     if not (opa := find_opa()):
         return
-    spend(INLINE_WORK_MAX + 1)  # which moves this write off the event loop
+    spend(INLINE_WORK_MAX + 1)  # exceeding the inline budget restarts the planning in a thread
     deadline = time.monotonic() + REGO_CHECK_S
     for position, result in enumerate(plan.results):
         if result.resource is None or not MESH_OPA.owns(result.resource):
@@ -177,12 +187,16 @@ def _check_rego(plan: Plan) -> None:
         except rego.RegoError as error:
             errors = [FieldError(error.module, f"does not compile: {error.reason}")]
             raise plan.located(not_valid(PROCESS, errors), position) from None
-        except OSError:
+        except OSError:  # OPA could not run or took too long; the proxies will report any errors
             return
 
 
 def _check_identities(plan: Plan) -> None:
-    """Refuse a transaction that leads to plain text by omission; note which proxies it leaves without identity."""
+    """Refuse a transaction that would make proxies fall back to plaintext, unless a MeshTLS allows that.
+
+    Also record the proxies that it leaves without an identity, for the warnings, and add the preconditions that keep a
+    concurrent write from invalidating this check (see lost_identities.py).
+    """
     base = plan.base
     written = [result.key for result in plan.results if lost_identities.may_matter(base, result.key)]
     if not written:
@@ -191,7 +205,7 @@ def _check_identities(plan: Plan) -> None:
     plan.unidentified = lost_identities.without_identity(base, view, written, on_global=on_global)
     if errors := list(lost_identities.plain_text_errors(base, view, plan.unidentified, on_global=on_global)):
         raise not_valid(PROCESS, errors)
-    # Conflict with the transactions that would have changed this result.
+    # Make this transaction conflict with any concurrent one that would have changed the result of the check.
     issuers = sorted(lost_identities.issuers_of_arrivals(base, view, written))
     records = map(IDENTITY_ARRIVALS.key, lost_identities.narrowed_meshes(base, view, written))
     for key in (*(each.key for each in lost_identities.required_issuers(base, written)), *issuers, *records):

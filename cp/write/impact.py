@@ -1,15 +1,14 @@
-"""Which proxies a transaction would change, and which of their Envoy resources, before it is written.
+"""Predict which proxies a transaction would change, and which of their Envoy resources, before it is written.
 
-    warm derivation at view V --advance(V + transaction)--> deltas --advance(V)--> deltas back
+    derivation at view V --advance(V + transaction)--> deltas --advance(V)--> deltas back
 
-The derivation behind the ADS server records what each result read, so moving it from the view to the
-view with the transaction applied, and back, costs in proportion to the transaction and not to the mesh.
-This derivation is separate: the one that serves proxies never sees uncommitted changes. It follows every
-proxy of the meshes that were asked about, wherever it is connected. The first request pays for a full
-derivation; afterwards it is kept for some time, and updated with the commits since.
+A derivation computes the configuration of proxies, and records what each result has read. So moving it to the view with
+the transaction applied, and back, costs in proportion to the transaction and not to the mesh. Comparing the deltas of
+both directions tells whether each Envoy resource is added, changed or removed.
 
-The two directions together give the kind of each change: what the way back reports was added, and what has
-equal content both ways did not change.
+This module has its own derivation, so the one that serves proxies never sees uncommitted changes. It covers the proxies
+of all meshes that were asked about, whichever replica they are connected to. The first request pays for a full
+derivation, which is then kept for some time, and updated with later commits.
 """
 
 from __future__ import annotations
@@ -42,7 +41,8 @@ from xds.types import Delta, Encoded
 ResourceOp = Literal["add", "change", "remove"]
 Name = tuple[str, str]  # type URL, name
 Resources = Mapping[ResourceKey, Mapping[Name, Encoded | None]]
-"""The changed Envoy resources of each proxy; None for one that is absent."""
+"""The changed Envoy resources, by proxy and name. The value is None where the resource does not exist."""
+# The kinds, besides destinations, that can change which calls are possible.
 _OF_PATHS = frozenset(
     (
         "Mesh",
@@ -58,7 +58,7 @@ _OF_PATHS = frozenset(
 
 
 class ResourceChange(NamedTuple):
-    """One Envoy resource of one proxy."""
+    """The addition, change or removal of one Envoy resource of a proxy."""
 
     type_url: str
     name: str
@@ -66,7 +66,12 @@ class ResourceChange(NamedTuple):
 
 
 class ProxyChange(NamedTuple):
-    """The change of one proxy. op: `add` and `remove` refer to the proxy itself."""
+    """The effect of a transaction on one proxy.
+
+    Attributes:
+        op: "add" or "remove" if the proxy itself is created or deleted, and "change" if its configuration changes.
+        resources: The Envoy resources that differ. It is empty for a deleted proxy.
+    """
 
     key: ResourceKey
     op: ResourceOp
@@ -74,10 +79,14 @@ class ProxyChange(NamedTuple):
 
 
 class Impact(NamedTuple):
-    """Changed proxies, in the order of their keys. left_out: number of proxies that were not examined.
+    """The predicted effect of a transaction on the configuration of proxies.
 
-    paths: of calls, before and after the change, if they were asked for and a proxy changes.
-    resources: the changed Envoy resources, before and after the change.
+    Attributes:
+        proxies: The affected proxies, sorted by key.
+        left_out: The number of proxies that were not examined, because there are too many.
+        paths: The paths that calls can take before and after the change. It is None unless they were requested and some
+            proxy changes.
+        resources: The changed Envoy resources, as they are before and after the change.
     """
 
     proxies: tuple[ProxyChange, ...]
@@ -88,7 +97,7 @@ class Impact(NamedTuple):
 
 @dataclass
 class _Followed:
-    """One proxy of the derivation, and the changes reported since they were last taken."""
+    """A proxy whose configuration the derivation tracks, and its changes since the last `take`."""
 
     stream: ProxyStream | None = None
     deltas: list[Delta] = field(default_factory=list)
@@ -97,7 +106,7 @@ class _Followed:
         self.deltas += deltas
 
     def take(self) -> dict[Name, Encoded | None]:
-        """Return each changed resource by its name; None if it is gone."""
+        """Return and clear the accumulated changes: each Envoy resource by name, or None if it was removed."""
         resources: dict[Name, Encoded | None] = {}
         for delta in self.deltas:
             resources |= {(delta.type_url, resource.name): resource for resource in delta.upserts}
@@ -107,7 +116,10 @@ class _Followed:
 
 
 class Derivation:
-    """All proxies of some meshes, derived at one view. Synchronous; `Impacts` gives it a thread."""
+    """The derived Envoy configuration of all proxies in some meshes, on which changes can be tried out.
+
+    Its methods block, so `Impacts` calls them in a thread.
+    """
 
     def __init__(self, view: View, config: Config, *, proxies_max: int = IMPACT_PROXIES_MAX) -> None:
         self.view = view
@@ -123,7 +135,11 @@ class Derivation:
         self._followed: dict[ResourceKey, _Followed] = {}
 
     def catch_up(self, view: View, keys: Iterable[ResourceKey]) -> None:
-        """Move to a newer view; `keys` are those written in between."""
+        """Update the derivation to a newer view.
+
+        Args:
+            keys: The resources that were written between the current view and the new one.
+        """
         self._move(view, [(key, view.get(*key)) for key in keys])
 
     def impact(
@@ -133,7 +149,12 @@ class Derivation:
         with_paths: bool = False,
         only: Sequence[ResourceKey] | None = None,
     ) -> Impact:
-        """Return what `changes` would change for the proxies of these meshes, or for `only` some proxies."""
+        """Return the effect of `changes` on the proxies of these meshes. The derivation stays at its current view.
+
+        Args:
+            with_paths: Whether to include the paths of calls before and after the change.
+            only: The proxies to examine instead of whole meshes.
+        """
         self._meshes.update(meshes if only is None else ())
         base = self.view
         left_out = self._follow(only)
@@ -158,7 +179,7 @@ class Derivation:
         )
 
     def paths(self, meshes: Iterable[str]) -> Paths:
-        """Return the paths of calls between the proxies of these meshes."""
+        """Return the paths that calls can take from the proxies of these meshes, and of those examined earlier."""
         self._meshes.update(meshes)
         self._follow()
         return self._paths()
@@ -173,7 +194,7 @@ class Derivation:
         self.view = view
 
     def _follow(self, only: Sequence[ResourceKey] | None = None) -> int:
-        """Follow the present proxies, up to the limit; returns how many are not followed."""
+        """Track the proxies that exist in the current view, and return how many are left out because of the limit."""
         there = [*self.view.list("ZoneIngress"), *self.view.list("ZoneEgress")] if self._meshes else []
         there = [each for each in there if zone_of_proxy(each) in ("", self._zone)]
         for mesh in sorted(self._meshes):
@@ -196,7 +217,7 @@ class Derivation:
         return followed
 
     def _added(self, view: View, changes: Sequence[Change]) -> list[ProxyChange]:
-        """Proxies that the transaction itself adds, with all resources that they would have."""
+        """Return the proxies that the transaction itself creates, each with all the Envoy resources it would get."""
         added = []
         for key, new in changes:
             if new is None or key.kind not in TYPE_OF_KIND or key in self._followed:
@@ -251,7 +272,7 @@ def _op(before: Encoded | None, after: Encoded | None) -> ResourceOp:
 
 
 def changes_of(made: Plan) -> list[Change]:
-    """Return each key that a transaction writes, once, with its new resource or None."""
+    """Return each key that a plan writes, once, with its new resource, or with None if it is deleted."""
     keys: dict[ResourceKey, None] = {}
     for write in made.writes:
         if isinstance(write, DeleteScope):
@@ -262,7 +283,10 @@ def changes_of(made: Plan) -> list[Change]:
 
 
 def effective_changes(made: Plan) -> list[Change]:
-    """Return the changes of more than a modification time, and the deletions that a controller will add to them."""
+    """Return a plan's changes without the writes that leave a resource's spec and labels as they are.
+
+    The result also includes the generated MeshServices that a controller will delete because of a written Mesh.
+    """
     changes = [(key, new) for key, new in changes_of(made) if _differs(made.base.get(*key), new)]
     meshes = (new for key, new in changes if key.kind == "Mesh" and new is not None)
     return changes + [(each.key, None) for mesh in meshes for each in doomed_services(made.view, mesh)]
@@ -280,7 +304,7 @@ def may_end_calls(kind: str) -> bool:
 
 
 def may_change_listeners(kind: str) -> bool:
-    """Return whether a kind can change listeners, and so close their connections."""
+    """Return whether writing a resource of this kind can change Envoy listeners, and so close their connections."""
     return may_end_calls(kind) or KINDS[kind].is_policy
 
 
@@ -298,7 +322,7 @@ def meshes_of(view: View, keys: Iterable[ResourceKey]) -> set[str]:
 
 
 class Impacts:
-    """Answers impact requests in one worker, with a derivation that is kept between requests."""
+    """One worker's service for predicting the effect of writes. It caches a `Derivation` between requests."""
 
     def __init__(self, live: LiveView, config: Config) -> None:
         self._live = live
@@ -315,7 +339,13 @@ class Impacts:
         with_paths: bool = False,
         only: Sequence[ResourceKey] | None = None,
     ) -> Impact:
-        """The impact of `changes` to `view`, which is one of the live view's. Raises what a derivation raises."""
+        """Return the effect that `changes` would have on proxies. Errors of the derivation are passed on.
+
+        Args:
+            view: The state to which the changes apply. It must be a current or earlier state of the live view.
+            with_paths: Whether to include the paths of calls before and after the change.
+            only: The proxies to examine, instead of all in the affected meshes.
+        """
         async with self._lock:
             if self._forget is not None:
                 self._forget.cancel()
@@ -333,7 +363,7 @@ class Impacts:
         self._derivation = None
 
     async def _at(self, view: View) -> Derivation:
-        """A derivation at `view`: the kept one if it can be updated, else a new one."""
+        """Return a derivation at `view`: the cached one if it can be updated, or else a new one."""
         kept = self._derivation
         keys = self._written_since(kept.view, view) if kept is not None else None
         if kept is not None and keys is not None:
@@ -343,7 +373,11 @@ class Impacts:
         return self._derivation
 
     def _written_since(self, before: View, view: View) -> set[ResourceKey] | None:
-        """Keys written between two views; None if the history does not reach that far, or has failures."""
+        """Return the keys written between two views, or None if the cached derivation cannot be updated with them.
+
+        That is the case if `view` is the older one, the history no longer reaches back to `before`, the zone's name has
+        changed, or either view has failure records, which may quarantine resources.
+        """
         if view.index < before.index or any(each.lookup("failure_record") for each in (before, view)):
             return None
         if zone_name(self._config, before) != zone_name(self._config, view):

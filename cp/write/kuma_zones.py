@@ -1,4 +1,4 @@
-"""What zones of Kuma will not get of a resource that is written on Global, as sentences for its author."""
+"""Warn the author of a resource on Global about the parts that Kuma zones will not receive."""
 
 from __future__ import annotations
 
@@ -21,12 +21,15 @@ from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource, is_binding
 
 ZONES_NAMED = 3
-# Those of both Kuma versions; the record of a link does not say which ones its zone has announced.
+# Assume the KDS features that both Kuma versions have, because a link's record does not list those of its zone.
 _FEATURES = frozenset({HASH_SUFFIX, MULTI_ZONE_HOSTNAMES, OPTIONAL_TARGET_REF})
 
 
 def not_for_kuma(resource: Resource, reader: Reader) -> Iterator[str]:
-    """One sentence for each reason why zones that ran Kuma at their last connection get less than the resource."""
+    """Yield one warning for each reason why Kuma zones get only a part of a resource, or none of it.
+
+    A zone counts as a Kuma zone if it used Kuma's protocol on its last connection.
+    """
     zones: dict[str, list[str]] = {}
     for zone in reader.list("Zone", ""):
         link = LINK_STATUS.get(reader, zone.name)
@@ -40,6 +43,7 @@ def not_for_kuma(resource: Resource, reader: Reader) -> Iterator[str]:
 
 
 def _losses(resource: Resource, reader: Reader, receiver: Receiver) -> Iterator[str]:
+    """Yield what one Kuma zone loses of a resource, each as the predicate of a sentence about such zones."""
     if resource.kind in POLICY_KINDS and not POLICY_KINDS[resource.kind].in_kumactl:
         yield f"do not get it, so their proxies do not enforce it: Kuma has no {resource.kind}"
         return

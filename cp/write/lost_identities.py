@@ -1,11 +1,11 @@
-"""Never plain text by omission: the proxies that a write leaves without identity (docs/adr/0040).
+"""Find the proxies that a write leaves without an mTLS identity, so that none uses plaintext by omission (ADR 40).
 
-A plan lists them, and the response to the write warns of them. In a mesh with a MeshIdentity, the write is refused if
-they would use plain text, unless a MeshTLS allows that.
+The plan lists these proxies, and the response warns about them. In a mesh with a MeshIdentity, the write is refused if
+they would use plaintext, unless a MeshTLS allows that.
 
-Two writes at once must not each pass the check on a state without the other. So a new proxy depends on the version of
-its issuer, and writes the *arrival record* of its mesh; a write after which fewer proxies may be selected depends on
-the version of that record. New proxies do not conflict with each other.
+Two concurrent writes must not each pass this check on a state that lacks the other. So the write of a new proxy depends
+on the version of its certificate issuer, and also writes its mesh's *arrival record*. A write after which the issuers
+may select fewer proxies depends on the version of that record. New proxies do not conflict with each other.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 from mesh.wording import some_of
 
-# Each becomes a precondition, of which a transaction has a limited number.
+# The most issuers on which a write depends. Each becomes a precondition, and a transaction has a limit on those.
 RELIED_ON_MAX = 200
 _FIELDS = {"Mesh": "mtls", "MeshIdentity": "spec.selector", "Dataplane": "labels"}
 KINDS = frozenset(_FIELDS)
@@ -44,7 +44,12 @@ _PERMISSIVE = (
 
 
 class Unidentified(NamedTuple):
-    """A proxy without identity. cause: the written resource that concerns it."""
+    """A proxy that would have no mTLS identity after a write.
+
+    Attributes:
+        gap: Why it has none, and whether it would use plaintext or wait for a certificate.
+        cause: The written resource that affects the proxy.
+    """
 
     proxy: Resource
     gap: Gap
@@ -52,15 +57,18 @@ class Unidentified(NamedTuple):
 
 
 def may_matter(before: Reader, key: ResourceKey) -> bool:
-    """Return whether the write of a resource can decide about an identity. Cheap: every write asks."""
+    """Return whether writing a resource can affect a proxy's identity. This is cheap, because writes ask it often."""
     if key.kind == "Dataplane":
         return has_issuing_identity(before, key.mesh)
     return key.kind in _FIELDS
 
 
 def required_issuers(before: Reader, written: Iterable[ResourceKey]) -> list[Resource]:
-    """The issuers that must not change while one of them is edited or deleted: two writes at once could each remove
-    the one that the other counts on."""
+    """Return the Meshes and MeshIdentities that must stay unchanged while a write edits or deletes one of them.
+
+    Otherwise, two concurrent writes could each remove the certificate issuer on which the other relies. At most
+    RELIED_ON_MAX are returned.
+    """
     meshes = {key.mesh or key.name for key in written if key.kind != "Dataplane" and before.get(*key)}
     return [
         each
@@ -72,7 +80,7 @@ def required_issuers(before: Reader, written: Iterable[ResourceKey]) -> list[Res
 
 
 def issuers_of_arrivals(before: Reader, after: Reader, written: Iterable[ResourceKey]) -> set[ResourceKey]:
-    """The MeshIdentities and Meshes that serve the written proxies which are new, or are selected differently."""
+    """Return the MeshIdentities and Meshes that issue certificates to the proxies that a write adds or relabels."""
 
     def selected_by(proxy: Resource | None) -> object:
         return proxy.labels if proxy is not None and needs_identity(proxy) else None
@@ -90,7 +98,7 @@ def issuers_of_arrivals(before: Reader, after: Reader, written: Iterable[Resourc
 
 
 def narrowed_meshes(before: Reader, after: Reader, written: Iterable[ResourceKey]) -> list[str]:
-    """Return the meshes in which a proxy with some labels would have had an issuer, and would have none afterwards."""
+    """Return the meshes whose certificate issuers no longer select all the labels that they did before the write."""
 
     def selectors(reader: Reader, mesh: str) -> list[dict[str, str]]:
         issuing = (each for each in MESH_IDENTITY.list(reader, mesh) if each.spec.provider is not None)
@@ -110,8 +118,14 @@ def narrowed_meshes(before: Reader, after: Reader, written: Iterable[ResourceKey
 def without_identity(
     before: Reader, after: Reader, written: Iterable[ResourceKey], *, on_global: bool = False
 ) -> list[Unidentified]:
-    """The proxies that the written resources concern (see `may_matter`), and that have no identity afterwards; none in
-    a mesh that neither had nor has certificates."""
+    """Return the proxies that the written resources affect, and that have no mTLS identity after the write.
+
+    A mesh is skipped unless it loses its `mtls` CA, or has an issuing MeshIdentity before or after the write.
+
+    Args:
+        written: The written resources for which `may_matter` is true.
+        on_global: Whether the readers contain the resources of all zones.
+    """
     unidentified: dict[ResourceKey, Unidentified] = {}
     whole: set[str] = set()
     for key in written:
@@ -132,7 +146,13 @@ def without_identity(
 def plain_text_errors(
     before: Reader, after: Reader, found: Iterable[Unidentified], *, on_global: bool = False
 ) -> Iterator[FieldError]:
-    """Faults of a write that makes an encrypting proxy use plain text, or adds the first such proxy to a mesh."""
+    """Yield the errors of a write that switches a proxy from mTLS to plaintext, or adds a mesh's first such proxy.
+
+    Only meshes with an issuing MeshIdentity are checked, and a MeshTLS can allow plaintext.
+
+    Args:
+        found: The result of `without_identity`.
+    """
 
     def was_encrypted(proxy: Resource) -> bool:
         stored = before.get(*proxy.key)

@@ -1,7 +1,8 @@
-"""The secrets that a write can disclose or use, and that its author must therefore be allowed to read (ADR 61).
+"""Find the secrets that a write can disclose or use, and that its author must therefore be allowed to read (ADR 61).
 
-They follow from the declared effects of its fields (mesh/confinement). The keys, files and environment of the proxies
-of a mesh count as its Secrets. What belongs to the replicas or to a ZoneEgress counts as a GlobalSecret.
+They follow from the declared effects of the written fields (mesh/confinement). Access to the keys, files or environment
+of a mesh's proxies counts as reading its Secrets. Access to those of the replicas or of a ZoneEgress counts as reading
+GlobalSecrets.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ class Needed(NamedTuple):
     """A secret that the author of a write must be allowed to read.
 
     Attributes:
-        key: Without a name, it stands for all secrets of its kind and mesh.
-        reason: The explanation for a refusal.
+        key: The secret's key. With an empty name, it stands for all secrets of its kind and mesh.
+        reason: The explanation that is added to the error if the author lacks this right.
     """
 
     key: ResourceKey
@@ -34,7 +35,11 @@ class Needed(NamedTuple):
 
 
 def needed_secrets(edit: Edit, config: Config, *, is_strict: bool = False) -> Iterator[Needed]:
-    """Yield the secrets that an API user's write can disclose or use."""
+    """Yield the secrets that an API user's write can disclose or use.
+
+    Args:
+        is_strict: Whether the strict security profile applies, in which only `access.trustedDomains` are trusted.
+    """
     resource = edit.after or edit.before
     assert resource is not None
     mesh = resource.name if resource.kind == "Mesh" else resource.mesh
@@ -70,6 +75,7 @@ def _changes_revocation_list(edit: Edit) -> bool:
 
 
 def _uses_of_edit(edit: Edit, context: Context) -> Iterator[Use]:
+    """Yield the sensitive effects of an edit, except for those that only count when new and are already stored."""
     before, after = edit
     if after is None:
         # A patch may protect what another patch exposes, so deleting it has the same effect.

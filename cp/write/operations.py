@@ -1,4 +1,4 @@
-"""Operations of a client, and in which order they are planned."""
+"""The operations that a client can request in a transaction, their results, and the order in which they are planned."""
 
 from __future__ import annotations
 
@@ -13,14 +13,20 @@ from mesh.resource import Resource, ResourceKey
 
 @dataclass(frozen=True, slots=True)
 class Expect:
-    """The precondition of a client: a version (If-Match), absence (If-None-Match: *), or
-    existence (If-Match: *). By default there is none."""
+    """A client's precondition for one operation. The default sets no condition.
+
+    Attributes:
+        version: The version that the resource must have, as with If-Match.
+        absent: Whether the resource must not exist, as with `If-None-Match: *`.
+        exists: Whether the resource must exist, as with `If-Match: *`.
+    """
 
     version: int | None = None
     absent: bool = False
     exists: bool = False
 
     def holds(self, current: Resource | None) -> bool:
+        """Return whether the stored resource, or None if there is none, satisfies the precondition."""
         version = current.version if current else 0
         return not (
             (self.absent and current is not None)
@@ -34,11 +40,17 @@ class Expect:
 
 @dataclass(frozen=True, slots=True)
 class PutOp:
-    """Create or replace a resource. `kind`, `mesh` and `name` come from the URL; the body must agree with them.
+    """A request to create or replace a resource.
 
-    initial_policies: whether a new Mesh gets the policies that its own document leaves switched on.
-    adds_labels: whether it gets labels that its document does not have. Its origin is always labelled.
-    from_kubernetes: the document is an object of the API server. Such an operation is only planned, never committed.
+    Attributes:
+        kind: The kind in the URL, if any. The document must agree with it.
+        mesh: The mesh in the URL, if any. The document must agree with it.
+        name: The name in the URL, if any. The document must agree with it.
+        initial_policies: Whether a new Mesh gets the default policies that its document does not switch off. Writes
+            that reproduce an earlier state, such as rollbacks, set it to False, and some checks then exempt them.
+        adds_labels: Whether the control plane adds its computed labels. The origin label is always added.
+        from_kubernetes: Whether the document is a Kubernetes object. Such an operation is only planned, and never
+            committed.
     """
 
     document: Mapping[str, Any]
@@ -53,7 +65,12 @@ class PutOp:
 
 @dataclass(frozen=True, slots=True)
 class DeleteOp:
-    """Delete a resource. from_kubernetes: see PutOp."""
+    """A request to delete a resource.
+
+    Attributes:
+        from_kubernetes: Whether a Kubernetes object is being deleted. Such an operation is only planned, and never
+            committed.
+    """
 
     key: ResourceKey
     expect: Expect = Expect()
@@ -65,7 +82,12 @@ Operation = PutOp | DeleteOp
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The outcome of one operation. `resource` is None for a delete."""
+    """The outcome of one operation.
+
+    Attributes:
+        created: Whether the resource did not exist before.
+        resource: The written resource, or None for a deletion.
+    """
 
     key: ResourceKey
     created: bool = False
@@ -79,7 +101,11 @@ _PUT, _DELETE, _DELETE_LAST = 2, 3, 4
 
 
 def in_order(operations: Sequence[Operation]) -> list[int]:
-    """Positions in the order of planning. If a key occurs twice, the given order is kept."""
+    """Return the positions of the operations in the order in which they must be planned.
+
+    Meshes and AccessRoles are written first, and Meshes are deleted last. If several operations name the same resource,
+    the client's order is kept.
+    """
     named = [_name_of(operation) for operation in operations]
     positions = list(range(len(operations)))
     if len(set(named)) < len(named):
@@ -94,7 +120,7 @@ def _rank(operation: Operation, kind: str) -> int:
 
 
 def _name_of(operation: Operation) -> tuple[str, str, str]:
-    """(kind, mesh, name) as the client wrote them, before any validation."""
+    """Return an operation's (kind, mesh, name) as the client wrote them, before any validation."""
     if isinstance(operation, DeleteOp):
         return operation.key
     document = operation.document
@@ -106,7 +132,7 @@ def _name_of(operation: Operation) -> tuple[str, str, str]:
 
 
 def locate_problem(problem: Problem, position: int, operation: Operation) -> Problem:
-    """Return the error of one of many operations, with its position and key added to Kuma's fields."""
+    """Return a copy of an error whose body also names the failed operation: its position, type, mesh and name."""
     kind, mesh, name = _name_of(operation)
     where = {"position": position, "type": kind, "mesh": mesh, "name": name}
     return Problem(

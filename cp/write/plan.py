@@ -1,4 +1,4 @@
-"""The transaction that a client's write becomes, while it is under construction."""
+"""The plan of a write: the log transaction that the planner and its hooks build from a client's operations."""
 
 from __future__ import annotations
 
@@ -23,17 +23,18 @@ from xds.envoy.policies import proxypatch_values
 
 @dataclass(frozen=True, slots=True)
 class RequestedUpdate(Update):
-    """An update that a client has asked for."""
+    """A resource that a client creates or replaces, with the original request and the result of its admission."""
 
     operation: PutOp
     admitted: AdmissionResult
 
 
 class WriteContext:
-    """What the checks of single resources depend on.
+    """The state and settings against which a single resource is checked.
 
     Attributes:
-        own: The control plane itself writes, so the restrictions of the API do not apply.
+        own: Whether the control plane itself writes, in which case the API's restrictions do not apply.
+        patch_budget: Limits the work of validating all MeshProxyPatches of one write.
     """
 
     def __init__(self, base: Reader, config: Config, *, own: bool = False) -> None:
@@ -48,13 +49,19 @@ class WriteContext:
 
 
 class Plan(WriteContext):
-    """Implements `mesh.write_hooks.Draft`.
+    """A transaction under construction: its preconditions, its writes, and the state that results from them.
+
+    It implements `mesh.write_hooks.Draft`, through which hooks add to it.
 
     Attributes:
-        base: The state on which the plan is based.
-        expected: For each precondition that the client has set, by position, its resource. If any other precondition
-            fails, the cause is a race, and the write is planned again.
-        is_partial: The base lacks resources that will exist, so it does not tell whether a mesh has mTLS.
+        base: The state before the transaction.
+        is_partial: Whether `base` lacks resources that will exist, as in `raftmesh lint`. It then does not tell whether
+            a mesh has mTLS.
+        results: The outcome of each operation, in the client's order.
+        sent: The documents as the client sent them, for the analyzers.
+        unidentified: The proxies that the transaction leaves without an mTLS identity.
+        expected: The resource of each precondition that the client has set, by position in `preconditions`. If any
+            other precondition fails, a concurrent write is the cause, and the write is planned again.
     """
 
     def __init__(
@@ -79,18 +86,23 @@ class Plan(WriteContext):
         self.unidentified: list[Unidentified] = []
         self.expected: dict[int, ResourceKey] = {}
         self._view = base
-        self._changed: list[Change] = []  # not yet in the view: most plans end before it is read
+        self._changed: list[Change] = []  # applied lazily, because most plans never read the new view
 
     @property
     def view(self) -> View:
-        """The state after the operations so far."""
+        """The state after the operations that have been planned so far."""
         if self._changed:
             self._view, _ = self._view.with_changes(self._view.index, self._changed)
             self._changed = []
         return self._view
 
     def require(self, precondition: Precondition, expected: ResourceKey | None = None) -> None:
-        """Make the transaction depend on `precondition`. Idempotent."""
+        """Add a precondition to the transaction, unless it already has it.
+
+        Args:
+            expected: The resource concerned, if the client has set this precondition. Its failure is then reported to
+                the client, and not retried.
+        """
         if precondition in self._required:
             return
         self._required.add(precondition)
@@ -99,21 +111,24 @@ class Plan(WriteContext):
         self.preconditions.append(precondition)
 
     def depend_on(self, key: ResourceKey) -> None:
-        """See Draft."""
+        """Make the transaction fail if another writer creates, changes or deletes this resource first."""
         self.require(require_unchanged(self.base, key))
 
     def put(self, resource: Resource) -> None:
-        """See Draft."""
+        """Add the write of a resource to the transaction, without running checks or hooks."""
         self.writes.append(put_of(resource))
         self._changed.append((resource.key, resource))
 
     def delete(self, key: ResourceKey) -> None:
-        """See Draft."""
+        """Add the deletion of a resource to the transaction, without running checks or hooks."""
         self.writes.append(Delete(Key(*key)))
         self._changed.append((key, None))
 
     def delete_contents(self, mesh: str) -> None:
-        """See Draft."""
+        """Add the deletion of all resources in a mesh.
+
+        Unless `store.unsafeDelete` is set, the transaction fails if the mesh has a Dataplane when it is applied.
+        """
         view = self.view
         if not self.config.store.unsafe_delete:
             self.require(AbsentScope(Scope("Dataplane", mesh)))
@@ -122,7 +137,7 @@ class Plan(WriteContext):
         self._changed += [(each.key, None) for kind in kinds for each in view.list(kind, mesh)]
 
     def located(self, problem: Problem, position: int) -> Problem:
-        """Return the error of the operation at a position; it names the operation if there are several."""
+        """Return an error that also names the operation at `position`, if the transaction has several operations."""
         return (
             locate_problem(problem, position, self.operations[position])
             if len(self.operations) > 1

@@ -1,13 +1,13 @@
-"""Plans a write: from the client's operations to one transaction of the log, as a pure function of a view.
+"""Turn a client's operations into one transaction of the Raft log, without writing anything.
 
-`plan` takes a view and operations, and returns preconditions, writes and the resulting state.
-Each operation is checked against the state after the previous ones, meshes first, so one
-transaction may create a mesh and everything in it, in any order. Whatever the checks relied on becomes a
-precondition: if another writer changes it in between, the transaction fails and is planned again.
+`plan` takes a view and operations, and returns preconditions, writes and the resulting state. Each operation is checked
+against the state after the previous ones. Meshes are planned first, so one transaction may create a mesh and its
+contents in any order. The state on which the checks have relied becomes preconditions: if another writer changes it
+first, the transaction fails, and writer.py plans it again.
 
-The order of the checks, and so which of several errors is reported, is Kuma's: the mesh
-exists, the document decodes, it agrees with the URL, its labels are valid, its content is valid.
-What is special about a kind is in the hooks of cp/write/hooks.py.
+The checks run in Kuma's order, so that the same error is reported if there are several: the mesh exists, the document
+decodes, it agrees with the URL, its labels are valid, and its content is valid. The rules for single kinds are in
+cp/write/hooks.py.
 """
 
 from __future__ import annotations
@@ -71,16 +71,18 @@ def plan(
     is_partial: bool = False,
     signing_keys: Mapping[str, bytes] | None = None,
 ) -> Plan:
-    """Plan one transaction. Raises Problem for the first operation that is refused.
+    """Authorize and validate a list of operations, and return the plan of the transaction that applies them.
 
-    own: a write of the control plane itself, to which the restrictions of the API do not apply.
+    Args:
+        allowed: Authorizes each operation for its author.
+        expectations_as_preconditions: Whether the client's preconditions are checked only by the log, and not against
+            `view`. The retry of an applied write then gets its first result instead of a conflict.
+        own: Whether the control plane itself writes, in which case the API's restrictions do not apply.
+        is_partial: Whether `view` lacks resources that will exist. The checks that a mesh has mTLS are then skipped.
+        signing_keys: PEM keys for signing dataplane tokens, by mesh. Each is stored unless its mesh already has one.
 
-    is_partial: see Plan.
-
-    signing_keys: by mesh, a key (PEM) for the tokens of its proxies, written unless the mesh has one.
-
-    expectations_as_preconditions: leave `expect` to the log alone, so that the retry of an applied write
-    returns the first result instead of a conflict.
+    Raises:
+        Problem: An operation, or the transaction as a whole, is refused. Only the first refusal is reported.
     """
     write_plan = Plan(view, operations, config, own=own, is_partial=is_partial)
     planner = _Planner(write_plan, allowed, expectations_as_preconditions)
@@ -103,19 +105,19 @@ def plan(
 
 
 def check_put(reader: Reader, operation: PutOp, config: Config, *, allowed: Allowed) -> RequestedUpdate:
-    """Return the update that a put asks for, after the checks that need no transaction. Raises Problem."""
+    """Authorize and validate one put without planning a transaction, and return its update. Raises Problem."""
     return _Checker(WriteContext(reader, config), allowed).check(operation)
 
 
 class _Checker:
-    """Checks single operations."""
+    """The authorization and validation of single puts, which need no transaction."""
 
     def __init__(self, context: WriteContext, allowed: Allowed) -> None:
         self._context, self._allowed = context, allowed
         self._config, self._own = context.config, context.own
 
     def check(self, operation: PutOp) -> RequestedUpdate:
-        """Return the update that a put asks for. Raises Problem."""
+        """Decode, authorize and validate a put, and return the update that it requests. Raises Problem."""
         view, control_plane = self._context.view, self._context.control_plane
         if operation.kind and operation.name:  # authorize before reporting errors of the document
             key = ResourceKey(operation.kind, operation.mesh or "", operation.name)
@@ -153,7 +155,7 @@ class _Checker:
         return update
 
     def _authorize(self, key: ResourceKey, edit: Edit) -> None:
-        """Check the right to the write itself, and to read the secrets that it can disclose or use."""
+        """Check that the author may make an edit, and may read the secrets that it can disclose or use."""
         self._allowed(KINDS[key.kind], key, edit)
         if not self._own:
             self._authorize_secrets(edit)
@@ -167,7 +169,7 @@ class _Checker:
                 raise Problem(refused.status, refused.title, f"{refused.detail}: {reason}") from None
 
     def _validate(self, update: RequestedUpdate) -> None:
-        """Raise Problem for the errors that admission and the hooks find."""
+        """Raise Problem (400) if admission or the VALIDATE hooks have found errors in a resource."""
         admitted = update.admitted
         if admitted.step == "request":
             raise bad_request(admitted.refusal)
@@ -181,12 +183,14 @@ class _Checker:
 
 
 class _Planner(_Checker):
+    """A checker that also adds each accepted operation, with its preconditions and hooks, to a plan."""
+
     def __init__(self, made: Plan, allowed: Allowed, as_preconditions: bool) -> None:
         super().__init__(made, allowed)
         self._plan, self._base, self._as_preconditions = made, made.base, as_preconditions
 
     def add(self, operation: Operation) -> Result:
-        """Add one operation to the plan. Raises Problem."""
+        """Check one operation, add it to the plan, and return its result. Raises Problem if it is refused."""
         return self._put(operation) if isinstance(operation, PutOp) else self._delete(operation)
 
     # --- put ------------------------------------------------------------------------------
@@ -205,7 +209,10 @@ class _Planner(_Checker):
         return Result(resource.key, previous is None, resource)
 
     def add_signing_key(self, mesh: str, key: bytes) -> None:
-        """Write a signing key in the same transaction, so that tokens for the mesh's proxies can be issued at once."""
+        """Add a mesh's token signing key to the transaction, unless the mesh is absent or already has one.
+
+        Dataplane tokens can then be issued as soon as the mesh exists.
+        """
         keys, view = tokens.of_dataplanes(mesh), self._plan.view
         if view.get("Mesh", "", mesh) is None or keys.exist(view):
             return
@@ -247,7 +254,10 @@ class _Planner(_Checker):
         return Result(key)
 
     def _removes_copy(self, key: ResourceKey) -> bool:
-        """Whether an administrator of Global deletes what a zone has sent. Others get Kuma's refusals."""
+        """Return whether an administrator is deleting Global's copy of a resource that came from a zone.
+
+        Other users are refused such a deletion, as in Kuma.
+        """
         stored = self._plan.view.get(*key) if self._config.mode == "global" else None
         if stored is None or stored.origin != "zone" or self._config.api_server.read_only:
             return False
@@ -260,7 +270,7 @@ class _Planner(_Checker):
     # --- preconditions ---------------------------------------------------------------------------
 
     def _require_record(self, key: ResourceKey, expect: Expect, previous: Resource | None) -> None:
-        """Require the state on which the plan is based (a version, or absence), and the client's precondition."""
+        """Enforce the client's precondition, and make the transaction fail if the resource changes concurrently."""
         record = Key(*key)
         if expect and not self._as_preconditions and not expect.holds(previous):
             raise precondition_failed(key, previous)

@@ -1,7 +1,7 @@
-"""Checks the certificates and keys that users provide as the CAs of a Mesh.
+"""Validate the certificates and keys that users provide as the CAs of a Mesh.
 
-With a broken, missing or wrong one, no proxy of the mesh gets a certificate, so the write is refused. Files are
-checked when they are read (cp/pki/certificates/source_files.py), since a disk may block.
+If one is missing, malformed or unsuitable, no proxy of the mesh could get a certificate, so the write is refused. Files
+are only checked when they are read (cp/pki/certificates/source_files.py), because reading a disk may block.
 """
 
 from __future__ import annotations
@@ -28,13 +28,14 @@ _CREATE_IT = "create it first"
 
 
 class _Missing(Exception):
-    """A source has no data; the message gives the reason."""
+    """A data source cannot be loaded. The message gives the reason."""
 
 
 def ca_errors(mesh: Resource[Mesh], reader: Reader) -> Iterator[FieldError]:
-    """Return the validation errors of the provided CAs of a valid Mesh, unless it has `mtls.skipValidation`.
+    """Yield the errors in the provided CAs of an otherwise valid Mesh, unless it sets `mtls.skipValidation`.
 
-    reader: reads the Secrets, including those that the same transaction writes.
+    Args:
+        reader: The state from which Secrets are read. It must include those that the same transaction writes.
     """
     mtls = mesh.spec.mtls
     if mtls is None or mtls.skip_validation:
@@ -61,7 +62,7 @@ def is_missing_secret(error: FieldError) -> bool:
 
 
 def _roots_errors(path: str, reader: Reader, mesh: str, source: DataSource) -> Iterator[FieldError]:
-    """Return the validation errors of the certificates that a Mesh trusts for an external CA."""
+    """Yield the errors in the root certificates that a Mesh trusts for an external CA."""
     try:
         pem = _data(reader, mesh, source)
         for position, certificate in enumerate(() if pem is None else x509.load_pem_x509_certificates(pem)):
@@ -73,7 +74,7 @@ def _roots_errors(path: str, reader: Reader, mesh: str, source: DataSource) -> I
 
 
 def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
-    """The bytes of a source; None for a file. Raises _Missing."""
+    """Return the content of an inline or Secret data source, or None for a file. Raises _Missing."""
     if source.inline_string is not None:
         return source.inline_string.encode()
     if source.inline is not None:
@@ -92,7 +93,11 @@ def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
 
 
 def pair_errors(path: str, certificate: bytes, key: bytes) -> Iterator[FieldError]:
-    """Yield why a certificate chain and a key, both PEM, are no CA."""
+    """Yield the reasons why a PEM certificate chain and private key cannot be used as a CA.
+
+    Args:
+        path: The field that the errors name.
+    """
     if len(certificate) > CERTIFICATES_BYTES_MAX:
         yield FieldError(path, f"must be PEM of at most {CERTIFICATES_BYTES_MAX} bytes")
         return
@@ -110,7 +115,7 @@ def pair_errors(path: str, certificate: bytes, key: bytes) -> Iterator[FieldErro
 
 
 def _signer_errors(path: str, certificate: x509.Certificate) -> Iterator[FieldError]:
-    """Return the validation errors of a certificate that cannot sign others, by the rules of SPIFFE."""
+    """Yield an error for each SPIFFE requirement on signing certificates that this certificate violates."""
     try:
         constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value
         is_authority = constraints.ca

@@ -1,7 +1,7 @@
-"""Resources that the control plane itself has to provide: keys, CAs, defaults.
+"""A controller that creates the resources which the control plane itself must provide: keys, CAs and defaults.
 
-They are reconciled: what is absent is computed from the view, after each relevant change and
-periodically, until nothing is absent. So missed events, races between replicas and failed attempts do no harm.
+It computes the missing resources from the view, after each relevant change and periodically, until none is missing. So
+missed events, races between replicas and failed attempts do no harm.
 
     view ──absent──> needs ──> documents and keys, made in a thread ──> one transaction, conditional on absence
 """
@@ -28,12 +28,12 @@ from mesh.view import Changes, View
 
 log = logging.getLogger(__name__)
 
-# Interval in seconds at which everything is checked, whatever changed.
+# The seconds between full checks, which run even if nothing has changed.
 RESYNC_S = 60.0
-# Kinds whose changes may make something absent, with the mesh concerned if it is not their own.
+# The kinds whose changes may leave a resource missing. Those in _OF_ALL_MESHES concern global resources, not a mesh.
 _DECISIVE = frozenset({"Mesh", "MeshIdentity", "Secret", "GlobalSecret", *TYPE_OF_KIND})
 _OF_ALL_MESHES = frozenset({"GlobalSecret", *TYPE_OF_KIND})
-# Another replica was first, or the mesh is gone.
+# The HTTP statuses which mean that another replica wrote first, or that the mesh was deleted.
 _OVERTAKEN = frozenset({400, 404, 409, 412})
 
 Document = dict[str, Any]
@@ -41,11 +41,14 @@ Document = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """Resources that belong together and are absent.
+    """A group of missing resources that must be created in one transaction, such as a CA's certificate and key.
 
-    name: for the log; equal for equal needs. mesh: "" for resources of global scope. make(reader, now_s): returns their
-    documents; may take seconds, and is called in a thread; a coroutine runs on the loop. now_s: Unix seconds.
-    It raises RetryLater if it depends on another service that fails.
+    Attributes:
+        name: A description for the log. Together with `mesh`, it identifies the need.
+        mesh: The resources' mesh, or "" for global resources.
+        make: Takes a reader and the Unix time in seconds, and returns the documents. It is called in a thread, so it
+            may take seconds; an awaitable result is awaited on the event loop. It raises RetryLater if a service on
+            which it depends fails.
     """
 
     name: str
@@ -59,23 +62,23 @@ class Need:
 
 
 Absent = Callable[[Reader, str], Iterable[Need]]
-"""What is absent from a mesh, or for "" from the control plane as a whole. Pure, and cheap."""
+"""Returns the needs of a mesh, or the global ones for "". It must be cheap, and have no side effects."""
 
 
 @dataclass(frozen=True)
 class Provisions:
-    """What a control plane provides. The worker offers it to the controller."""
+    """The function that finds this control plane's missing resources. The worker passes it to the controller."""
 
     absent: Absent
 
 
 def all_needs(context: Context, view: View) -> Iterable[Need]:
-    """Return everything that is absent."""
+    """Return the missing global resources, and those of every mesh."""
     return _needs_of(context, view, ["", *(mesh.name for mesh in view.list("Mesh"))])
 
 
 def changed_needs(context: Context, view: View, changes: Changes) -> Iterable[Need]:
-    """Return what is absent from the meshes in which a change may have made something absent."""
+    """Return the missing resources of the meshes, or of the global scope, that these changes may have affected."""
     records = (key for key in changes.keys if key.kind == RECORD_KIND)
     if any(each.matches(key) for key in records for each in (KEYS_RESTORED, KUBERNETES_COPIED)):
         return all_needs(context, view)
@@ -90,7 +93,11 @@ def _needs_of(context: Context, view: View, meshes: Iterable[str]) -> list[Need]
 
 
 async def provide(context: Context, queued: Need, view: View, now: float) -> None:
-    """Create the resources of a need, if they are still absent, in a transaction of their own."""
+    """Create a need's resources in one transaction, if they are still missing.
+
+    Raises:
+        RetryLater: Another replica wrote them first, the mesh was deleted, or a required service has failed.
+    """
     view = context.live.view
     need = next((need for need in _needs_of(context, view, [queued.mesh]) if need == queued), None)
     if need is None:

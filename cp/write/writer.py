@@ -1,15 +1,15 @@
-"""Writes resources: plan on the view, submit to the log, and plan again after a conflict.
+"""Write resources: plan a transaction on the view, submit it to the Raft log, and plan again after a conflict.
 
-Every write goes through here: the API, transactions, the defaults at start, the
-registration of proxies. The plan's preconditions cover the state that it read, so two writers never
-overwrite each other unnoticed, whichever replicas they used.
+The API's resource writes go through here, and so do some of the control plane's own, such as its default resources. A
+plan's preconditions cover the state that it has read, so two writers never overwrite each other unnoticed, whichever
+replicas they use.
 
-A replica may lag, and a client may just have written through another one. So a refusal because of the state
-(no such mesh, another version) is returned only once this view has everything that was committed when the
-request arrived; a write that the state allows needs no such check, as its preconditions are checked by the log.
+This replica may lag behind one through which the client has just written. So a refusal that depends on the state, such
+as a missing mesh or another version, is only returned after the view has caught up with the leader. An accepted write
+needs no such check, because the log checks its preconditions.
 
-Exactly once: attempt N of a request has the id `<request id>#N`. A client that retries
-with the same id repeats the same attempts, and the log answers each with its first outcome.
+Each request is applied at most once. Its attempt N has the ID `<request id>#N`, so a client that retries with the same
+request ID repeats the same attempts, and the log answers each with its first outcome.
 """
 
 from __future__ import annotations
@@ -46,16 +46,20 @@ from raftstore.types import Outcome, Txn
 
 T = TypeVar("T")
 Amend = Callable[[Plan], object]
-"""Adds writes to each attempt's plan, or refuses it by raising Problem. It has no other effects."""
-# Statuses that depend on the state: invalid (no such mesh), not found, in use, precondition failed.
+"""Adds writes to a plan, or refuses it by raising Problem. It runs for each attempt, so it must do nothing else."""
+# The HTTP statuses that a stale view can cause: invalid (no such mesh), not found, in use, and precondition failed.
 _STATE_MAY_REFUSE = frozenset({400, 404, 409, 412})
 
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The actor and cause of a write, and its request id.
+    """The provenance of a write, which is recorded with its transaction.
 
-    retry: the client chose the id, so the write may have been applied already.
+    Attributes:
+        actor: The user or component that writes.
+        cause: The reason for the write, which the history shows.
+        request_id: The ID by which the log recognizes a repeated request. If it is empty, a random one is used.
+        retry: Whether the client chose the request ID, so that the write may already have been applied.
     """
 
     actor: str = ""
@@ -66,7 +70,7 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class Written:
-    """The log index of a write, the outcome of each operation, and the plan that was committed."""
+    """A committed write: its log index, the result of each operation, and the plan that was applied."""
 
     index: int
     results: tuple[Result, ...]
@@ -74,16 +78,20 @@ class Written:
 
 
 def allow_everything(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
-    """Authorization of the control plane's own writes."""
+    """Allow any write. Passing this function as the authorization check marks a write as the control plane's own."""
 
 
 async def run_check(check: Callable[[View], T], view: View) -> T:
-    """Check or plan a write, under the budget of a request. Raises Problem."""
+    """Call a function that checks or plans a write, and return its result. A costly call is moved to a thread.
+
+    Raises:
+        Problem: The function refuses the write, or exceeds a request's work budget (422).
+    """
     return await within_budget("checking this write", "write fewer resources at once", check, view)
 
 
 class ResourceWriter:
-    """Writes resources through one worker's store and view."""
+    """The entry point for writing resources in one worker. It plans on the worker's view and submits to its store."""
 
     def __init__(self, store: Store, live: LiveView, config: Config, metrics: Metrics) -> None:
         self._store = store
@@ -91,7 +99,7 @@ class ResourceWriter:
         self._config = config
         self._metrics = metrics
         self._backpressure = Backpressure()
-        # Replaced if traces are exported.
+        # If traces are exported, this is replaced by a function that records a span for each commit.
         self.around_commit: Callable[[Txn], AbstractContextManager[object]] = nullcontext
 
     async def write(
@@ -101,9 +109,16 @@ class ResourceWriter:
         allowed: Allowed = allow_everything,
         amend: Amend | None = None,
     ) -> Written:
-        """Apply all operations in one transaction, or none. Raises Problem or StoreError.
+        """Apply all operations in one transaction, or none of them, and return the committed write.
 
-        A client's write (it has a request id) is refused with Overloaded while this worker does not keep up.
+        Args:
+            allowed: Authorizes each operation. The default is for the control plane's own writes.
+            amend: Adds writes to the plan of each attempt, or refuses it.
+
+        Raises:
+            Problem: An operation is refused, or every attempt conflicted with another write (409).
+            StoreError: The write was not committed, or its outcome is unknown. A write with a request ID, which is a
+                client's, gets Overloaded while this worker cannot keep up.
         """
         with self._backpressure.pending_write() if origin.request_id else nullcontext():
             return await self._write(operations, origin, allowed, amend)
@@ -135,12 +150,12 @@ class ResourceWriter:
 
         for attempt in range(WRITE_RACES_MAX):
             write_plan = await decided()
-            if meshes := self._without_signing_key(
-                write_plan
-            ):  # the write is allowed, or there would be no plan
+            # Keys are costly, so they are generated only now that a plan shows the write to be allowed.
+            if meshes := self._without_signing_key(write_plan):
                 left_s = deadline - time.monotonic()
                 new = await asyncio.gather(*(asyncio.to_thread(tokens.new_key) for _ in meshes))
-                # That time does not count: on a busy machine, each retry would discard its keys and make new ones.
+                # Key generation does not count against the deadline. Otherwise, on a busy machine, each retry would
+                # time out and discard its keys.
                 deadline = time.monotonic() + left_s
                 signing_keys |= dict(zip(meshes, new, strict=True))
                 write_plan = await decided()
@@ -158,7 +173,7 @@ class ResourceWriter:
         raise Problem(409, "Conflict", detail)
 
     def _without_signing_key(self, made: Plan) -> list[str]:
-        """Meshes that the plan creates without a key to sign their proxies' tokens."""
+        """Return the meshes that a plan creates without a dataplane token signing key, up to KEYS_PER_WRITE_MAX."""
         created = [each.key.name for each in made.results if each.created and each.key.kind == "Mesh"]
         if not created or not signs_dataplane_tokens(self._config, made.view):
             return []
@@ -166,8 +181,11 @@ class ResourceWriter:
         return list(islice(without, KEYS_PER_WRITE_MAX))
 
     async def check_with_view(self, check: Callable[[View], T]) -> T:
-        """Call `check` with this worker's view. If it raises a Problem that depends on the state, call it again
-        with a view that has everything committed by now."""
+        """Call `check` with this worker's view, and return its result.
+
+        If it raises a Problem that a stale view could have caused, catch up with the leader, and call it once more if
+        the view was indeed behind.
+        """
         view = self._live.view
         try:
             return await run_check(check, view)
@@ -177,7 +195,10 @@ class ResourceWriter:
         return await run_check(check, self._live.view)
 
     async def _has_more_than(self, view: View) -> bool:
-        """Catch up with the leader; returns whether there was anything new. Without a leader there is not."""
+        """Catch up with the leader, and return whether the live view is now newer than `view`.
+
+        The result is False if the leader cannot be reached, or catching up takes too long.
+        """
         try:
             committed = await self._store.read_index(timeout_s=INDEX_WAIT_S)
         except StoreError:
@@ -186,7 +207,10 @@ class ResourceWriter:
 
     @staticmethod
     def _timed_out(origin: Origin, attempts: int) -> StoreError:
-        """Return the error for failed preconditions. An earlier request with the same id may have been applied."""
+        """Return the error for a write whose deadline passed before its next attempt could be submitted.
+
+        If the client chose the request ID, the outcome is unknown, because an earlier request may have been applied.
+        """
         if origin.retry:
             return UnknownOutcome(
                 "the write timed out and its outcome is unknown; retry with the same request id"
@@ -200,6 +224,7 @@ class ResourceWriter:
         )
 
     async def _submit(self, made: Plan, origin: Origin, request_id: str, deadline: float) -> Outcome:
+        """Submit a plan as one transaction. If it is applied, wait until this worker's view contains it."""
         txn = Txn(
             writes=tuple(made.writes),
             preconditions=tuple(made.preconditions),
@@ -218,8 +243,11 @@ class ResourceWriter:
         return outcome
 
     def _results(self, made: Plan, outcome: Outcome) -> tuple[Result, ...]:
-        """The planned results. For a retry whose plan already saw its own write, "created" comes from the
-        record itself."""
+        """Return the result of each operation of a committed plan.
+
+        A retry may have been planned on a view that already contained its own write. Its results are then corrected
+        from the stored resources, so that a creation is still reported as one.
+        """
         if outcome.index > made.base_index:
             return tuple(made.results)
         return tuple(self._as_first_response(result, outcome.index) for result in made.results)

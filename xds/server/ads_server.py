@@ -1,14 +1,14 @@
-"""The aggregated discovery service over gRPC: raw bytes in, raw bytes out.
+"""The gRPC server for Envoy's aggregated discovery service (ADS).
 
-Messages cross gRPC as bytes: responses are spliced from frames that all streams share, so letting
-gRPC serialise objects would lose the sharing.
+Handlers read and write encoded messages. Responses are concatenated from encoded resources that all streams share, and
+that sharing would be lost if a gRPC library serialized an object for each response.
 
     server = AdsServer(source, admission)
-    await server.start("127.0.0.1:0")        or give it connections: `server.protocol(…)`
+    await server.start("127.0.0.1:0")        # or pass it accepted connections with `server.protocol(…)`
     ...
     await server.stop()
 
-Health streams (HDS) and reports of traffic use this port as well: see health.py, stat_reports.py and load_reports.py.
+The same port serves health discovery (health.py), statistics (stat_reports.py) and load reports (load_reports.py).
 """
 
 from __future__ import annotations
@@ -49,20 +49,22 @@ Method = Callable[[Call, Callable[[str], None]], Awaitable[None]]
 
 
 class AdsServer:
-    """Serves delta and state-of-the-world ADS from one source.
+    """A gRPC server for delta and state-of-the-world ADS, health discovery (HDS) and load reporting (LRS).
 
     Args:
-        admission: Decides on every stream.
-        observers: Are notified of every ADS stream.
-        control_plane: The identifier in responses.
-        first_request_timeout: Seconds after which a stream without a request is ended.
-        drain_rate: Streams that are ended per second when the server stops; 0 for all at once.
-        health: Which health checks proxies run; none by default.
-        loads: Receives load reports; without one, proxies are told to report nothing.
-        methods: Further methods, by path. Each gets the call, and a function to call with the authenticated node id.
+        source: Provides the configuration of each proxy.
+        admission: Authenticates, rate-limits and registers new streams.
+        observers: Are notified of the events of every ADS stream.
+        control_plane: The value of `control_plane.identifier` in discovery responses.
+        first_request_timeout: The seconds after which a stream that has sent no request is ended.
+        drain_rate: The number of ADS streams that are ended per second at shutdown; 0 ends all at once.
+        health: Decides which health checks proxies run. By default, they run none.
+        loads: Receives load reports. By default, proxies are told to report nothing.
+        methods: Handlers of additional gRPC methods, by path. Each gets the call, and a function that it must call with
+            the node ID once it has authenticated the proxy.
     """
 
-    unbuffered = True  # its connections are mostly idle; see cp.net.listener.GrpcService
+    unbuffered = True  # ADS connections are mostly idle; see cp.net.listener.GrpcService
 
     def __init__(
         self,
@@ -106,13 +108,17 @@ class AdsServer:
         }
 
     def streams(self) -> Iterator[Stream]:
-        """Yield the open streams whose proxies were admitted."""
+        """Return an iterator over the open ADS streams that have been admitted."""
         return iter([stream for stream in self._streams.values() if stream.admitted])
 
     async def start(self, address: str) -> int:
-        """Listen on "host:port" (0: any free port) or "unix:<path>", without TLS. Returns the port.
+        """Listen without TLS, and return the bound port, or 0 for a Unix socket.
 
-        Raises OSError when the address cannot be bound.
+        Args:
+            address: Either "host:port", where port 0 selects a free port, or "unix:<path>".
+
+        Raises:
+            OSError: The address cannot be bound.
         """
         host, _, port = address.rpartition(":")
         loop = asyncio.get_running_loop()
@@ -126,7 +132,12 @@ class AdsServer:
         return int(self._server.sockets[0].getsockname()[1])
 
     def protocol(self, address: str = "", on_lost: Callable[[], None] = lambda: None) -> asyncio.Protocol:
-        """Return the protocol for one connection of the client at an IP address. on_lost: called when it has closed."""
+        """Return an asyncio protocol that serves gRPC on one accepted connection.
+
+        Args:
+            address: The client's IP address, or "" if it is unknown.
+            on_lost: Called when the connection has closed.
+        """
         connection = GrpcConnection(
             self._accept, lambda lost: self._connections.pop(lost)(), address, self.budgets
         )
@@ -134,10 +145,10 @@ class AdsServer:
         return connection
 
     async def stop(self, grace: float = 1.0) -> None:
-        """End all streams, so that proxies connect to another replica, and stop listening.
+        """End all streams, so that the proxies connect to another replica, and stop listening.
 
-        Streams are ended at the drain rate, which keeps the other replicas from being overloaded, but within
-        `grace` seconds.
+        ADS streams are ended at the drain rate, so that the other replicas are not overloaded. The rate is raised if
+        that is necessary to finish within `grace` seconds.
         """
         self._stopping.set()
         self._health.end("UNAVAILABLE", STOPPING)
@@ -157,7 +168,7 @@ class AdsServer:
         await asyncio.gather(*self._calls, return_exceptions=True)
 
     async def _drain(self, grace: float) -> None:
-        """End the streams one after the other, faster than the drain rate if `grace` is too short for it."""
+        """End the ADS streams at the drain rate, or faster if they would otherwise outlast `grace` seconds."""
         loop = asyncio.get_running_loop()
         started, streams = loop.time(), list(self._streams.values())
         rate = max(self._drain_rate, len(streams) / grace) if self._drain_rate and grace else 0.0
@@ -196,12 +207,12 @@ class AdsServer:
             self._others.remove(call)
 
     def _admit(self, call: Call, node_id: str) -> None:
-        """Count the call of an authenticated proxy. Raises StreamRefused."""
+        """Count an authenticated call against its token's limits. Raises StreamRefused if it has too many streams."""
         call.authenticated(node_id)
         self.call_budgets.admit(call)
 
     async def _discover(self, session: type[Session], call: Call) -> None:
-        """Pass requests to a stream until one side ends it."""
+        """Serve one ADS call: pass its requests to a new `Stream` until either side ends it."""
         if self._quota.full(call.address):
             raise StreamRefused("RESOURCE_EXHAUSTED", too_many(call.address))
         stream = self._open(session, call)
@@ -223,7 +234,7 @@ class AdsServer:
 
 
 class _QuotaObserver:
-    """An Observer that reports to the quota which proxy a stream belongs to."""
+    """A stream observer that moves each admitted stream from the quota of its address to that of its proxy."""
 
     def __init__(self, quota: Quota) -> None:
         self._quota = quota
@@ -236,11 +247,15 @@ class _QuotaObserver:
         return
 
     def stream_closed(self, stream: Stream) -> None:
-        return  # counted until its handler ends, which may wait for a client that does not read
+        # The stream stays counted until its handler ends, which may wait for a client that does not read.
+        return
 
 
 def _take(stream: Stream, requests: list[bytes]) -> bool:
-    """Pass requests to the stream. Returns False if there are none, or that failed and the stream was ended."""
+    """Pass requests to a stream, and return whether to continue reading.
+
+    The result is False if there are no requests, or if processing them failed, which ends the stream.
+    """
     if not requests:
         return False
     try:

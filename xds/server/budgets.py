@@ -1,4 +1,7 @@
-"""Budgets of memory and processor time, each divided among accounts: addresses, tokens or proxies (ADR 64)."""
+"""Memory and CPU budgets, which keep one client from exhausting a server's resources (ADR 64).
+
+Each budget is divided into accounts. An account belongs to a client address, a token or a proxy.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,10 @@ H = TypeVar("H", bound=Hashable)
 
 
 class MemoryBudget(Generic[H]):
-    """The bytes that holders (calls, connections) keep in memory, limited for each account and in total. Pure."""
+    """Track the bytes that holders, such as calls or connections, keep in memory, per account and in total.
+
+    The budget only counts. Its user enforces the limits by closing the holders that `excess` returns.
+    """
 
     def __init__(self, account_bytes_max: int, total_bytes_max: int) -> None:
         self.total_bytes = 0
@@ -25,7 +31,7 @@ class MemoryBudget(Generic[H]):
         self._sums: dict[str, int] = {}
 
     def hold(self, account: str, holder: H, size_bytes: int) -> None:
-        """Set what a holder keeps; 0 releases it."""
+        """Record how many bytes a holder now keeps in memory. A size of 0 removes the holder."""
         if not size_bytes and holder not in self._held.get(account, ()):
             return
         held = self._held.setdefault(account, {})
@@ -39,8 +45,11 @@ class MemoryBudget(Generic[H]):
             del self._held[account], self._sums[account]
 
     def excess(self, account: str) -> H | None:
-        """The holder that has to go after an account has grown: the oldest of that account if it is over its limit,
-        else the oldest of the largest account if the total is; else None."""
+        """Return the holder to evict after an account has grown, or None if no limit is exceeded.
+
+        If the account exceeds its own limit, this is its oldest holder. Otherwise, if the total limit is exceeded, it
+        is the oldest holder of the largest account.
+        """
         if self._sums.get(account, 0) <= self._account_max:
             if self.total_bytes <= self._total_max:
                 return None
@@ -50,7 +59,15 @@ class MemoryBudget(Generic[H]):
 
 @dataclass(slots=True)
 class _Account:
-    """balance_s: as of the time `at`; negative while it is overdrawn."""
+    """The CPU balance of one client, and the work that waits for it.
+
+    Attributes:
+        balance_s: The remaining CPU seconds. It is negative while the account is overdrawn.
+        at: The event-loop time at which the balance was last refilled.
+        light: The deferred callbacks of ordinary clients.
+        heavy: The deferred callbacks of clients that have already used much CPU time.
+        timer: Runs the deferred callbacks when the balance is positive again.
+    """
 
     balance_s: float
     at: float
@@ -60,10 +77,14 @@ class _Account:
 
 
 class CpuBudget:
-    """Seconds of processor time for each account: `share` of one core, and at most `burst_s` at once.
+    """A token bucket of CPU time for each account. The work of an overdrawn account is deferred.
 
-    The work of an overdrawn account waits. The newest is resumed first, so that under overload some clients finish
-    before their timeouts, and their refunds let the others go on. Clients that have already cost much come last.
+    The newest deferred work is resumed first, so that under overload some clients finish before their timeouts, and
+    their refunds let the others continue. Clients that have already used much CPU time are resumed last.
+
+    Args:
+        share: The fraction of one core that each account may use on average.
+        burst_s: The most CPU seconds that an account can save up.
     """
 
     def __init__(
@@ -75,18 +96,28 @@ class CpuBudget:
         self._accounts: dict[str, _Account] = {}
 
     def spend(self, name: str, cost_s: float) -> None:
-        """Charge an account; a negative cost is a refund. The debt is limited to one burst, so that waiting ends."""
+        """Charge CPU seconds to an account. A negative cost is a refund.
+
+        The debt is capped at one burst, which limits how long deferred work has to wait.
+        """
         account = self._account(name)
         account.balance_s = min(max(account.balance_s - cost_s, -self._burst_s), self._burst_s)
         if cost_s < 0 and (account.light or account.heavy):
             self._schedule(account, 0.0)
 
     def is_overdrawn(self, name: str) -> bool:
+        """Return whether an account has no CPU time left."""
         return name in self._accounts and self._account(name).balance_s <= 0
 
     def defer(self, name: str, resume: Callable[[], None], *, is_heavy: bool = False) -> None:
-        """Call `resume` when an overdrawn account can pay again. It must tolerate a client that has left. If too
-        many wait, the oldest is never called, and its client runs into a timeout."""
+        """Queue a callback until an overdrawn account has CPU time again.
+
+        If the queue is full, its oldest callback is dropped, and that client runs into a timeout.
+
+        Args:
+            resume: The callback. It must tolerate that its client has disconnected in the meantime.
+            is_heavy: Whether the client has already used much CPU time, and so waits behind the others.
+        """
         account = self._account(name)
         if account.light is None or account.heavy is None:
             account.light, account.heavy = (deque(maxlen=limits.DEFERRED_PER_ACCOUNT_MAX) for _ in range(2))
@@ -95,7 +126,7 @@ class CpuBudget:
             self._schedule(account, -account.balance_s / self._share)
 
     async def turn(self, name: str, cost_s: float) -> None:
-        """Wait until an account can pay, and charge it."""
+        """Wait until an account has CPU time left, and then charge it `cost_s` seconds."""
         if not self.is_overdrawn(name):
             self.spend(name, cost_s)
             return
@@ -110,7 +141,7 @@ class CpuBudget:
         await waiter
 
     def _account(self, name: str) -> _Account:
-        """The account with its present balance. Those that were not used for longest are forgotten."""
+        """Return an account with its balance refilled. If there are too many, evict the least recently used."""
         account = self._accounts.pop(name, None) or _Account(self._burst_s, asyncio.get_running_loop().time())
         self._fill(account)
         self._accounts[name] = account

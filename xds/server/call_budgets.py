@@ -1,8 +1,8 @@
-"""Limits the memory of calls: for each address while their token is unknown, then for each token (ADR 64).
+"""Limit the memory of gRPC calls: per client address until their token is verified, and then per token (ADR 64).
 
-A stream is authenticated by its first request, so the limits must hold while that is still arriving, and while the
-stream waits for admission. A token is only verified here when its call is about to be ended, so proxies rarely pay for
-it, and those behind one address are limited by their tokens instead.
+A stream is authenticated by its first request, so the limits must hold while that request is still arriving, and while
+the stream waits for admission. This module verifies a token early only if its call would otherwise be ended. So
+ordinary proxies rarely cost an extra verification, and many proxies behind one address are limited by their tokens.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ from xds.server.budgets import MemoryBudget
 from xds.server.grpc_call import Call
 
 TokenId = Callable[[Mapping[str, str]], str | None]
-"""The id of the valid token in some headers, whose ever it is; None without one; "" if none is needed."""
+"""Returns the ID of the valid token in a call's headers, whichever proxy it was issued for.
+
+Without a valid token, the result is None, or "" if the settings let some proxies connect without one.
+"""
 
 _TOO_LONG = "request: too long for a stream without a valid token"
 _TOO_MANY_UNAUTHENTICATED = "too many streams have no valid token; check the token of this proxy"
@@ -27,7 +30,11 @@ _OF_TOKENS = (
 
 
 class CallBudgets:
-    """The budgets of one server. streams_per_token: of admitted calls; 0 for no limit."""
+    """The memory budgets of one server's gRPC calls, and the limit on the streams of each token.
+
+    Args:
+        streams_per_token: The most admitted calls that may use one token; 0 means no limit.
+    """
 
     def __init__(self, token_id: TokenId, streams_per_token: int = 0) -> None:
         self.unverified = MemoryBudget[Call](
@@ -41,13 +48,17 @@ class CallBudgets:
         self._tokens: dict[Call, str] = {}
 
     def begin(self, call: Call) -> None:
-        """Count a new call until `forget`."""
+        """Charge a new call to its client's address. The caller must call `forget` when it ends."""
         self._accounts[call] = self.unverified, network_of(call.address)
         call.on_buffered = self._check
         self._check(call)
 
     def admit(self, call: Call) -> None:
-        """Count an authenticated call for its token. Raises StreamRefused if that has too many."""
+        """Mark an authenticated call as admitted, and charge it to its token from now on.
+
+        Raises:
+            StreamRefused: The token already has the maximum number of open streams.
+        """
         token = self._token_id(AdmittedHeaders(call.headers))
         if call not in self._accounts:
             return
@@ -75,7 +86,11 @@ class CallBudgets:
                 del self._streams[token]
 
     def _check(self, call: Call) -> None:
-        """For `Call.on_buffered`. Beyond a limit, ends calls or moves them to the account of their token."""
+        """Update the memory charged for a call, and enforce the limits. This is the `Call.on_buffered` callback.
+
+        When a limit is exceeded, the oldest calls are ended. An unverified call that turns out to have a valid token is
+        moved to that token's account instead.
+        """
         budget, account = self._accounts[call]
         budget.hold(account, call, call.held_bytes)
         if budget is self.unverified and call.received_bytes > limits.UNVERIFIED_REQUEST_BYTES_MAX:
@@ -87,6 +102,7 @@ class CallBudgets:
                 self._end(oldest, "RESOURCE_EXHAUSTED", _OF_TOKENS)
 
     def _verify(self, call: Call, code: str, detail: str) -> None:
+        """Move a call to its token's account, or end it with the given gRPC status if it has no valid token."""
         if (token := self._token_id(call.headers)) is None:
             self._end(call, code, detail)
         else:

@@ -1,7 +1,8 @@
-"""One gRPC call with streams of raw messages in both directions, on a stream of HTTP/2 (grpc_connection.py).
+"""One bidirectional gRPC call, which exchanges encoded messages on an HTTP/2 stream (see grpc_connection.py).
 
-https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md: a message is a flag for compression, its length and
-its bytes; the status is in the trailers. Envoy does not compress, and clients enforce their own deadlines.
+The wire format is that of https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md: each message is prefixed with
+a compression flag and its length, and the status is sent in the trailers. Compression and deadlines are not
+implemented, because Envoy does not compress, and clients enforce their own deadlines.
 """
 
 from __future__ import annotations
@@ -27,9 +28,9 @@ from xds.limits import (
 from xds.server.h2_server import H2Server
 
 _PREFIX = struct.Struct(">BI")
-# With its header, a frame fills one record of TLS, which is one system call.
+# With its 9-byte header, a DATA frame of this size fills one TLS record, which takes one system call.
 _DATA_BYTES = FRAME_BYTES - 9
-_HEADER_BYTES = 128  # two strings and their entry in a dict
+_HEADER_BYTES = 128  # the memory overhead of one header: two strings and a dict entry
 _HEADERS = ((":status", "200"), ("content-type", "application/grpc"))
 # gRPC's status codes, in the order of their numbers.
 _CODES = (
@@ -55,7 +56,13 @@ _UNESCAPED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 
 
 class Connection(Protocol):
-    """What a call uses of its connection. calls: the open ones. blocked: those with unsent bytes."""
+    """The part of `GrpcConnection` that a call uses.
+
+    Attributes:
+        calls: The open calls, by HTTP/2 stream ID.
+        blocked: The calls that have unsent bytes, as an ordered set.
+        is_writable: False while the transport's write buffer is full.
+    """
 
     h2: H2Server
     calls: dict[int, Call]
@@ -70,10 +77,18 @@ class Connection(Protocol):
 
 
 class Call:
-    """A Transport (stream.py), and an asynchronous iterator of the requests. address: of the client, "" if unknown.
+    """The server side of one gRPC call: an asynchronous iterator of its requests, and a `Transport` (stream.py).
 
-    It keeps no message that was read or sent. The client may send one window more than has been read.
-    on_buffered: called when `held_bytes` may have changed. proxy: its node id once it is authenticated, else "".
+    Messages are not kept after they have been read or sent. Flow control lets the client send at most one window beyond
+    the data that the handler has asked for.
+
+    Attributes:
+        headers: The call's initial metadata.
+        address: The client's IP address, or "" if it is unknown.
+        on_buffered: Called whenever `held_bytes` may have changed.
+        proxy: The client's node ID once it is authenticated, and "" before.
+        is_admitted: Whether the call has passed admission.
+        received_bytes: The total size of the request data received so far.
     """
 
     def __init__(self, connection: Connection, number: int, headers: Mapping[str, str], address: str) -> None:
@@ -95,24 +110,31 @@ class Call:
 
     @property
     def held_bytes(self) -> int:
-        """What counts for budgets: until admission everything, because handlers keep what they have read."""
+        """The bytes that count against memory budgets.
+
+        After admission, these are only the unread bytes. Before it, a fixed overhead and all received bytes count,
+        because a handler that waits for admission keeps the requests that it has read.
+        """
         return len(self._received) if self.is_admitted else self._fixed_bytes + self.received_bytes
 
     # --- for the handler -----------------------------------------------------------------------
 
     def authenticated(self, proxy: str) -> None:
-        """Note that the client has a valid token for this node id. Idempotent."""
+        """Record that the client has presented a valid token for the node ID `proxy`. Idempotent."""
         if not self._is_closed and not self.proxy:
             self.proxy = proxy
             self._connection.authenticated(proxy)
 
     def probe(self, on_answer: Callable[[], None]) -> None:
-        """Ping the client, and call back when it has answered. Replaces an earlier callback."""
+        """Send an HTTP/2 ping, and call `on_answer` when the client answers. This replaces an earlier callback."""
         if not self._is_closed:
             self._connection.probe(self, on_answer)
 
     async def read(self, bytes_max: int = REQUEST_BYTES_MAX) -> bytes | None:
-        """Return the next request; None if there are no more, or the call has ended. A longer one ends the call."""
+        """Return the next request, or None if the client has finished sending or the call has ended.
+
+        A request longer than `bytes_max` ends the call with RESOURCE_EXHAUSTED.
+        """
         if self._received:
             await asyncio.sleep(0)  # a client with many small requests must not block the event loop
         while not self._is_closed:
@@ -126,7 +148,10 @@ class Call:
         return None
 
     async def read_several(self) -> list[bytes]:
-        """The next request, and a few that have arrived with it if they are short; [] where `read` returns None."""
+        """Wait for the next request, and return it with a few short ones that have already arrived after it.
+
+        The list is empty if the client has finished sending or the call has ended.
+        """
         messages, message = [], await self.read()
         while message is not None:
             messages.append(message)
@@ -135,7 +160,10 @@ class Call:
         return messages
 
     def _next(self, bytes_max: int) -> bytes | None:
-        """Take the first request out of the buffer; None if it is incomplete, or has ended the call."""
+        """Remove and return the first buffered request, or None if it is incomplete.
+
+        A compressed or oversized request ends the call, and also gives None.
+        """
         if len(self._received) >= _PREFIX.size:
             is_compressed, length = _PREFIX.unpack_from(self._received)
             if is_compressed:
@@ -160,14 +188,17 @@ class Call:
         return message
 
     def send(self, *messages: bytes) -> None:
-        """Write responses, or queue them while the client does not read. The caller limits how many are queued."""
+        """Write responses, and queue the part that the client is not ready to receive.
+
+        The queue is unbounded, so the caller must limit how much it sends.
+        """
         if not self._is_closed:
             parts = [part for data in messages for part in (_PREFIX.pack(0, len(data)), data)]
             self._unsent.append(memoryview(b"".join(parts)))
             self.resume()
 
     async def write(self, data: bytes) -> None:
-        """`send`, then `drain`."""
+        """Send one response, and wait until it has left the queue or the call has ended."""
         self.send(data)
         await self.drain()
 
@@ -178,7 +209,7 @@ class Call:
             await self._drained
 
     def finish(self, response: bytes) -> None:
-        """Send the one short response of a call and the status OK, in one write."""
+        """Complete a unary call: send its response, which must fit one frame, and the status OK in one write."""
         if not self._is_closed and self._connection.is_writable:
             self._unsent.append(memoryview(_PREFIX.pack(0, len(response)) + response))
             with contextlib.suppress(ProtocolError):
@@ -186,8 +217,10 @@ class Call:
         self.end("OK", "")
 
     def end(self, code: str, detail: str) -> None:
-        """End the call; only the first status counts. Responses that are still queued are discarded: they may contain
-        the certificate of a proxy whose token was revoked."""
+        """End the call with a gRPC status, such as "UNAVAILABLE", and a message. Later calls have no effect.
+
+        Queued responses are discarded, because they may contain the certificate of a proxy whose token was revoked.
+        """
         if self._is_closed:
             return
         self.closed()
@@ -205,7 +238,11 @@ class Call:
     # --- for the connection --------------------------------------------------------------------
 
     def receive(self, data: bytes, window_bytes: int) -> None:
-        """Accept the content of a frame."""
+        """Buffer the payload of a DATA frame, and wake the reader.
+
+        Args:
+            window_bytes: The frame's size for flow control, which includes padding.
+        """
         self._received += data
         self.received_bytes += len(data)
         self._unacknowledged += window_bytes
@@ -214,12 +251,12 @@ class Call:
         _wake(self._readable)
 
     def half_closed(self) -> None:
-        """The client sends nothing more."""
+        """Record that the client has finished sending requests."""
         self._is_half_closed = True
         _wake(self._readable)
 
     def closed(self) -> None:
-        """Nothing can be sent or read any more. Idempotent."""
+        """Mark the call as closed, discard its buffers, and wake the tasks that wait for it. Idempotent."""
         if self.proxy and not self._is_closed:
             self._connection.released(self.proxy)
         self._is_closed = True
@@ -231,10 +268,10 @@ class Call:
         _wake(self._drained)
 
     def resume(self) -> None:
-        """Write as much of the queue as the client's windows and the socket accept."""
+        """Write as much queued data as the client's flow-control windows and the socket accept."""
         try:
             while self._unsent and self._connection.is_writable and self._send_frame():
-                self._connection.flush()  # each frame, so that a full socket stops this loop
+                self._connection.flush()  # after each frame, so that a full socket stops this loop
         except ProtocolError:
             self.closed()
         if self._unsent:
@@ -244,6 +281,7 @@ class Call:
             _wake(self._drained)
 
     def _send_frame(self) -> bool:
+        """Pass one frame of queued data to h2. Return False if the flow-control window is exhausted."""
         h2, data = self._connection.h2, self._unsent[0]
         size = min(h2.local_flow_control_window(self._number), _DATA_BYTES)
         if size <= 0:
@@ -256,6 +294,7 @@ class Call:
         return True
 
     def _open_window(self) -> None:
+        """Send a WINDOW_UPDATE once the client has used half of the stream's flow-control window."""
         if self._unacknowledged >= STREAM_WINDOW_BYTES // 2:
             with contextlib.suppress(ProtocolError):  # the connection is closing
                 self._connection.h2.increment_flow_control_window(self._unacknowledged, self._number)

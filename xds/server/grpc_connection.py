@@ -1,7 +1,7 @@
-"""The server's side of a gRPC connection: the library h2 on any asyncio transport (ADR 6).
+"""The server side of a gRPC connection, built with the h2 library on any asyncio transport (ADR 6).
 
-h2 parses and validates HTTP/2. This module adds what it leaves to servers: keep-alive, back-pressure, and limits for
-clients that keep the event loop busy or do not read.
+h2 parses and validates HTTP/2. This module adds keep-alive pings, backpressure, and limits for clients that keep the
+event loop busy or do not read their responses.
 """
 
 from __future__ import annotations
@@ -27,18 +27,25 @@ from xds.server.h2_server import H2Server
 log = logging.getLogger(__name__)
 logging.getLogger("hpack").setLevel(logging.INFO)  # its debug lines contain headers, and so tokens
 
-# The windows of streams limit what is buffered; that of the connection must not let one stream block the others.
+# The stream windows limit buffering. The connection window is large, so that one stream cannot block the others.
 _WINDOW_BYTES = 1 << 30
-# A loop that was busy runs a timer before it reads the response to a ping, so it checks more than once.
+# A busy event loop may run the timer before it reads a ping's answer, so we check for the answer more than once.
 _PING_CHECKS = 2
-# Connections are checked together at multiples of this, because waking the process costs more than a ping. With longer
+# Keep-alive checks are batched at multiples of this, because waking the process costs more than a ping. With longer
 # steps, all proxies that acknowledged one change would be pinged in one event-loop iteration.
 _CHECK_STEP_S = 0.25
 
 
 @dataclass(frozen=True, slots=True)
 class ConnectionBudgets:
-    """Shared by the connections of a server. clock: seconds of processor time."""
+    """The CPU and memory budgets that all gRPC connections of a server share.
+
+    Attributes:
+        addresses: The CPU time of unauthenticated connections, per client address.
+        proxies: The CPU time of authenticated connections, per node ID.
+        memory: The memory of unauthenticated connections, per client address.
+        clock: Returns the CPU time used so far, in seconds.
+    """
 
     addresses: CpuBudget = field(default_factory=CpuBudget)
     proxies: CpuBudget = field(
@@ -54,9 +61,14 @@ class ConnectionBudgets:
 
 
 class GrpcConnection(asyncio.Protocol):
-    """on_call: gets each new call with its path. on_lost: called once, at the end. address: of the client.
+    """An asyncio protocol that serves the gRPC calls of one HTTP/2 connection.
 
-    budgets: what its frames cost is charged to the address, and while it has authenticated calls to their proxies.
+    Its CPU time is charged to the client's address or, while it has authenticated calls, to their proxy.
+
+    Args:
+        on_call: Called with the method path and the call whenever the client starts one.
+        on_lost: Called once, when the connection has closed.
+        address: The client's IP address, or "" if it is unknown.
     """
 
     def __init__(
@@ -68,9 +80,9 @@ class GrpcConnection(asyncio.Protocol):
     ) -> None:
         self._budgets = budgets if budgets is not None else ConnectionBudgets()
         self._network = network_of(address)
-        self._proxies: dict[str, int] = {}  # authenticated calls by node id
-        self._deposit_s = 0.0
-        self._owed_s = limits.HANDSHAKE_CPU_S  # charged to the address, and not refunded
+        self._proxies: dict[str, int] = {}  # the number of authenticated calls, by node ID
+        self._deposit_s = 0.0  # CPU time that the address has paid in advance for a call
+        self._owed_s = limits.HANDSHAKE_CPU_S  # charged to the address; refunded on authentication
         self.h2 = H2Server()
         self.calls: dict[int, Call] = {}
         self.blocked: dict[Call, None] = {}
@@ -115,7 +127,7 @@ class GrpcConnection(asyncio.Protocol):
     # --- for the server and the calls ----------------------------------------------------------
 
     def flush(self) -> None:
-        """Write the frames that h2 has made."""
+        """Write h2's pending frames to the transport."""
         if (
             (data := self.h2.data_to_send())
             and self._transport is not None
@@ -124,27 +136,30 @@ class GrpcConnection(asyncio.Protocol):
             self._transport.write(data)
 
     def authenticated(self, proxy: str) -> None:
-        """A call has a valid token for a proxy."""
+        """Count a call that has authenticated as `proxy`, and refund the CPU time charged to the address."""
         self._proxies[proxy] = self._proxies.get(proxy, 0) + 1
         self._budgets.addresses.spend(self._network, -self._owed_s)
         self._owed_s = self._deposit_s = 0.0
         self._hold()
 
     def released(self, proxy: str) -> None:
-        """An authenticated call has ended."""
+        """Stop counting an authenticated call of `proxy`, because it has ended."""
         self._proxies[proxy] -= 1
         if not self._proxies[proxy]:
             del self._proxies[proxy]
 
     def probe(self, call: Call, on_answer: Callable[[], None]) -> None:
-        """Ping the client unless a probe is under way, and call back when it has answered."""
+        """Send an HTTP/2 ping unless a probe is outstanding, and call `on_answer` when the client answers."""
         if not self._probes:
             self.h2.ping(bytes(8))
             self.flush()
         self._probes[call] = on_answer
 
     def spend(self, cost_s: float) -> None:
-        """Charge processor time. If a load balancer has put several proxies here, the first pays for its share."""
+        """Charge CPU seconds to the client's address or, once it is authenticated, to its proxy.
+
+        If a load balancer has put several proxies on this connection, only the first is charged, with its equal share.
+        """
         budget, account = self._payer()
         covered_s = min(cost_s, self._deposit_s)
         self._deposit_s -= covered_s
@@ -163,19 +178,26 @@ class GrpcConnection(asyncio.Protocol):
     # --- inside --------------------------------------------------------------------------------
 
     def _payer(self) -> tuple[CpuBudget, str]:
+        """Return the CPU budget and the account to which this connection's work is charged."""
         if self._proxies:
             return self._budgets.proxies, next(iter(self._proxies))
         return self._budgets.addresses, self._network
 
     def _hold(self) -> None:
-        """Count the memory of a connection without an authenticated call, and close the oldest beyond a budget."""
+        """Update the memory charged for this connection, and close the oldest connections if a budget is exceeded.
+
+        Only open connections without an authenticated call are charged.
+        """
         is_counted, memory = self._transport is not None and not self._proxies, self._budgets.memory
         memory.hold(self._network, self, limits.CONNECTION_BYTES + self._unframed_bytes if is_counted else 0)
         while is_counted and (oldest := memory.excess(self._network)) is not None:
             oldest.close(ErrorCodes.ENHANCE_YOUR_CALM)
 
     def _process(self, data: bytes) -> None:
-        """Process frames for a few milliseconds; the rest waits for as long, in which other clients are served."""
+        """Process received bytes for one time slice, and postpone the rest so that other clients are served.
+
+        Reading pauses for the length of a slice or, if the client's CPU budget is overdrawn, until it has recovered.
+        """
         deadline = time.perf_counter() + limits.CONNECTION_SLICE_S
         for start in range(0, len(data), limits.FRAME_BYTES):
             if self._transport is None or self._transport.is_closing():
@@ -210,6 +232,7 @@ class GrpcConnection(asyncio.Protocol):
             self._transport.resume_reading()
 
     def _receive(self, data: bytes, transport: asyncio.Transport) -> None:
+        """Parse bytes and handle their events. Close the connection after a protocol error or a flood."""
         try:
             events = self.h2.receive_data(data)
             for event in events:
@@ -233,7 +256,8 @@ class GrpcConnection(asyncio.Protocol):
     def _dispatch(self, event: events.Event) -> None:
         call = self.calls.get(getattr(event, "stream_id", 0))
         if isinstance(event, events.DataReceived):
-            # Clients of gRPC ping when they get a response, and each response is acknowledged by a request.
+            # Each request allows two more control frames: gRPC clients ping when they get a response, and they
+            # acknowledge each response with a request.
             self._control_frames = max(self._control_frames + (-2 if event.data else 1), 0)
             self._unacknowledged += event.flow_controlled_length
             if self._unacknowledged >= _WINDOW_BYTES // 4:
@@ -273,7 +297,7 @@ class GrpcConnection(asyncio.Protocol):
             call.resume()
 
     def _keep_alive(self) -> None:
-        """Ping a silent client; close the connection if it does not answer, or has had no call for long."""
+        """Ping an idle client. Close the connection if it does not answer, or has had no call for a long time."""
         now, self._control_frames = self._loop.time(), 0
         if self.calls:
             self._used_at = now

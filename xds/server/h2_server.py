@@ -1,4 +1,4 @@
-"""The server's state machine of the library h2, with our limits, and with less memory for each connection."""
+"""Configure the h2 library's HTTP/2 state machine with our limits, and reduce its memory per connection."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from h2.settings import ChangedSetting, SettingCodes, Settings
 
 from xds import limits
 
-# The headers of responses are constants, and a status whose text is escaped.
+# Response headers need no validation: they are constants, except for the status message, which is escaped.
 _CONFIG = H2Configuration(
     client_side=False, validate_outbound_headers=False, normalize_outbound_headers=False
 )
-# They never change, so all connections share them.
+# The server's settings never change, so all connections share one object.
 _OWN_SETTINGS = Settings(
     client=False,
     initial_values={
@@ -28,21 +28,26 @@ _KNOWN = frozenset(SettingCodes)
 
 
 class H2Server(H2Connection):
-    """Call `release` when the connection has ended."""
+    """The server-side HTTP/2 state of one connection. Call `release` when the connection has ended."""
 
-    MAX_CLOSED_STREAMS = limits.STREAMS_PER_CONNECTION_MAX  # that are remembered; the default takes megabytes
+    # The number of closed streams that h2 remembers. Its default can take megabytes per connection.
+    MAX_CLOSED_STREAMS = limits.STREAMS_PER_CONNECTION_MAX
 
     def __init__(self) -> None:
         super().__init__(_CONFIG)
         self.local_settings, self.remote_settings = _OWN_SETTINGS, _ClientSettings()
 
     def release(self) -> None:
-        """Break the cycle of references through its own methods: only a full garbage collection would free it."""
+        """Break h2's reference cycle, so that this object is freed without a full garbage collection."""
         self._frame_dispatch_table.clear()
 
 
 class _ClientSettings(Settings):
-    """h2 keeps a queue of 760 bytes for each setting. A server needs none: it acknowledges each frame at once."""
+    """A compact store for a client's HTTP/2 settings.
+
+    h2 keeps a 760-byte queue of unacknowledged values for each setting. A server does not need these queues, because it
+    acknowledges each SETTINGS frame at once.
+    """
 
     def __init__(self) -> None:
         self._client = True
@@ -53,7 +58,7 @@ class _ClientSettings(Settings):
         return self._values[key]
 
     def __setitem__(self, key: int, value: int) -> None:
-        """h2 has validated the value. Unknown settings are ignored (RFC 9113, 6.5.2)."""
+        """Record a received setting, which h2 has already validated. Ignore unknown ones (RFC 9113, 6.5.2)."""
         if key in _KNOWN:
             self._received[key] = value
 

@@ -1,9 +1,11 @@
-"""Health discovery (HDS) streams: Envoy is told which checks to run, and reports their results.
+"""Serve Envoy's health discovery service (HDS): tell each proxy which checks to run, and receive the results.
 
-Envoy opens one stream, besides that of its configuration and possibly to another replica. What it should check and
-what the results mean is up to a HealthSource. The stream is admitted and counted like others, and ends
-with its token: results decide whether a proxy gets traffic. A replica without a quorum cannot record them, so it sends
-Envoy elsewhere: when the stream opens, and when a result changes.
+Envoy opens one HDS stream in addition to its ADS stream, possibly to another replica. A `HealthSource` chooses the
+checks and interprets the results. These decide whether a proxy gets traffic, so the stream is authenticated and counted
+like any other, and ends when its token becomes invalid.
+
+A replica without a quorum cannot record results. So it checks for a quorum when a stream opens and when a result
+changes. If it has none, it ends the stream, which makes Envoy try another replica.
 """
 
 from __future__ import annotations
@@ -28,12 +30,12 @@ from xds.server.stream_admission import Admission
 NO_REQUEST = "stream: no request arrived in time after it was opened"
 
 Statuses = Mapping[str, str]
-"""The status of each check by its name: envoy.config.core.v3.HealthStatus, e.g. "HEALTHY"."""
+"""The result of each health check, by cluster name: an envoy.config.core.v3.HealthStatus such as "HEALTHY"."""
 Send = Callable[[bytes], Awaitable[object]]
 
 
 class HealthHandle(Protocol):
-    """The checks of one proxy, as its source sees them."""
+    """The interface through which one HDS stream gets its proxy's health checks and delivers their results."""
 
     def specifier(self) -> bytes | None:
         """Return the encoded HealthCheckSpecifier; None if the proxy should run no checks, or is not known yet."""
@@ -42,18 +44,28 @@ class HealthHandle(Protocol):
         """Process the results that Envoy reported."""
 
     def close(self) -> None:
-        """The stream ended: `on_change` is not called again. Idempotent."""
+        """Release the handle when the stream ends. `on_change` is not called afterwards. Idempotent."""
 
 
 class HealthSource(Protocol):
-    """Decides which checks each proxy runs."""
+    """The component that decides which health checks each proxy runs, and receives their results."""
 
     def connect(self, node: NodeInfo, on_change: Callable[[], None]) -> HealthHandle:
-        """Start a stream. on_change: called when `specifier()` may have changed. Raises StreamRefused."""
+        """Return the handle for a proxy's new HDS stream.
+
+        Args:
+            on_change: Called whenever the handle's `specifier()` may have changed.
+
+        Raises:
+            StreamRefused: The stream must not be served.
+        """
 
 
 class NoChecks:
-    """For servers whose proxies run no checks: the streams stay open, because Envoy would retry every second."""
+    """A `HealthSource` that assigns no health checks.
+
+    The streams are still accepted, because Envoy would retry a refused one every second.
+    """
 
     def connect(self, node: NodeInfo, on_change: Callable[[], None]) -> HealthHandle:
         return self
@@ -69,29 +81,32 @@ class NoChecks:
 
 
 class HealthStream:
-    """One stream, from its first request to its end. Hashed by identity."""
+    """The signal by which other code wakes or ends the task that serves one HDS stream. It is hashed by identity."""
 
     def __init__(self) -> None:
         self._refusal: StreamRefused | None = None
         self._woken = asyncio.Event()
 
     def end(self, code: str, detail: str) -> None:
-        """End the stream. Only the first status counts."""
+        """End the stream with a gRPC status. If this is called again, the first status is kept."""
         self._refusal = self._refusal or StreamRefused(code, detail)
         self._woken.set()
 
     def wake(self) -> None:
-        """Look at the checks again."""
+        """Wake the stream's task, so that it sends the proxy's health checks if they have changed."""
         self._woken.set()
 
     async def wait(self, reading: asyncio.Future[bytes], timeout_s: float) -> None:
-        """Wait until the stream is woken or `reading` is done, at most `timeout_s`. Raises StreamRefused if the
-        stream was ended."""
+        """Wait until the stream is woken, `reading` is done, or `timeout_s` seconds have passed.
+
+        Raises:
+            StreamRefused: The stream was ended with `end`.
+        """
 
         def on_read(_: object) -> None:
             self.wake()
 
-        # Every stream of an idle zone comes here regularly, and `race` would start and cancel a task each time.
+        # Even idle streams get here regularly, so avoid `race`, which would start and cancel a task each time.
         timer = asyncio.get_running_loop().call_later(timeout_s, self.wake)
         reading.add_done_callback(on_read)
         try:
@@ -105,7 +120,7 @@ class HealthStream:
 
 
 class HealthStreams:
-    """The health streams of one server. They are authenticated, but do not register their proxies."""
+    """The HDS streams of one server. They are authenticated, but unlike ADS streams do not register their proxies."""
 
     def __init__(
         self, admission: Admission, first_request_timeout: float, source: HealthSource | None = None
@@ -119,7 +134,7 @@ class HealthStreams:
         self._open: dict[HealthStream, None] = {}
 
     def __len__(self) -> int:
-        """The number of open streams."""
+        """Return the number of open HDS streams."""
         return len(self._open)
 
     async def serve(
@@ -130,7 +145,15 @@ class HealthStreams:
         send: Send,
         on_admitted: Callable[[str], None] = lambda node_id: None,
     ) -> None:
-        """Serve one stream until the client ends it. Raises StreamRefused if it has to end with an error."""
+        """Authenticate one HDS stream, and serve it until the client ends it.
+
+        Args:
+            address: The client's IP address, or "" if it is unknown.
+            on_admitted: Called with the node ID once the proxy is authenticated.
+
+        Raises:
+            StreamRefused: The stream must end with this error status.
+        """
         if self._quota.full(address):
             raise StreamRefused("RESOURCE_EXHAUSTED", too_many(address))
         stream = HealthStream()
@@ -138,7 +161,7 @@ class HealthStreams:
         self._quota.begin(stream, address)
         try:
             node = await self._node(requests)
-            await self._freshness.confirm()  # first: a stale view may lack the key of the token
+            await self._freshness.confirm()  # first, because a stale view may lack the token's signing key
             await self._authenticator.admit(node, headers)
             admitted = AdmittedHeaders(headers)
             on_admitted(node.id)
@@ -163,7 +186,12 @@ class HealthStreams:
         send: Send,
         admit: Callable[[], Awaitable[None]],
     ) -> None:
-        """Send what to check whenever that changes, and pass on the reports."""
+        """Send the proxy's health checks whenever they change, and pass its reports to the handle.
+
+        Args:
+            admit: Checks the token again. It is called periodically, because the proxy's Dataplane may have got tags
+                that the token does not cover.
+        """
         loop = asyncio.get_running_loop()
         sent: bytes | None = None
         reported: Statuses = {}
@@ -186,22 +214,22 @@ class HealthStreams:
                     handle.report(reported)
                     if reported != before:
                         await self._freshness.confirm()
-                    # A client that reports without a pause is slowed down, and gRPC's flow control with it.
+                    # Throttle a client that reports continuously. Flow control then slows its sending.
                     await asyncio.sleep(HEALTH_REPORT_PAUSE_S)
                     reading = asyncio.ensure_future(anext(requests, b""))
         finally:
             reading.cancel()
 
     def end(self, code: str, detail: str) -> None:
-        """End all streams."""
+        """End all HDS streams with a gRPC status."""
         for stream in list(self._open):
             stream.end(code, detail)
 
     async def _node(self, requests: AsyncIterator[bytes]) -> NodeInfo:
-        """The client's node, from its first request. Raises StreamRefused."""
+        """Wait for the first request, and return its node. Raises StreamRefused if it is late or invalid."""
         reading = asyncio.ensure_future(anext(requests, b""))
         try:
-            # Several checks: a loop that was busy checks late, before it has read what has arrived.
+            # Wait in several steps: a busy event loop may run the timer before it reads a request that has arrived.
             for _ in range(FIRST_REQUEST_CHECKS):
                 await asyncio.wait([reading], timeout=self._timeout_s / FIRST_REQUEST_CHECKS)
                 if reading.done():
@@ -212,7 +240,7 @@ class HealthStreams:
 
 
 def _message_in(data: bytes) -> Any:
-    """The decoded request. Raises StreamRefused."""
+    """Decode an HDS request. Raises StreamRefused if it is too long or malformed."""
     if len(data) > UNVERIFIED_REQUEST_BYTES_MAX:
         raise StreamRefused("RESOURCE_EXHAUSTED", f"request: exceeds {UNVERIFIED_REQUEST_BYTES_MAX} bytes")
     try:
@@ -222,7 +250,7 @@ def _message_in(data: bytes) -> Any:
 
 
 def _node_of(data: bytes) -> NodeInfo:
-    """The node of a first request. Raises StreamRefused."""
+    """Return the node in a stream's first request. Raises StreamRefused if it is missing or invalid."""
     node = _message_in(data).health_check_request.node
     if not node.id:
         raise StreamRefused("INVALID_ARGUMENT", "node.id: must be set in the first request of a stream")
@@ -233,7 +261,10 @@ def _node_of(data: bytes) -> NodeInfo:
 
 
 def _statuses_in(data: bytes) -> Statuses:
-    """The results in a report. Each check has one endpoint. Raises StreamRefused."""
+    """Return the status of each check in an HDS report. Raises StreamRefused if the report is invalid.
+
+    Each check is a cluster with a single endpoint.
+    """
     names = msg("envoy.config.core.v3.HealthCheck").DESCRIPTOR.file.enum_types_by_name["HealthStatus"]
     statuses: dict[str, str] = {}
     for cluster in _message_in(data).endpoint_health_response.cluster_endpoints_health:

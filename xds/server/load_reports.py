@@ -1,9 +1,8 @@
-"""Load reporting (LRS) streams: Envoy is told an interval, and reports the requests of each cluster.
+"""Serve Envoy's load reporting service (LRS): tell each proxy an interval, and receive its request counts.
 
-Only proxies that cannot send statistics (stat_reports.py) use them.
-Envoy opens one stream, possibly to another replica than that of its configuration. What the numbers mean is up to a
-LoadSink. A stream ends with its token. Thousands of these streams are idle most of the time, so one
-does not keep its last message.
+Only proxies that cannot send statistics (stat_reports.py) use LRS. Envoy opens one LRS stream, possibly to another
+replica than its ADS stream, and a `LoadSink` interprets the numbers. A stream ends when its token becomes invalid.
+Thousands of these streams are idle most of the time, so none keeps its last message in memory.
 """
 
 from __future__ import annotations
@@ -23,15 +22,20 @@ from xds.server.stream_admission import Admission
 
 REQUEST = "envoy.service.load_stats.v3.LoadStatsRequest"
 RESPONSE = "envoy.service.load_stats.v3.LoadStatsResponse"
-_NODE_TAG = b"\x0a"  # field 1, with a length
+_NODE_TAG = b"\x0a"  # the protobuf tag of `node`: field 1, length-delimited
 
 Load = tuple[str, str, int, int, int, int]
-"""Of one cluster in one locality, since the last report: cluster, zone, requests or connections that were issued, that
-succeeded, that failed, and that are open now."""
+"""The load on one locality of one cluster: (cluster name, zone, issued, succeeded, failed, in progress).
+
+The numbers count requests or TCP connections. The first three cover the time since the last report.
+"""
 
 
 class FailedProbe(NamedTuple):
-    """An endpoint to which the runner of a proxyless workload could not connect (ADR 213). Not validated."""
+    """An endpoint to which the runner of a proxyless gRPC workload could not connect (ADR 213).
+
+    The fields come from the runner's load report, and have not been validated.
+    """
 
     cluster: str
     reason: str
@@ -40,30 +44,37 @@ class FailedProbe(NamedTuple):
 
 
 class LoadHandle(Protocol):
-    """One reporting proxy, as its sink sees it."""
+    """The interface through which one LRS stream delivers its proxy's reports to the `LoadSink`."""
 
     def interval_s(self) -> float:
-        """Return how often it should report. Each change restarts Envoy's timer."""
+        """Return the seconds between the proxy's reports. Each change of this value restarts Envoy's timer."""
 
     def has_changed(self) -> bool:
-        """Whether the proxy stands for another service than at its last report: its token has to cover that, too."""
+        """Return whether the proxy's service has changed since its last report. If so, its token is checked again."""
 
     def report(self, seconds: float, loads: Iterator[Load], probes: Iterable[FailedProbe] = ()) -> None:
-        """Process a report that covers `seconds`, as the proxy says. Idle clusters are left out."""
+        """Process one load report, from which idle clusters are absent.
+
+        Args:
+            seconds: The length of the reported period, according to the proxy.
+        """
 
     def close(self) -> None:
-        """The stream ended."""
+        """Release the handle when the stream ends."""
 
 
 class LoadSink(Protocol):
-    """Receives the reports of all proxies."""
+    """The component that receives the load reports of all proxies."""
 
     def connect(self, node_id: str) -> LoadHandle:
-        """Start a stream."""
+        """Return the handle for a proxy's new LRS stream."""
 
 
 class _Stream:
-    """One stream. Without a handle, the proxy is told to report nothing: refused, it would retry every 5 s."""
+    """The state of one LRS stream.
+
+    Without a handle, the proxy is told to report nothing. It is not refused, because Envoy would retry every 5 seconds.
+    """
 
     def __init__(self, call: Call) -> None:
         self.call = call
@@ -71,7 +82,7 @@ class _Stream:
         self._sent_s = 0.0
 
     def update(self) -> None:
-        """Send the interval if it has changed."""
+        """Send the reporting interval to the proxy if it has changed."""
         wanted_s = LOAD_UNWANTED_INTERVAL_S if self.handle is None else self.handle.interval_s()
         if wanted_s != self._sent_s:
             self._sent_s = wanted_s
@@ -82,7 +93,7 @@ class _Stream:
 
 
 class LoadStreams:
-    """The load streams of one server. They are authenticated, but do not register their proxies."""
+    """The LRS streams of one server. They are authenticated, but unlike ADS streams do not register their proxies."""
 
     def __init__(self, admission: Admission, first_request_timeout: float, sink: LoadSink | None) -> None:
         self._authenticator = admission.authenticator
@@ -93,7 +104,14 @@ class LoadStreams:
         self._open: set[Call] = set()
 
     async def serve(self, call: Call, on_admitted: Callable[[str], None]) -> None:
-        """Serve one stream until it ends. Raises StreamRefused if it has to end with an error."""
+        """Authenticate one LRS stream, and serve it until it ends.
+
+        Args:
+            on_admitted: Called with the node ID once the proxy is authenticated.
+
+        Raises:
+            StreamRefused: The stream must end with this error status.
+        """
         if self._quota.full(call.address):
             raise StreamRefused("RESOURCE_EXHAUSTED", too_many(call.address))
         stream, clock = _Stream(call), asyncio.get_running_loop().time
@@ -115,12 +133,15 @@ class LoadStreams:
             self._open.remove(call)
 
     def end(self, code: str, detail: str) -> None:
-        """End all streams."""
+        """End all LRS streams with a gRPC status."""
         for call in self._open:
             call.end(code, detail)
 
     async def _start(self, stream: _Stream, on_admitted: Callable[[str], None]) -> NodeInfo:
-        """Admit the stream by its first request, which has counts, too, if Envoy had a stream before."""
+        """Authenticate a stream by its first request, and return its node.
+
+        If Envoy has had an earlier stream, that request also contains a report, which is delivered.
+        """
         request = _decoded(await read_request(stream.call, LOAD_REPORT_BYTES_MAX, self._timeout_s))
         node = NodeInfo(request.node.id)
         if not node.id:
@@ -134,6 +155,7 @@ class LoadStreams:
         return node
 
     async def _receive(self, stream: _Stream, node: NodeInfo) -> bool:
+        """Wait for the next report and deliver it. Return False if the stream has ended."""
         data = await stream.call.read(LOAD_REPORT_BYTES_MAX)
         if data is None:
             return False
@@ -154,7 +176,10 @@ def _deliver(stream: _Stream, request: Any) -> None:
 
 
 def without_node(data: bytes) -> bytes:
-    """A request without its leading node: 61 kB in each report (findings/envoy-load-reports-repeat-the-node.sh)."""
+    """Return an encoded LoadStatsRequest without its leading `node` field, which then need not be parsed.
+
+    Envoy repeats its node, about 61 kB, in each report (findings/envoy-load-reports-repeat-the-node.sh).
+    """
     if data.startswith(_NODE_TAG):
         length = 0
         for position, byte in enumerate(data[1:6]):
@@ -186,6 +211,7 @@ def _loads(clusters: Any) -> Iterator[Load]:
 
 
 def _failed_probes(clusters: Any) -> Iterator[FailedProbe]:
+    """Yield the failed probes of a report, which the runner encodes as categories of dropped requests."""
     for cluster in clusters:
         for dropped in cluster.dropped_requests[:]:
             category, *facts = dropped.category.split(";", 3)

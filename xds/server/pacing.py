@@ -1,13 +1,13 @@
-"""Spreads the work for many streams over several event-loop iterations.
+"""Spread the sending of xDS responses to many streams over several event-loop iterations.
 
-All streams record a change at once, which is cheap. Determining, encoding and writing the response of one stream
-takes a fraction of a millisecond; for thousands of streams in one iteration, that would block the event loop for
-seconds. So each iteration runs a limited number of new jobs immediately, and as many queued ones in order:
+All streams record a change at once, which is cheap. Computing, encoding and writing one stream's response takes a
+fraction of a millisecond, so doing it for thousands of streams in one iteration would block the event loop for seconds.
+Therefore each iteration runs a limited number of new jobs immediately, and a limited number from the queue:
 
-    submit(a) .. submit(z)      a change of the mesh: the first few run now, the others are queued
-    submit(b)                   a change of b only, in a later iteration: runs before the queued ones
+    submit(a) .. submit(z)      a mesh-wide change: the first few jobs run now, and the others are queued
+    submit(b)                   a later change that affects only b: its job runs ahead of the queued ones
 
-A queued job sends the state at the time when it runs: the queue holds no content, only which streams are due.
+The queue only records which streams are due. A queued job sends the state that is current when it runs.
 """
 
 from __future__ import annotations
@@ -22,7 +22,13 @@ Later = Callable[[Job], object]
 
 
 class Pacer:
-    """Runs jobs now or in a later iteration. later: schedules a call for the next iteration (`call_soon`)."""
+    """A job scheduler that limits how many jobs run in one event-loop iteration.
+
+    Args:
+        later: Schedules a call for the next iteration, like `loop.call_soon`.
+        at_once: The most newly submitted jobs that run immediately in one iteration.
+        from_queue: The most queued jobs that run in one iteration.
+    """
 
     def __init__(self, later: Later, at_once: int = SENT_AT_ONCE, from_queue: int = SENT_FROM_QUEUE) -> None:
         self._later = later
@@ -32,11 +38,11 @@ class Pacer:
         self._armed = False
 
     def __len__(self) -> int:
-        """The number of queued jobs."""
+        """Return the number of queued jobs."""
         return len(self._queue)
 
     def submit(self, job: Job) -> None:
-        """Run a job now or in a later iteration; only once, however often it was submitted until then."""
+        """Run a job now if this iteration's limit allows it, or else queue it. A job is never queued twice."""
         self._arm()
         if self._budget:
             self._budget -= 1
@@ -58,8 +64,8 @@ class Pacer:
         self._armed = False
         self._budget = self._at_once
         if self._queue:
-            self._arm()  # before the work: a job that fails must not block the others
+            self._arm()  # before the jobs run, so that one that raises cannot stall the queue
         for job in list(islice(self._queue, self._from_queue)):
-            if job in self._queue:  # else an earlier job dropped it
+            if job in self._queue:  # an earlier job may have dropped it
                 del self._queue[job]
                 job()

@@ -1,8 +1,8 @@
-"""Limits the streams of one client: per address before admission, per proxy after it.
+"""Limit the number of a client's streams: per address before admission, and per proxy after it.
 
-A stream costs memory from its first byte, before its proxy is known. Once it is known, the address no longer counts:
-thousands of proxies may share one. A proxy has one stream, and for a while those whose broken connection has not been
-detected yet. The newest stream is the live one, so the oldest are ended.
+A stream uses memory from its first byte, before its proxy is known. After admission the address no longer counts,
+because thousands of proxies may share one. A proxy needs only one stream, but its earlier ones stay open until their
+broken connections are detected. The newest stream is the live one, so the oldest are ended first.
 """
 
 from __future__ import annotations
@@ -24,7 +24,12 @@ class Endable(Protocol):
 
 
 class Quota:
-    """Counts the streams of one protocol on one server."""
+    """The stream counts and limits for one protocol (ADS, HDS or LRS) on one server.
+
+    Args:
+        per_address: The most streams from one address that may wait for admission.
+        per_proxy: The most admitted streams with one node ID.
+    """
 
     def __init__(
         self, per_address: int = UNADMITTED_PER_ADDRESS_MAX, per_proxy: int = STREAMS_PER_PROXY_MAX
@@ -37,20 +42,20 @@ class Quota:
         self._admitted: dict[str, dict[Endable, None]] = {}
 
     def __len__(self) -> int:
-        """The number of counted streams."""
+        """Return the number of counted streams, admitted or not."""
         return len(self._addresses) + len(self._nodes)
 
     def full(self, address: str) -> bool:
-        """Return whether an address has reached its limit of unadmitted streams; an unknown address ("") has none."""
+        """Return whether an address has reached its limit of unadmitted streams. An unknown address ("") never has."""
         return bool(address) and self._unadmitted[network_of(address)] >= self._per_address
 
     def begin(self, stream: Endable, address: str) -> None:
-        """Count a new stream, whose proxy is not known yet."""
+        """Count a new stream against its client's address, because its proxy is not known yet."""
         self._addresses[stream] = network = network_of(address)
         self._unadmitted[network] += 1
 
     def admit(self, stream: Endable, node_id: str) -> None:
-        """Count a stream for its proxy instead of its address. Beyond the limit the oldest stream is ended."""
+        """Count a stream against its proxy instead of its address. End the proxy's oldest if it has too many."""
         self._settle(stream)
         self._nodes[stream] = node_id
         streams = self._admitted.setdefault(node_id, {})
@@ -84,5 +89,5 @@ class Quota:
 
 
 def too_many(address: str) -> str:
-    """Return the message to a client whose address has reached its limit."""
+    """Return the error message for a client whose address has too many streams that wait for admission."""
     return f"{address}: too many streams from this address wait for admission; retry later"

@@ -1,6 +1,7 @@
-"""Reports of statistics: Envoy's OpenTelemetry sink sends what has changed since its last flush (ADR 94).
+"""Receive the statistics that Envoy's OpenTelemetry sink sends: the changes since its last flush (ADR 94).
 
-A report is a call of its own, without a node, so headers name the proxy. What the series mean is up to a StatSink.
+Each report is a unary gRPC call. It contains no node, so the proxy identifies itself in headers. A `StatSink`
+interprets the series.
 """
 
 from __future__ import annotations
@@ -23,17 +24,23 @@ METHOD = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export"
 NODE_HEADER, TYPE_HEADER, INTERVAL_HEADER = "x-raftmesh-node", "x-raftmesh-proxy-type", "x-raftmesh-interval"
 _OWN = f"{STAT_SCOPE}.".encode()
 _HISTOGRAM = _OWN + b"time"
-# Proxies that report this seldom are those of a large zone. Their reports are served together, at multiples of _STEP_S:
-# one by one, each finds the processor's caches cold, and costs several times as much.
+# The proxies of a large zone have an interval of _SELDOM_S or more. Their reports are batched at multiples of _STEP_S,
+# because a report that is processed alone finds the CPU caches cold, and costs several times as much.
 _SELDOM_S, _STEP_S = 15.0, 0.5
 
 Authenticate = Callable[[NodeInfo, Mapping[str, str]], Awaitable[None]]
-"""Checks the token of one call. Raises StreamRefused."""
+"""Checks that the token in a call's headers is valid for a node. Raises StreamRefused if it is not."""
 
 
 class Report(NamedTuple):
-    """The series by their full names. A histogram is the sum of its values, and its counts as 64-bit little-endian
-    numbers. Gauges are levels, all others differences."""
+    """The statistics in one report of a proxy. Each tuple begins with the statistic's full name.
+
+    Attributes:
+        counters: The increase of each counter since the last report.
+        histograms: The sum of the values recorded since the last report, and their bucket counts as packed 64-bit
+            little-endian integers.
+        gauges: The current value of each gauge.
+    """
 
     counters: Sequence[tuple[bytes, int]] = ()
     histograms: Sequence[tuple[bytes, float, bytes]] = ()
@@ -41,22 +48,30 @@ class Report(NamedTuple):
 
 
 class StatSink(Protocol):
-    """Receives the reports of all proxies."""
+    """The component that receives the statistics of all proxies."""
 
     def accepts(self, node: NodeInfo) -> bool:
         """Return whether a proxy may report now; False if it reports too often."""
 
     def receive(self, node: NodeInfo, interval_s: float, report: Report) -> None:
-        """Count a report that covers `interval_s`, as the proxy says."""
+        """Add a proxy's report to the statistics.
+
+        Args:
+            interval_s: The length of the reported period in seconds, according to the proxy.
+        """
 
 
 def node_in(headers: Mapping[str, str]) -> NodeInfo:
-    """Return the proxy that a call claims to come from."""
+    """Return the node that a call's headers name. It has not been authenticated yet."""
     return NodeInfo(headers.get(NODE_HEADER, ""), metadata={"dataplane.proxyType": headers.get(TYPE_HEADER)})
 
 
 async def read_request(call: Call, bytes_max: int, timeout_s: float) -> bytes:
-    """Return the one request of a call. Raises StreamRefused if it does not arrive in time."""
+    """Return a call's next request, or b"" if the call ends without one.
+
+    Raises:
+        StreamRefused: No request arrived within `timeout_s` seconds.
+    """
     try:
         async with asyncio.timeout(timeout_s):
             return await call.read(bytes_max) or b""
@@ -65,7 +80,7 @@ async def read_request(call: Call, bytes_max: int, timeout_s: float) -> bytes:
 
 
 def _interval_in(headers: Mapping[str, str]) -> float:
-    """Raises StreamRefused."""
+    """Return the reporting interval in a call's headers, in seconds. Raises StreamRefused if it is not a number."""
     try:
         return float(headers.get(INTERVAL_HEADER, ""))
     except ValueError:
@@ -73,7 +88,10 @@ def _interval_in(headers: Mapping[str, str]) -> float:
 
 
 class StatReports:
-    """Serves METHOD. Without a sink, reports are acknowledged and discarded: Envoy would log each refusal."""
+    """The handler of OTLP's metrics `Export` method, to which proxies send their statistics.
+
+    Without a sink, reports are acknowledged and discarded, because Envoy would log each refusal.
+    """
 
     def __init__(self, authenticate: Authenticate, sink: StatSink | None, timeout_s: float) -> None:
         self._authenticate = authenticate
@@ -81,7 +99,11 @@ class StatReports:
         self._timeout_s = timeout_s
 
     async def serve(self, call: Call, on_admitted: Callable[[str], None]) -> None:
-        """Serve one call. Raises StreamRefused."""
+        """Authenticate one call, pass its report to the sink, and acknowledge it.
+
+        Raises:
+            StreamRefused: The proxy is not authenticated or reports too often, or the report is late or malformed.
+        """
         node, interval_s = node_in(call.headers), _interval_in(call.headers)
         if interval_s >= _SELDOM_S:
             await asyncio.sleep(_STEP_S - asyncio.get_running_loop().time() % _STEP_S)
@@ -100,7 +122,11 @@ class StatReports:
 
 
 def decode_report(data: bytes) -> Report:
-    """Decode an ExportMetricsServiceRequest with one data point for each name. Raises ValueError."""
+    """Decode an OTLP ExportMetricsServiceRequest that has exactly one data point for each metric.
+
+    Raises:
+        ValueError: The request is malformed, or has too many statistics.
+    """
     try:
         merged = _request().FromString(data).resource.scope.metrics
     except DecodeError as error:
@@ -124,10 +150,11 @@ def decode_report(data: bytes) -> Report:
 
 @cache
 def _request() -> type[Any]:
-    """OTLP's request, with its repeated messages declared as singular, and their fields as repeated.
+    """Return a message class that decodes an OTLP export request into flat lists of names and values.
 
-    Protobuf merges the occurrences of a singular message. So all names arrive as one list, and all values as another,
-    without a Python object for each metric and data point, which would cost five times as much.
+    It declares OTLP's repeated messages as singular, and their scalar fields as repeated. Protobuf merges the
+    occurrences of a singular message, so no Python object is created for each metric and data point, which would cost
+    five times as much.
     """
     kinds = descriptor_pb2.FieldDescriptorProto
     messages: dict[str, tuple[tuple[str, int, Any], ...]] = {

@@ -1,9 +1,8 @@
-"""Connects one session to its transport, its source of configuration and the clock.
+"""Drive one ADS stream: connect its protocol state machine (`Session`) to the network, its configuration and timers.
 
-The transport calls `on_message(bytes, …)` and `on_close()`; the stream calls `send(bytes, …)` and
-`end(code, detail)`. Neither side waits for the other; everything runs on the event loop. Only admission
-is asynchronous, because it may ask the store: requests that arrive meanwhile are processed, and answered
-once the source has a snapshot.
+The transport calls `on_message` and `on_close`, and the stream calls the transport's `send` and `end`. All of this runs
+on the event loop, and neither side waits for the other. Only admission is asynchronous, because it may wait for the
+store. Requests that arrive in the meantime are recorded, and answered once the proxy's configuration is known.
 """
 
 from __future__ import annotations
@@ -32,28 +31,35 @@ class Transport(Protocol):
     """The interface through which a stream writes to its client."""
 
     def send(self, *messages: bytes) -> None:
-        """Write messages; never blocks."""
+        """Send encoded responses to the client, without blocking."""
 
     def end(self, code: str, detail: str) -> None:
         """Finish the call with this gRPC status."""
 
 
 class Observer(Protocol):
-    """Is notified of streams, e.g. for insights and metrics. Called on the event loop; must not block."""
+    """A listener for the events of ADS streams, for example to maintain insights and metrics.
+
+    Its methods are called on the event loop, and must not block.
+    """
 
     def stream_opened(self, stream: Stream) -> None:
-        """The proxy was admitted; `stream.node` is set."""
+        """Handle the admission of a stream. `stream.node` is set by now."""
 
     def stream_effect(self, stream: Stream, effect: Effect) -> None:
-        """A response was sent, acknowledged or rejected; `stream.status` includes it."""
+        """Handle an event such as a sent, acknowledged or rejected response. `stream.status` already reflects it."""
 
     def stream_closed(self, stream: Stream) -> None:
-        """An admitted stream ended."""
+        """Handle the end of a stream that was admitted."""
 
 
 @dataclass(frozen=True, slots=True)
 class StreamContext:
-    """What the streams of one server share. first_request_timeout: in seconds."""
+    """The dependencies that all ADS streams of one server share.
+
+    Attributes:
+        first_request_timeout: The seconds after which a stream that has sent no request is ended.
+    """
 
     source: ConfigSource
     admission: Admission
@@ -64,7 +70,7 @@ class StreamContext:
 
 
 class Stream:
-    """One open stream of one proxy."""
+    """One proxy's ADS stream: it runs admission, feeds requests and changes to the session, and sends responses."""
 
     def __init__(self, session: Session, transport: Transport, peer: Peer, context: StreamContext) -> None:
         self.session = session
@@ -90,7 +96,7 @@ class Stream:
 
     @property
     def node_id(self) -> str:
-        """The node's id for log lines; before the first request, "an unknown node"."""
+        """The node ID for log lines, or "an unknown node" before the first request."""
         return self.node.id if self.node is not None else "an unknown node"
 
     @property
@@ -102,24 +108,27 @@ class Stream:
         return self._closed
 
     def snapshot(self) -> Snapshot | None:
-        """Return the resources that the proxy should have now, as they are sent; None while they are unknown."""
+        """Return the xDS resources that the proxy should have now, in the form that is sent, or None if unknown."""
         snapshot = None if self._handle is None else self._handle.snapshot()
         return None if snapshot is None else self.session.as_served(snapshot)
 
     @property
     def handle(self) -> ProxyHandle | None:
-        """The proxy as its source sees it; None until it is admitted."""
+        """The stream's subscription to its proxy's configuration, or None until the stream is admitted."""
         return self._handle
 
     def probe(self, on_answer: Callable[[], None]) -> None:
-        """Call back when the client has shown that it is still there; at once if the transport cannot ask it."""
+        """Ping the client, and call `on_answer` when it answers, or at once if the transport cannot ping."""
         getattr(self._transport, "probe", lambda call: call())(on_answer)
 
     # --- from the transport --------------------------------------------------------------------
 
     def on_message(self, *requests: bytes) -> None:
-        """Process requests that arrived together, then answer them. Those that arrive after the end, e.g. in the
-        iteration in which a timer ended the stream, are ignored: what they opened would never be closed."""
+        """Process discovery requests that arrived together, and then send the responses that are due.
+
+        Requests may still arrive after the stream has ended, for example in the iteration in which a timer ended it.
+        They are ignored, because nothing would release the resources that they acquire.
+        """
         if self._closed:
             return
         now, effects = self._loop.time(), []
@@ -127,7 +136,8 @@ class Stream:
             effects += self.session.record(data, now)
         if self.session.on_demand_requests and self._handle is not None:
             self._handle.ask(self._take_on_demand_requests())
-        del self.session.on_demand_requests[NAMES_PER_TYPE_MAX:]  # of a stream that waits for admission
+        # A stream that waits for admission accumulates on-demand requests, so their number is capped.
+        del self.session.on_demand_requests[NAMES_PER_TYPE_MAX:]
         self._do(effects + self.session.tick(now))
 
     def _take_on_demand_requests(self) -> list[OnDemandRequest]:
@@ -135,7 +145,7 @@ class Stream:
         return requests
 
     def on_close(self) -> None:
-        """Release everything; called when either side has ended the stream. Idempotent."""
+        """Release the stream's resources and notify the observers, after either side has ended it. Idempotent."""
         if self._closed:
             return
         self._closed = True
@@ -146,13 +156,14 @@ class Stream:
         if self._handle is not None:
             self._context.unconfirmed.keep(self.node_id, self.session.unconfirmed())
             self._handle.close()
-        self.peer.close()  # first: the registration records what the observers know of the stream
+        # This precedes `stream_closed`, because ending the registration records the observers' data about the stream.
+        self.peer.close()
         if self._handle is not None:
             for observer in self._observers:
                 observer.stream_closed(self)
 
     def end(self, code: str, detail: str) -> None:
-        """End the stream. Idempotent: only the first status counts."""
+        """End the stream with a gRPC status. Later calls have no effect."""
         if self._closed:
             return
         self._transport.end(code, detail)
@@ -161,6 +172,7 @@ class Stream:
     # --- from the source -----------------------------------------------------------------------
 
     def _on_change(self, deltas: Sequence[Delta]) -> None:
+        """Pass a change of the proxy's configuration to the session, and schedule the responses."""
         if self._closed or self._handle is None:
             return
         snapshot = self._handle.snapshot()
@@ -169,11 +181,12 @@ class Stream:
             self._pacer.submit(self._tick)
 
     def flush(self) -> None:
-        """Send what has become due by a call of the session's methods."""
+        """Schedule the responses that have become due because the caller changed the session directly."""
         if not self._closed:
             self._pacer.submit(self._tick)
 
     async def _open(self, node: NodeInfo, resumed: bool) -> None:
+        """Run the admission stages, and subscribe to the proxy's configuration. End the stream if it is refused."""
         peer, admission = self.peer, self._context.admission
         node = peer.node = self.session.status.node = replace(node, address=peer.address, resumed=resumed)
         try:
@@ -209,6 +222,7 @@ class Stream:
     # --- effects -------------------------------------------------------------------------------
 
     def _do(self, effects: Sequence[Effect]) -> None:
+        """Carry out the session's effects: start admission, end the stream, or send responses and notify observers."""
         responses = []
         for effect in effects:
             if self._closed:  # an observer ended it
@@ -224,7 +238,7 @@ class Stream:
                 for observer in self._observers:
                     observer.stream_effect(self, effect)
         if responses and not self._closed:
-            self._transport.send(*responses)  # together: a write costs more than a response
+            self._transport.send(*responses)  # in one write, which costs more than building a response
         self._arm()
 
     # --- the clock -----------------------------------------------------------------------------
@@ -246,8 +260,11 @@ class Stream:
         self._do(self.session.tick(self._loop.time()))
 
     def _expect_request(self, interval: float, checks: int) -> None:
-        """End the stream if no first request arrives within `checks` intervals. Several checks, because a busy loop
-        runs the timer late; between two checks it reads what has arrived."""
+        """End the stream unless its first request arrives within `checks` periods of `interval` seconds.
+
+        A busy event loop may run a timer before it reads a request that has already arrived. Splitting the timeout lets
+        it read between two checks.
+        """
         if checks:
             self._timer = self._loop.call_later(interval, self._expect_request, interval, checks - 1)
         else:

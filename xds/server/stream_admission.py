@@ -1,13 +1,11 @@
-"""The admission of an ADS stream: the stages that it passes before it gets any configuration (ADR 89).
+"""The admission stages that an ADS stream must pass before it gets any configuration (ADR 89).
 
-`STAGES` is their order, and `Admission` what they ask. The rate is limited by a token bucket with two queues.
+`STAGES` lists the stages in order, and `Admission` holds the components that they call.
 
-When a replica fails, all its proxies reconnect to the others at once. Each new stream takes some milliseconds of
-work (authentication, registration, deriving configuration that is not shared), which block the event loop. So
-streams are admitted at a limited rate; a waiting proxy keeps its connection and its last configuration. Proxies
-without any configuration cannot serve traffic yet, so they are admitted first.
-
-`TokenBucket` is pure; `RateLimiter` is its asyncio shell, with one timer.
+One stage is a rate limit. When a replica fails, all its proxies reconnect to the others at once. Each new stream blocks
+the event loop for some milliseconds, to authenticate and register the proxy and to derive its own part of the
+configuration. A waiting proxy keeps its connection and its last configuration. Proxies without any configuration cannot
+serve traffic yet, so they are admitted first.
 """
 
 from __future__ import annotations
@@ -28,10 +26,10 @@ Waiter = asyncio.Future[None]
 
 
 class RateLimiter:
-    """Admits streams at a limited rate: `await limiter.enter(resumed)`. Cancelling it leaves the queue.
+    """A token bucket with a queue, which admits new ADS streams at a limited rate.
 
     Args:
-        rate: Streams per second; 0 means no limit.
+        rate: The streams admitted per second; 0 means no limit.
         burst: The number of streams that may be admitted at once.
         clock: Returns monotonic seconds.
     """
@@ -46,11 +44,16 @@ class RateLimiter:
         self._timer: asyncio.TimerHandle | None = None
 
     def __len__(self) -> int:
-        """The number of waiting streams."""
+        """Return the number of waiting streams."""
         return sum(not waiter.done() for queue in (self._fresh, self._resumed) for waiter in queue)
 
     async def enter(self, resumed: bool) -> None:
-        """Return when the stream is admitted. resumed: the proxy has a configuration from an earlier stream."""
+        """Wait until the rate limit admits a stream. Cancelling the wait removes the stream from the queue.
+
+        Args:
+            resumed: Whether the proxy has a configuration from an earlier stream. If so, it waits behind those that
+                have none.
+        """
         if self._next() is None and self._bucket.take(self._clock()):
             return
         loop = asyncio.get_running_loop()
@@ -60,7 +63,7 @@ class RateLimiter:
         await waiter
 
     def _admit_some(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Admit streams while there are tokens, a few per iteration, and set a timer for the rest."""
+        """Admit a few waiting streams if the token bucket allows it, and set a timer for the rest."""
         if self._timer is not None:
             return
         for _ in range(ADMITTED_AT_ONCE):
@@ -76,7 +79,7 @@ class RateLimiter:
         self._admit_some(loop)
 
     def _next(self) -> deque[Waiter] | None:
-        """The queue whose first stream is next; None if no stream waits. Drops cancelled ones."""
+        """Return the queue from which to admit next, or None if no stream waits. Drop cancelled waiters."""
         for queue in (self._fresh, self._resumed):
             while queue and queue[0].done():
                 queue.popleft()
@@ -87,15 +90,17 @@ class RateLimiter:
 
 @dataclass(eq=False, slots=True)
 class Peer:
-    """The client of one stream.
+    """The client of one ADS stream, as the admission stages see it.
 
     Attributes:
         headers: The call's initial metadata, with lower-case names.
-        address: The IP address of the client; "" if it is unknown.
-        on_authenticated: Called with the node id once the token is known to be valid.
-        on_admitted: Called with the node id before the proxy gets its configuration. May raise StreamRefused.
-        node: What the first request says about the client; set before the first stage.
-        only_certificates: Its configuration may be newer than that of this replica; see `Freshness.wait`.
+        address: The client's IP address, or "" if it is unknown.
+        on_authenticated: Called with the node ID once the token is known to be valid.
+        on_admitted: Called with the node ID before the proxy gets its configuration. It may raise StreamRefused.
+        id: The stream's number, which is unique in this process.
+        node: The node from the first request. It is set before the first stage runs.
+        only_certificates: Whether the proxy is sent only its certificates for now, because its configuration may be
+            newer than this replica's. See `Freshness.wait`.
     """
 
     headers: Mapping[str, str]
@@ -108,27 +113,27 @@ class Peer:
     _undo: list[Callable[[], None]] = field(default_factory=list)
 
     def on_close(self, undo: Callable[[], None]) -> None:
-        """Call a function when the stream ends, whether or not it was admitted."""
+        """Register a cleanup function that runs when the stream ends, whether or not it was admitted."""
         self._undo.append(undo)
 
     def close(self) -> None:
-        """Undo the work of the stages, the last one first. Idempotent."""
+        """Run the registered cleanup functions in reverse order. Idempotent."""
         while self._undo:
             self._undo.pop()()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Admission:
-    """What decides on the streams of one server. No part has a default.
+    """The components that decide whether a server admits a stream. None has a default, so none can be forgotten.
 
     Attributes:
-        freshness: Delays a stream while this replica may be behind its client.
-        authenticator: Checks the token against the node, and against the stored resource of its proxy.
-        rate_limiter: Limits how many ADS streams per second go on to be registered.
-        register: Registers the proxy of an ADS stream, and arranges with `Peer.on_close` to undo that.
-        token_id: Identifies the token of a call, for the budgets in call_budgets.py.
-        streams_per_token: The limit of admitted calls with one token; 0 for none.
-        watch_token: Ends a health or load stream when its token is no longer valid.
+        freshness: Delays a stream while this replica's state may be older than the client's configuration.
+        authenticator: Checks the token against the node, and against the proxy's stored resource.
+        rate_limiter: Limits how many ADS streams per second proceed to registration.
+        register: Registers the proxy of an ADS stream, and uses `Peer.on_close` to undo that when the stream ends.
+        token_id: Identifies a call's token, for the budgets in call_budgets.py.
+        streams_per_token: The most admitted calls that may use one token; 0 means no limit.
+        watch_token: Ends an HDS or LRS stream when its token is no longer valid.
     """
 
     freshness: Freshness
@@ -141,18 +146,21 @@ class Admission:
 
 
 async def wait_until_current(admission: Admission, peer: Peer) -> None:
-    """Wait until this replica is not behind the client. A stale view may also lack the key of its token."""
+    """Wait while this replica's state may be older than the proxy's configuration.
+
+    This precedes authentication, because a stale view may also lack the token's signing key.
+    """
     peer.only_certificates = await admission.freshness.wait(peer.node.resumed, peer.node.id)
 
 
 async def authenticate(admission: Admission, peer: Peer) -> None:
-    """Check the token before the queue, so that no proxy has to wait behind clients without a valid one."""
+    """Check the proxy's token. This precedes the rate limit, so that unauthenticated clients cannot fill its queue."""
     await admission.authenticator.admit(peer.node, peer.headers)
     peer.on_authenticated(peer.node.id)
 
 
 async def rate_limit(admission: Admission, peer: Peer) -> None:
-    """Wait in the queue of the rate limiter."""
+    """Wait until the rate limiter admits the stream."""
     await admission.rate_limiter.enter(peer.node.resumed)
 
 
@@ -162,7 +170,10 @@ async def register(admission: Admission, peer: Peer) -> None:
 
 
 async def authorize_stored(admission: Admission, peer: Peer) -> None:
-    """Check the token again: what is stored now may need another one than what was stored before, or was sent."""
+    """Check the token again, against the proxy's resource as it is stored after registration.
+
+    That resource may differ both from the one that was stored at the first check and from the one that the proxy sent.
+    """
     await admission.authenticator.admit(peer.node, peer.headers)
 
 

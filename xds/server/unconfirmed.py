@@ -1,9 +1,11 @@
-"""What proxies will not tell on their next stream, kept from the last one.
+"""Remember, between two streams of a proxy, the xDS resources whose versions it may misreport when it reconnects.
 
-After a rejection, Envoy does not present all versions that it has (Subscription.unconfirmed). If the stream ends before
-the valid resources were sent again, the next stream would believe it: a listener that was deleted meanwhile would stay
-for ever. This is kept in memory: a proxy that connects to another replica instead is corrected with the next change of
-the resource.
+Envoy applies the valid resources of a response that it rejects, but does not record their versions (see
+`Subscription.unconfirmed`). If the stream ends before they are sent again, its next stream presents older versions, or
+none. A server that believed this would never remove a listener that was deleted in the meantime.
+
+The names are only kept in memory. A proxy that reconnects to another replica is corrected by the resource's next
+change.
 """
 
 from __future__ import annotations
@@ -13,11 +15,11 @@ from collections.abc import Collection, Mapping
 from xds.limits import UNCONFIRMED_PROXIES_MAX
 
 Names = Mapping[str, Collection[str]]
-"""Type URL -> names of resources."""
+"""Resource names, by type URL."""
 
 
 class UnconfirmedResources:
-    """The unconfirmed resources of proxies without a stream, by node id."""
+    """The names of the resources whose versions disconnected proxies may misreport, by node ID."""
 
     def __init__(self) -> None:
         self._names: dict[str, Names] = {}
@@ -26,7 +28,7 @@ class UnconfirmedResources:
         return len(self._names)
 
     def keep(self, node_id: str, names: Names) -> None:
-        """The stream of a proxy ended."""
+        """Store a proxy's unconfirmed resources when its stream ends. Beyond a limit, forget the oldest proxy."""
         self._names.pop(node_id, None)
         if names:
             self._names[node_id] = names
@@ -34,5 +36,5 @@ class UnconfirmedResources:
                 del self._names[next(iter(self._names))]
 
     def take(self, node_id: str) -> Names:
-        """A proxy opened a stream."""
+        """Remove and return the unconfirmed resources of a proxy that has opened a new stream."""
         return self._names.pop(node_id, {})

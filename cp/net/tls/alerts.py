@@ -1,7 +1,7 @@
-"""Tells a client why its TLS handshake failed.
+"""Send a client the TLS alert that explains why its handshake failed.
 
-asyncio and uvloop close the connection of a failed handshake before they send TLS's alert. A client with a certificate
-that is not trusted then only learns that the connection was reset, and looks for the error in the network.
+asyncio and uvloop close the connection after a failed handshake without sending the alert. A client with an untrusted
+certificate then only sees a connection reset, and its user looks for a fault in the network.
 """
 
 from __future__ import annotations
@@ -13,10 +13,12 @@ from contextvars import ContextVar
 from typing import Any
 
 CONNECTION: ContextVar[socket.socket | None] = ContextVar("CONNECTION", default=None)
-"""The connection whose handshake the current task performs."""
+"""The socket whose TLS handshake the current task performs."""
 
 
 class _AlertingObject(ssl.SSLObject):
+    """An `SSLObject` that writes the alert directly to its socket when the handshake fails."""
+
     connection: socket.socket | None = None
     outgoing: ssl.MemoryBIO | None = None
 
@@ -33,7 +35,7 @@ class _AlertingObject(ssl.SSLObject):
 
 
 class AlertingContext(ssl.SSLContext):
-    """A server's context that sends alerts to the client of CONNECTION."""
+    """A server-side TLS context that sends the alert of a failed handshake to the socket in `CONNECTION`."""
 
     sslobject_class = _AlertingObject
 

@@ -1,7 +1,7 @@
-"""A listening socket for TLS that counts a client's connections from their first moment.
+"""Accept TLS connections, and count each against its client's limit before the handshake begins.
 
-asyncio's own server tells of a connection when its TLS handshake is done. A client that opens connections and says
-nothing would until then be counted by nobody, and could take all file descriptors of the process.
+asyncio's own server reports a connection only after its TLS handshake. A client that opens connections and sends
+nothing would not be counted, and could use up the process's file descriptors.
 """
 
 from __future__ import annotations
@@ -26,16 +26,23 @@ log = logging.getLogger(__name__)
 
 # Connections that are accepted in one iteration of the event loop, at some 20 microseconds each.
 ACCEPTED_AT_ONCE = 64
-# The pause when the process has no file descriptor left.
+# The pause after accepting has failed, for example because the process has no file descriptor left.
 ACCEPT_RETRY_S = 0.5
 
 
 class TlsServer:
-    """Serves a bound socket, which it owns, until `close`. Made on a running event loop.
+    """A server that accepts connections and performs their TLS handshakes within per-address limits.
 
-    tls: None for a port without TLS. handshakes: limits the connections of each address that are in their handshake.
-    make_protocol: called for each connection whose handshake is done. unbuffered: for thousands of connections that
-    are mostly idle (tls_socket.py). cpu: is charged for each handshake, which waits while its address is overdrawn.
+    It must be created on a running event loop, and accepts connections from then until `close`.
+
+    Args:
+        listening: The listening socket, which the server owns and closes.
+        tls: The server's TLS context, or None to serve plaintext.
+        make_protocol: Creates the asyncio protocol for each connection.
+        handshakes: Limits the unfinished handshakes of each address.
+        shutdown_timeout_s: How long a closing TLS connection waits for its client.
+        unbuffered: Whether to use the transport of sockets.py, which saves memory with thousands of idle connections.
+        cpu: The budget to which handshakes are charged. A handshake waits while its address is overdrawn.
     """
 
     def __init__(
@@ -66,7 +73,7 @@ class TlsServer:
         self._listen()
 
     def close(self) -> None:
-        """Accept nothing more. Connections that were accepted go on. Idempotent."""
+        """Close the listening socket. Connections that were already accepted stay open. Idempotent."""
         if self._retry is not None:
             self._retry.cancel()
         if self._listening.fileno() >= 0:
@@ -94,7 +101,7 @@ class TlsServer:
                 connection.close()
 
     async def _welcome(self, connection: socket.socket, address: str) -> None:
-        """Give a connection its protocol, or close it."""
+        """Perform an accepted connection's TLS handshake and attach its protocol. Close it if that fails."""
         try:
             connection.setblocking(False)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -113,7 +120,7 @@ class TlsServer:
                 ssl_handshake_timeout=self._handshake_timeout_s if self._tls is not None else None,
                 ssl_shutdown_timeout=self._shutdown_timeout_s if self._tls is not None else None,
             )
-        except OSError as error:  # no TLS, a certificate that is not trusted, silence
+        except OSError as error:  # the client does not speak TLS, has an untrusted certificate, or timed out
             log.debug("no TLS handshake with %s: %s", address, error)
             connection.close()
         finally:

@@ -15,14 +15,18 @@ from collections.abc import Callable
 from typing import Any, cast
 
 RECORD_BYTES = 16 << 10
-# Of one connection in one event-loop iteration.
+# The most TLS records that are read from one connection in one event-loop iteration.
 RECORDS_AT_ONCE = 8
-# The protocol is told to pause writing above this, and to resume when all is sent.
+# With more unsent bytes than this, the protocol is told to pause writing until all of them are sent.
 UNSENT_BYTES_MAX = 64 << 10
 
 
 async def handshake(connection: socket.socket, tls: ssl.SSLContext, timeout_s: float) -> ssl.SSLSocket:
-    """Return the server's side of TLS on a non-blocking socket, which is closed on failure. Raises OSError."""
+    """Perform the server side of a TLS handshake on a non-blocking socket, and return the TLS socket.
+
+    Raises:
+        OSError: The handshake failed or timed out. The socket has then been closed.
+    """
     loop = asyncio.get_running_loop()
     secured = tls.wrap_socket(connection, server_side=True, do_handshake_on_connect=False)
     try:
@@ -46,6 +50,7 @@ async def handshake(connection: socket.socket, tls: ssl.SSLContext, timeout_s: f
 async def _ready(
     fd: int, add: Callable[[int, Callable[[], None]], None], remove: Callable[[int], bool]
 ) -> None:
+    """Wait until a file descriptor is readable or writable, using the loop's matching add and remove methods."""
     ready = asyncio.Event()
     add(fd, ready.set)
     try:
@@ -55,7 +60,13 @@ async def _ready(
 
 
 class TlsTransport(asyncio.Transport):
-    """Owns a socket after its handshake. close_timeout_s: for the client to read the rest, and to close its side."""
+    """An asyncio transport that reads and writes a TLS socket directly, and so keeps no buffers while it is idle.
+
+    Args:
+        secured: The socket after its handshake. The transport owns and closes it.
+        peer: The client's socket address, which is reported as "peername".
+        close_timeout_s: How long `close` waits for the client to read the remaining data and close its side.
+    """
 
     def __init__(
         self, secured: ssl.SSLSocket, peer: object, protocol: asyncio.Protocol, close_timeout_s: float
@@ -131,7 +142,10 @@ class TlsTransport(asyncio.Transport):
         protocol.connection_lost(None)
 
     def _read(self) -> None:
-        """Read whole records, so that nothing waits inside OpenSSL, where the event loop would not see it."""
+        """Read a few TLS records, and pass their data to the protocol.
+
+        Records are read whole, because the event loop would not notice data that is left inside OpenSSL.
+        """
         records, has_ended = [], False
         try:
             for _ in range(RECORDS_AT_ONCE):
@@ -172,7 +186,10 @@ class TlsTransport(asyncio.Transport):
             self._protocol.resume_writing()
 
     def _shut_down(self) -> None:
-        """End TLS, and wait for the client: closing with unread input would reset what it has not read yet."""
+        """Send TLS's close_notify, and discard input until the client closes its side.
+
+        Closing a socket with unread input resets the connection, and the client would lose data that it has not read.
+        """
         with contextlib.suppress(OSError):
             self._socket.unwrap()
         with contextlib.suppress(OSError):

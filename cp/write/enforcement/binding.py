@@ -1,6 +1,7 @@
-"""Refuses the writes that would weaken a binding policy (ADR 159).
+"""Refuse writes that would weaken a binding policy: an administrator's policy that others cannot override (ADR 159).
 
-Proxies do not rely on `check_policies`: a policy that was stored earlier, or in a race, has no effect either.
+Enforcement in the proxies does not rely on `check_policies`. A weakening policy that was stored earlier, or in a race,
+has no effect either.
 """
 
 from __future__ import annotations
@@ -41,7 +42,10 @@ _FIELD = f'labels["{BINDING}"]'
 
 
 def _enforced(context: WriteContext | AnalysisContext, mesh: str) -> list[Item]:
-    """Return the binding policies that restrict writes here. A zone's policies must not block those of Global."""
+    """Return the binding policies of a mesh that restrict writes on this control plane.
+
+    On Global, those of zones are left out, because a zone's policies must not block Global's.
+    """
     lowest = Authority.GLOBAL if context.control_plane.mode == "global" else Authority.ZONE
     policies = binding_policies(context.view, mesh)
     return [policy for policy in policies if policy.meta.authority >= lowest and not policy.meta.shadow]
@@ -51,10 +55,10 @@ def _enforced(context: WriteContext | AnalysisContext, mesh: str) -> list[Item]:
 
 
 def needed_rights(context: WriteContext, edit: Edit) -> Iterator[Needed]:
-    """Yield the administrators' right for a write of a binding policy, or of a resource on which one relies."""
+    """Yield the need for administrator rights if an edit affects a binding policy or a resource that one relies on."""
     versions = [resource for resource in edit if resource is not None]
     for resource in versions:
-        # Whatever its other labels say, since a zone may read them differently than Global.
+        # This label alone decides, because a zone may interpret the other labels differently than Global.
         if resource.kind in BINDABLE_KINDS and resource.labels.get(BINDING) == "true":
             reason = f"only an administrator may write or delete {describe(item_of(resource).meta)}"
             yield Needed(_OF_ADMINISTRATORS, reason)
@@ -69,6 +73,7 @@ def needed_rights(context: WriteContext, edit: Edit) -> Iterator[Needed]:
 
 
 def _relies_on(reader: Reader, policy: Item, key: ResourceKey, edit: Edit) -> bool:
+    """Return whether editing a supporting resource, such as a Secret or the Mesh, could weaken a binding policy."""
     before, after = edit
     if (
         before is not None
@@ -93,7 +98,7 @@ def _relies_on(reader: Reader, policy: Item, key: ResourceKey, edit: Edit) -> bo
 
 
 def label_errors(context: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
-    """Find a label that would not make its resource binding."""
+    """Yield an error if a resource's binding label is invalid, or is set on a resource that cannot be binding."""
     resource = update.resource
     if resource.labels.get(BINDING, "false") == "false":
         return
@@ -124,14 +129,14 @@ def check_mtls(plan: Plan) -> None:
 
 
 def check_policies(plan: Plan) -> None:
-    """Refuse a policy that would weaken a binding one."""
+    """Raise Problem (403) if a transaction adds or changes a policy so that it would weaken a binding one."""
     populations: dict[str, Population] = {}
     for position, result in enumerate(plan.results):
         policy = result.resource
         if policy is None or policy.kind not in BINDABLE_KINDS:
             continue
         stored = plan.base.get(*policy.key)
-        # A directory that is applied as a whole may contain a policy that has lost its effect.
+        # Unchanged policies pass, so that a directory can still be applied after one of its policies was overruled.
         is_unchanged = stored is not None and (stored.spec, stored.labels) == (policy.spec, policy.labels)
         binding = _enforced(plan, policy.mesh)
         if is_unchanged or not binding:
@@ -187,7 +192,7 @@ def _selector_warnings(policy: Resource) -> Iterator[str]:
 
 
 def _overruled(population: Population, written: Resource, binding: Sequence[Item]) -> Iterator[str]:
-    """Name the stored policies that lose their effect, because they may also have restricted something."""
+    """Yield a warning for each stored policy that a binding one overrules, since its restrictions are lost, too."""
     for kind in BINDABLE_KINDS:
         for other in population.reader.list(kind, written.mesh):
             conflicts = compare(population, other, binding).conflicts

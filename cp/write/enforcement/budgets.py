@@ -1,6 +1,7 @@
-"""The budget for the memory that one owner adds to the proxies of other owners (ADR 157).
+"""Limit the memory that one owner's resources may add to the proxies of other owners (ADR 157).
 
-A write is refused if it raises its owner's usage above the budget. One that does not raise it always passes.
+An owner is a Kubernetes namespace, or the API user responsible for a service or a mesh. A write is refused if it raises
+its owner's estimated usage above the budget. A write that does not raise the usage always passes.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from mesh.resource import Resource, ResourceKey, reaches_other_namespaces
 from mesh.view import View
 
 Usage = dict[tuple[ResourceKey, str], int]
-"""Estimated bytes by resource and field."""
+"""The estimated proxy memory in bytes, by the resource and field that cause it."""
 
 _CACHED_POLICIES = 2_000
 _BALANCING = "MeshLoadBalancingStrategy"
@@ -46,7 +47,11 @@ _GLOBAL_SECRETS = ResourceKey("GlobalSecret", "", "")
 
 
 def charge(plan: Plan, update: RequestedUpdate, allowed: Allowed) -> None:
-    """Charge a put to its owner, before it is added to the plan. Raises Problem (403)."""
+    """Check a put against its owner's memory budget. Call this before the put is added to the plan.
+
+    Raises:
+        Problem: The owner's budget would be exceeded (403).
+    """
     resource = update.resource
     if update.operation.from_kubernetes:
         if needs_namespace_budget(resource, update.previous, plan.config):
@@ -77,10 +82,10 @@ def needs_namespace_budget(resource: Resource, stored: Resource | None, config: 
 def namespace_refusal(
     view: View, resource: Resource, config: Config, pending: Sequence[Resource] = ()
 ) -> str:
-    """Return why the budget of its namespace has no room for a resource; "" if it has.
+    """Return why a resource exceeds its namespace's memory budget or port limit, or "" if it fits.
 
     Args:
-        pending: The namespace's other resources that are admitted, but may not be in the view yet.
+        pending: The namespace's other resources that have been admitted, but may not be in the view yet.
     """
     if reason := _ports_refusal(view, resource, config, pending):
         return reason
@@ -104,7 +109,10 @@ def _uses_memory_budget(resource: Resource) -> bool:
 
 
 def _ports_refusal(view: View, service: Resource, config: Config, pending: Sequence[Resource]) -> str:
-    """Return why a namespace has too many service ports, each of which is a cluster in other proxies (ADR 186)."""
+    """Return why a MeshService would exceed its namespace's limit of service ports, or "" if it would not.
+
+    Each port is a cluster in other proxies. The limit applies only in the strict security profile (ADR 186).
+    """
     if not MESH_SERVICE.owns(service) or not is_strict(config, view):
         return ""
     owner = (service.mesh, service.zone, service.namespace)
@@ -125,7 +133,11 @@ def _ports_refusal(view: View, service: Resource, config: Config, pending: Seque
 
 
 def _counted_ports(service: Resource | None) -> int:
-    """A service without ports counts, too, because it has host names."""
+    """Return how many of a service's ports count against its namespace's port limit.
+
+    A service without ports counts as one, because it still has host names. Ports beyond FREE_PORTS are charged to the
+    memory budget instead.
+    """
     return 0 if service is None else min(len(service.spec.ports) or 1, FREE_PORTS)
 
 
@@ -133,7 +145,10 @@ def _counted_ports(service: Resource | None) -> int:
 
 
 def _is_producer(resource: Resource, allowed: Allowed) -> bool:
-    """Return whether an API user writes a policy for proxies whose other calls that user could not configure."""
+    """Return whether an API user writes a `to` policy as a service owner, who could not write it for all destinations.
+
+    Such a policy configures the proxies of the service's callers, which belong to other owners.
+    """
     if not KINDS[resource.kind].has_to or not resource.spec.to:
         return False
     all_calls = msgspec.structs.replace(resource.spec.to[0], target_ref=TargetRef(kind="Mesh"))
@@ -150,6 +165,7 @@ def _is_allowed(allowed: Allowed, key: ResourceKey, edit: Edit | None = None) ->
 
 
 def _charge_services(plan: Plan, policy: Resource) -> None:
+    """Charge a service owner's policy to each service that it targets. Raises Problem (403) if it is refused."""
     for use in uses_of(policy.kind, plain(policy.spec), Context()):
         if use.effect is LOAD:
             _refuse(f"{use.reason}, or ask the mesh owner to write it")
@@ -166,13 +182,16 @@ def _record_suffix(mesh: str, owner: str) -> str:
 
 
 def _record(plan: Plan, suffix: str, keys: Iterable[ResourceKey]) -> None:
-    """Write the owner's record even if it is unchanged, so that its concurrent writes conflict."""
+    """Store an owner's list of charged policies, even if it is unchanged, so that its concurrent writes conflict."""
     plan.depend_on(CHARGED_POLICIES.key(suffix))
     plan.put(CHARGED_POLICIES.resource(ChargedPolicies(tuple(keys)), suffix))
 
 
 def _egress_usage(mesh: str, view: View) -> Usage:
-    """Return the hash tables of a mesh's external services in a ZoneEgress, which serves all meshes."""
+    """Return the memory that load-balancing hash tables for a mesh's external services take in a ZoneEgress.
+
+    It is limited because a ZoneEgress serves all meshes.
+    """
     usage: Usage = {}
     for policy in view.list(_BALANCING, mesh):
         for cost in _costs(policy):
@@ -195,6 +214,7 @@ def _refuse(reason: str) -> None:
 def _refusal(
     view: View, resource: Resource, usage_in: Callable[[View], Usage], owner: str, config: Config
 ) -> str:
+    """Return why writing a resource would exceed its owner's budget, or "" if it fits or does not raise the usage."""
     budget_mib = config.access.owner_budget_mib
     after, _ = view.with_changes(view.index, [(resource.key, resource)])
     usage = usage_in(after)
@@ -226,7 +246,7 @@ def _usage(keys: Iterable[ResourceKey], view: View) -> Usage:
 
 
 def _count_ports(view: View, policy: Meta, cost: Cost) -> int:
-    """Return the number of ports to which an entry applies. An absent target counts as one."""
+    """Return the number of service ports to which a policy's `to` entry applies. A missing target counts as one."""
     ports = 0
     for destination in resolve(view, policy, in_own_namespace(policy, cost.target)):
         service = view.get(*destination.meta.key)

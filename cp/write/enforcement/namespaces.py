@@ -1,4 +1,7 @@
-"""Confines a Kubernetes namespace to the effects whose allow lists include it (mesh/confinement, ADR 155)."""
+"""Restrict the resources in a Kubernetes namespace to the effects that this namespace may cause (ADR 155).
+
+mesh/confinement declares the effects of each field, and the owners that may cause them.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ _SETTINGS = {
 
 
 def namespace_owner(namespace: str, config: Config) -> Owner:
-    """Return the flags of a namespace other than the system namespace."""
+    """Return the privileges that the settings give a tenant namespace: being trusted, or running zone proxies."""
     settings = config.runtime.kubernetes
     owner = Owner.NAMESPACE
     if {"*", namespace}.intersection(settings.trusted_namespaces):
@@ -39,14 +42,14 @@ def is_of_tenant(resource: Resource, config: Config) -> bool:
 
 
 def with_trust_label(resource: Resource, config: Config) -> Resource:
-    """Return a namespace's resource with the label that exempts its Rego from the sandbox, if it is trusted."""
+    """Add the label that exempts Rego from the sandbox to a trusted namespace's MeshOPA. Return others unchanged."""
     if meshopa.KIND.owns(resource) and KEYS.allows(namespace_owner(resource.namespace, config)):
         return replace(resource, labels={**resource.labels, meshopa.TRUSTED: "true"})
     return resource
 
 
 def check_namespace(resource: Resource, config: Config) -> None:
-    """Check that the namespace of a resource may cause all its effects. Raises Problem (403)."""
+    """Raise Problem (403) if a tenant's resource refers to a Secret, or has an effect forbidden to its namespace."""
     for field, name in secret_references(resource):
         raise _forbidden(f'{field} refers to the Secret "{name}"', Owner.NOBODY, config)
     is_producer = Meta(*resource.key, resource.labels).role is Role.PRODUCER
@@ -63,7 +66,11 @@ def check_namespace(resource: Resource, config: Config) -> None:
 
 
 def backends_needing_grants(resource: Resource, config: Config) -> dict[str, ServiceKey]:
-    """Return, by field, the backends of a namespace's resource whose owners must consent. Raises NotConfined."""
+    """Return, by field, a producer policy's backends in other namespaces, whose owners must consent to their use.
+
+    Raises:
+        NotConfined: A backend may belong to no namespace, so nobody could consent.
+    """
     meta = Meta(*resource.key, resource.labels)
     # Other policies only redirect the calls of their own namespace.
     if meta.role is not Role.PRODUCER or Owner.TRUSTED_NAMESPACE in namespace_owner(meta.namespace, config):

@@ -1,4 +1,4 @@
-"""Whether reverting a change may give somebody access, so that a person must ask for it (ADR 160)."""
+"""Decide whether reverting a change could grant access, in which case a person must ask for the revert (ADR 160)."""
 
 from __future__ import annotations
 
@@ -16,10 +16,17 @@ _ENTRANCE_KINDS = ("MeshGateway", "MeshExternalService")
 
 
 def opening_access(present: Reader, reverted: Reader, keys: Iterable[ResourceKey]) -> list[str]:
-    """Return the kind and name of each resource that may allow more once it is reverted. In doubt, it does."""
+    """Return the kind and name of each resource that may allow more access once it is reverted.
+
+    The check is conservative: a security resource is listed unless its revert is known to be safe.
+
+    Args:
+        present: The current state.
+        reverted: The state after the revert.
+    """
     names = []
     for key in keys:
-        # The contents of a mesh come and go with it.
+        # Skip the contents of a mesh that the revert itself creates or deletes.
         is_mesh_kept = not key.mesh or all(reader.get("Mesh", "", key.mesh) for reader in (present, reverted))
         if is_mesh_kept and _may_open(key.kind, present.get(*key), reverted.get(*key)):
             names.append(f'{key.kind} "{key.name}"')
@@ -43,6 +50,7 @@ def _security_settings(mesh: Mesh) -> tuple[object, ...]:
 
 
 def _only_allows(resource: Resource) -> bool:
+    """Return whether a security policy only allows traffic, so that deleting it cannot grant access."""
     spec = resource.spec
     if is_binding(resource.labels):
         return False

@@ -1,7 +1,8 @@
-"""Checks the resources inside the Secret of a rollout (ADR 175).
+"""Validate and authorize the resources that are embedded in the Secret of a CA rollout (ADR 175).
 
-A mesh owner can write that Secret by hand. An administrator who then resumes or aborts the rollout writes these
-resources with an administrator's rights. So they must belong to the mesh, and the Secret's writer must be authorized.
+A mesh owner can write that Secret by hand. An administrator who then resumes or aborts the rollout writes the embedded
+resources with an administrator's rights. So they must belong to the mesh, and the Secret's author must be authorized
+for them.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ def secret_errors(context: WriteContext, update: RequestedUpdate) -> Iterator[Fi
 
 
 def implied_edits(reader: Reader, update: RequestedUpdate) -> Iterator[Edit]:
-    """Yield the writes to which finishing or aborting the rollout in a validated Secret can lead."""
+    """Yield the edits that finishing or aborting the rollout in a validated Secret could make, for authorization."""
     rollout = _rollout_in(update.resource)
     if rollout is None:
         return
@@ -69,7 +70,7 @@ def _rollout_in(resource: Resource | None) -> Rollout | None:
 
 
 def _issuer_resources(reader: Reader, mesh: str, rollout: Rollout) -> Iterator[Resource]:
-    """Yield the resources of both issuers. Raises BadRequest or Invalid if one cannot be decoded."""
+    """Yield the resources of a rollout's old and new issuer. Raises BadRequest or Invalid if one cannot be decoded."""
     stored_mesh = required(reader.get("Mesh", "", mesh))
     for issuer in (rollout.old, rollout.new):
         yield from map(decode, issuer.identities)

@@ -1,4 +1,7 @@
-"""Refuses a security policy that would let the traffic pass that it forbids, in the strict profile (ADR 162)."""
+"""In the strict security profile, refuse a security policy that the proxies could not enforce (ADR 162).
+
+An example is a MeshTrafficPermission that denies calls in a mesh without mTLS.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ KINDS = (PERMISSION, TLS, OPA)
 
 
 def check_enforceable(plan: Plan) -> None:
-    """Check the written policies against the state after the transaction, which may also enable mTLS."""
+    """Raise Problem (400) if a written security policy would not be enforced.
+
+    Policies are checked against the state after the transaction, because it may also enable mTLS.
+    """
     if plan.own or plan.is_partial or not is_strict(plan.config, plan.base):
         return
     for position, (operation, result) in enumerate(zip(plan.operations, plan.results, strict=True)):
@@ -29,7 +35,7 @@ def check_enforceable(plan: Plan) -> None:
         # Migrations, rollbacks and guards, which ask for no initial policies, reproduce a state that has existed.
         if isinstance(operation, PutOp) and not operation.initial_policies:
             continue
-        # Until a mesh has proxies, every policy is a preparation, and the response to a write is that of Kuma.
+        # A mesh without proxies is still being set up, so its policies are accepted, as they are by Kuma.
         if not plan.view.count("Dataplane", policy.mesh):
             continue
         stored = plan.base.get(*policy.key)
