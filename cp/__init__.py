@@ -1,1 +1,4 @@
-"""The control-plane process: settings, HTTP API, port for proxies, certificates, controllers, and the command line."""
+"""Run the control plane: its HTTP API, its servers for proxies and zones, its CAs and its controllers.
+
+Begin with process/worker.py, which lists the components of a worker, and with write/writer.py for the path of a write.
+"""

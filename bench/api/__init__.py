@@ -1,1 +1,1 @@
-"""The HTTP API of one worker."""
+"""Measure the reads, writes, lists and watches of one worker's HTTP API."""

@@ -1,1 +1,1 @@
-"""What sidecars cost, and what they do about a bad instance."""
+"""Measure what sidecars add to each request, and how they handle a bad instance, compared with Kuma's."""

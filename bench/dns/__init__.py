@@ -1,1 +1,1 @@
-"""The DNS server of a proxy's runner beside Envoy's DNS filter and dnsmasq."""
+"""Compare the throughput and latency of the runner's DNS server with those of Envoy's DNS filter and dnsmasq."""

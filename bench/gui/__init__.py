@@ -1,1 +1,1 @@
-"""The benchmark of the web page, and what it shares with the page's tests."""
+"""Measure how fast the web UI draws a large mesh in Chromium, and how soon it shows a change."""

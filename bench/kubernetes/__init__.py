@@ -1,1 +1,1 @@
-"""raftmesh beside Kuma on a real Kubernetes cluster, each installed by its Helm chart."""
+"""Compare raftmesh with Kuma on a real Kubernetes cluster, each installed by its Helm chart."""

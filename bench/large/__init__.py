@@ -1,1 +1,1 @@
-"""What a large mesh costs each of its sidecars."""
+"""Measure what a mesh with many services costs each of its sidecars."""

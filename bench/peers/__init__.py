@@ -1,1 +1,1 @@
-"""Whole control planes side by side: raftmesh, a former build of it, and Kuma with PostgreSQL."""
+"""Measure whole control planes under many proxies, and compare raftmesh with a former build and with Kuma."""

@@ -1,1 +1,1 @@
-"""Proxyless gRPC compared with sidecars."""
+"""Compare the CPU time of a proxyless gRPC call with that of a call through two sidecars."""

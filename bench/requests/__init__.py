@@ -1,1 +1,1 @@
-"""What policies cost for each request."""
+"""Measure the CPU time that a policy adds to each request."""

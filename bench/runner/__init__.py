@@ -1,1 +1,1 @@
-"""Benchmarks of the data-plane runner."""
+"""Compare the data-plane runner, `raftmesh dp run`, with kuma-dp."""

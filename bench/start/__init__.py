@@ -1,1 +1,1 @@
-"""The time and memory that commands and a replica need to start."""
+"""Measure the time and memory that commands and a replica need to start."""

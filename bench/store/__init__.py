@@ -1,1 +1,1 @@
-"""The store compared with etcd: writes, reads, failover, restart."""
+"""Compare the replicated store with etcd: writes, reads, watches, failover and restart."""

@@ -1,1 +1,1 @@
-"""The cost of counting traffic, and of diagnosing it."""
+"""Measure the cost of counting traffic, in Envoy and in the control plane, and of diagnosing problems from it."""

@@ -1,1 +1,1 @@
-"""The cost of a change until the proxies have it."""
+"""Measure the time and CPU that a change takes to reach the proxies, including derivation and certificate signing."""

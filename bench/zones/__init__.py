@@ -1,1 +1,1 @@
-"""Global control planes with zones: raftmesh, and Kuma with PostgreSQL beside it."""
+"""Measure the synchronization between a global control plane and its zones, and compare it with Kuma's."""

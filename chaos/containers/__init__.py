@@ -1,1 +1,1 @@
-"""Replicas in containers, with injected faults: `python -m chaos.containers`."""
+"""Inject faults into replicas under Docker Compose, and validate the results (`python -m chaos.containers`)."""

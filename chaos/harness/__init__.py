@@ -1,4 +1,4 @@
-"""The one harness for tests with real processes: replicas, Envoys and applications, each on a machine of its own.
+"""Run real replicas, Envoys and applications for tests, each on a machine of its own.
 
 A machine is a network namespace, so everything uses its default ports. A test with the marker `isolated` gets a
 `MeshHarness` from the fixture `harness`; CONTRIBUTING.md has an example.

@@ -1,1 +1,4 @@
-"""The cores of Kuma's KDS over a simulated call, and deliberately broken ones."""
+"""Test our implementation of Kuma's KDS protocol over a simulated connection with random faults.
+
+Deliberately broken variants verify that the simulation detects violations.
+"""

@@ -1,1 +1,1 @@
-"""A disk and a store in memory, for simulations and tests."""
+"""Provide in-memory replacements of the disk and the store, and an xDS admission without checks, for tests."""

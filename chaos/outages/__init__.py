@@ -1,1 +1,1 @@
-"""Faults of a control plane that is alive, under traffic through real Envoys (docs/development/faults.md#outages)."""
+"""Check that control-plane faults fail no requests through real Envoys (docs/development/faults.md#outages)."""

@@ -1,1 +1,1 @@
-"""Real replicas in network namespaces, with injected faults: tests/faults/test_replicas.py."""
+"""Inject process, clock, disk and network faults into real replicas, for tests/faults/test_replicas.py."""

@@ -1,8 +1,8 @@
-"""Deterministic simulation of whole clusters, with a virtual clock and faults of network, disks and processes.
+"""Simulate whole Raft clusters deterministically, with a virtual clock and faults of network, disks and processes.
 
-Replicas run the production code. Only time, network and disks are simulated. All random values derive
-from one seed, so each run can be repeated exactly.
+The replicas run the production code; only time, network and disks are simulated. All random values derive from one
+seed, so each run can be repeated exactly.
 
-`python -m chaos.simulate replicas` runs it.
-    pytest tests/faults/test_simulations.py             verify that broken builds are detected
+    python -m chaos.simulate replicas          runs the simulation
+    pytest tests/faults/test_simulations.py    verifies that broken builds are detected
 """

@@ -1,1 +1,1 @@
-"""Clients of a cluster with injected faults, their observations, and the validation of these."""
+"""Run clients against a real cluster while faults are injected, and validate the history that they observe."""

@@ -1,1 +1,1 @@
-"""The kinds of workloads, their credentials and their features: the dimensions of all tests that inject faults."""
+"""Define the workloads, credentials and features that fault tests vary, and choose cases that cover all pairs."""

@@ -1,4 +1,4 @@
-"""Simulation of the links between a Global and its zones, in virtual time.
+"""Simulate the links between a global control plane and its zones, with faults and in virtual time.
 
 The links, views and state machines are the real ones. Each cluster has three replicas that share one log: that
 replicas agree on their log is what chaos/sim checks. Here the log shows its users the worst that it may do: answers

@@ -1,1 +1,4 @@
-"""The HTTP API: Kuma's paths and bodies, served from this worker's view."""
+"""Serve the HTTP API, which has Kuma's paths and bodies, from this worker's view of the resources.
+
+Routes are declared with routing.py, and app.py assembles them into the application.
+"""

@@ -1,1 +1,1 @@
-"""Lists the changes that wait for an operator, and confirms them (ADR 179)."""
+"""List the risky changes that are held until an operator confirms them, and record the confirmations (ADR 179)."""

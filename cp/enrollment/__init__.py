@@ -1,1 +1,4 @@
-"""Join tokens of proxies: the rules of their use, and the removal of their records."""
+"""Decide how proxies and zones exchange join tokens for their own tokens, and readmit proxies with expired ones.
+
+This package also publishes each replica's URLs, and deletes the records of expired tokens.
+"""

@@ -1,1 +1,1 @@
-"""The resources that a new cluster creates for itself."""
+"""Define the resources that a new cluster creates for itself, such as the mesh `default` and token signing keys."""

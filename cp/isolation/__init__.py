@@ -1,1 +1,4 @@
-"""Keeps a resource that blocks or crashes workers from affecting other meshes and the API (ADR 68)."""
+"""Keep a resource that blocks or crashes workers from affecting other meshes and the API (ADR 68).
+
+A watchdog detects the blocked worker, and sandboxed runs find the offending resource, which is then quarantined.
+"""

@@ -1,1 +1,1 @@
-"""Replicas that join with a token: their files, their admission and their promotion to voters (ADR 188)."""
+"""Admit the replicas that join a cluster with a token, write their files, and promote them to voters (ADR 188)."""

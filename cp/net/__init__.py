@@ -1,1 +1,4 @@
-"""Shared by all HTTP servers of the control plane: request bodies, JSON responses, timeouts for slow clients."""
+"""Provide the networking that the control plane's servers and HTTP clients share.
+
+This includes listeners, request and response bodies, and the limits for slow or unauthenticated clients.
+"""

@@ -1,1 +1,1 @@
-"""Certificates and keys: CAs, external CAs, encryption at rest, and the controllers of identities and mTLS."""
+"""Manage the control plane's certificates and keys: its own CAs, external CAs, and encryption at rest."""

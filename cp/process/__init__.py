@@ -1,1 +1,1 @@
-"""The processes of a replica: the supervisor, the store, the workers, and their diagnostics."""
+"""Start and supervise a replica's store and worker processes, and assemble the components that each worker runs."""

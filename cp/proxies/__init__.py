@@ -1,1 +1,1 @@
-"""The control plane's side of proxies: the server that they connect to, and their lifecycle."""
+"""Serve the data-plane proxies, track their lifecycle, and remember the destinations that they load on demand."""

@@ -1,1 +1,1 @@
-"""What every part of a worker builds on: settings, the live view, controllers, background tasks and metrics."""
+"""Provide the foundations of a worker: its settings, live view, controller runtime, background tasks and metrics."""

@@ -1,4 +1,4 @@
-"""Generators: resources that the control plane itself writes into a mesh (services, workloads, addresses, host names).
+"""Generate MeshServices and Workloads from Dataplanes, and give destinations their addresses, host names and statuses.
 
 Kuma's generators are timers that read everything every few seconds. These are derivations on the engine
 that xDS uses: an event runs the derivations that read it, and only different results are written.

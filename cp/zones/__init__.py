@@ -1,1 +1,1 @@
-"""Connects zones and Global: the wiring of kds/ with the store, the view and the settings."""
+"""Connect zones with the global control plane: admit their connections, run kds/ over them, and record their state."""

@@ -1,4 +1,4 @@
-"""`raftmesh`: the command line, built on click (ADR 82).
+"""Implement the `raftmesh` command line with click (ADR 82). `SECTIONS` below names the module of each command.
 
 A command is a typed function with click's decorators. It returns its exit status, or None for 0, and raises
 CommandError to fail. Only the module of the command that runs is imported, so `raftmesh version` does not load gRPC.

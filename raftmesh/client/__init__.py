@@ -1,10 +1,10 @@
-"""The Python client of the API, on which the command line is built. `import raftmesh` exports its public names.
+"""Provide the Python client of the API, which the command line uses and `import raftmesh` exports.
 
-Each module uses only those below it:
+Begin with client.py. It builds on these modules, each of which uses only those below it:
 
-    client      resources, transactions, plans, history and watches, as typed values
-    watch       a stream that resumes after a broken connection
-    session     any request: credentials, failover between replicas, read-your-writes
-    transport   one HTTP request
-    contexts, models, errors
+    watch       resumes a stream of events after a broken connection
+    session     sends any request, with credentials, failover between replicas and read-your-writes
+    transport   sends one HTTP request
+    contexts    selects the control plane
+    errors      declares the exceptions
 """

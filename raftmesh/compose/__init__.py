@@ -1,4 +1,4 @@
-"""The mesh for a user's own Docker Compose application (ADR 195), and its failure scenarios (ADR 196).
+"""Add the mesh to a user's Docker Compose application (ADR 195), and test that application under faults (ADR 196).
 
 `raftmesh compose init`   project -> application -> overlay, with resources; image
 in the containers         provisioning (the jobs), pod (a service's network and sidecar)

@@ -1,4 +1,4 @@
-"""Filter discovery: changing the filters of a listener without closing its connections (ADR 147).
+"""Change a listener's filters without closing its connections, by sending them as separate resources (ADR 147).
 
 Envoy drains a filter chain whenever anything in it changes. So a finished listener is split, and its filters and routes
 are sent by ECDS and RDS. Policies, MeshProxyPatch and inspection only see whole listeners.
@@ -8,6 +8,6 @@ are sent by ECDS and RDS. Policies, MeshProxyPatch and inspection only see whole
     conditions.py    the Boolean logic for that comparison
     early_denial.py  denies a TCP connection before the application is connected
     stream.py        the resources of one stream; replaces a filter chain when access is taken away
-    retries.py       makes Envoy judge a rejected filter again
+    retries.py       makes Envoy validate a rejected filter again
     drains.py        predicts which changes still close connections
 """

@@ -1,4 +1,7 @@
-"""Incremental, memoised derivations over the persistent view; see incremental.py for the design."""
+"""Cache the results of pure functions of the view, and recompute only those whose inputs have changed.
+
+These functions are called derivations, and incremental.py explains the design.
+"""
 
 from xds.engine.derivation import Context, Derivation, Query, derivation
 from xds.engine.errors import Cycle, DerivationFailed, EngineBusy

@@ -1,2 +1,4 @@
-"""The configuration of proxies: derivations from the view to Envoy's resources, starting with
-xds/envoy/plans/sidecar.py."""
+"""Generate the Envoy configuration of sidecars, gateways and zone proxies from the model in xds/model.
+
+Begin with plans/sidecar.py, which lists the resources of a sidecar.
+"""

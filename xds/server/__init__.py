@@ -1,1 +1,4 @@
-"""The aggregated discovery service over gRPC: streams, their admission and their quotas."""
+"""Serve ADS, health discovery and traffic reports to proxies over gRPC, and admit and limit their streams.
+
+Begin with ads_server.py, and then stream.py.
+"""

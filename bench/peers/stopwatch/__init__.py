@@ -1,1 +1,4 @@
-"""A directory for PYTHONPATH, which makes Python import its sitecustomize.py at the start."""
+"""Time the event-loop iterations of a benchmarked process.
+
+With this directory on PYTHONPATH, Python imports its sitecustomize.py at startup.
+"""

@@ -1,1 +1,1 @@
-"""A hostile zone and a hostile Global, in both protocols, against real replicas (docs/security/threat-model.md)."""
+"""Attack real replicas as a hostile zone or Global, in both KDS protocols (docs/security/threat-model.md)."""

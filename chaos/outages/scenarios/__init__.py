@@ -1,1 +1,4 @@
-"""The scenarios, by subject. Each module here is imported, and declares its own with `@scenario`."""
+"""Declare the outage scenarios, grouped by subject.
+
+Every module here is imported automatically, and declares its scenarios with `@scenario`.
+"""

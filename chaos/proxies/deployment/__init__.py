@@ -1,1 +1,1 @@
-"""The models that depend on a case of chaos/workloads: resources, xDS clients, credentials, and Kubernetes."""
+"""Build the simulated deployment for a case of chaos/workloads: its resources, xDS clients, tokens and Kubernetes."""

@@ -1,1 +1,1 @@
-"""Schedules of faults and requests for a simulated cluster: random, directed and recorded ones."""
+"""Generate, record, replay and shrink the schedules of faults and requests that drive a simulated cluster."""

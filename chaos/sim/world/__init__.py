@@ -1,1 +1,1 @@
-"""The simulated environment (clock, network, disks, replicas, clients), and the invariants that are checked in it."""
+"""Simulate a cluster's clock, network, disks and clients around real replica code, and check its invariants."""

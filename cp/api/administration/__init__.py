@@ -1,1 +1,4 @@
-"""Endpoints about the control plane itself: cluster, tokens, health, GUI."""
+"""Serve the endpoints that administer the control plane: its cluster, tokens, logins, encryption and zone links.
+
+The health, metrics and web UI endpoints are here, too.
+"""

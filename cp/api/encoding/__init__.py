@@ -1,1 +1,1 @@
-"""The JSON of resources and events, encoded once for all requests."""
+"""Encode resources and log events as JSON, once for all the responses and watchers that share them."""

@@ -1,1 +1,1 @@
-"""Inspection of proxies and policies: what applies, what was sent, and why."""
+"""Serve the endpoints that inspect proxies: the policies that apply, the configuration sent, and their traffic."""

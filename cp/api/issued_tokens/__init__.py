@@ -1,1 +1,4 @@
-"""The API's part in the records of issued tokens: writing and listing them (ADR 164)."""
+"""Sign, record and list the tokens that the API issues, including join tokens (ADR 164).
+
+The endpoint at which a replica redeems its join token is here, too.
+"""

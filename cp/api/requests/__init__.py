@@ -1,1 +1,1 @@
-"""What all requests share: authentication, the kind they refer to, the view they read, errors."""
+"""Handle the steps that all API requests share: authentication, parameters, read consistency, auditing and errors."""

@@ -1,1 +1,1 @@
-"""Reading, writing and watching resources, and their history."""
+"""Serve the endpoints that read, write and watch resources, and those for history, rollbacks, guards and rollouts."""

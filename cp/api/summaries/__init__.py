@@ -1,1 +1,1 @@
-"""Responses that sum up many resources or events for a person: what the web page shows."""
+"""Serve the endpoints that summarize many resources or events for people, such as problems, topology and timeline."""

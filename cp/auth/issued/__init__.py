@@ -1,1 +1,1 @@
-"""The records of issued tokens: their issuers, limits, renewals and removal (ADR 164)."""
+"""Keep a record of each issued token, and decide on its limits, its renewals and the record's removal (ADR 164)."""

@@ -1,1 +1,1 @@
-"""How people get a token: from an OpenID Connect provider, from a file on a replica's machine, or by a sign-in link."""
+"""Give API tokens to people: through an OpenID Connect provider, a file on a replica's machine, or a sign-in link."""

@@ -1,4 +1,4 @@
-"""TLS for servers: handshakes within limits, and the reasons of those that fail."""
+"""Terminate TLS for the control plane's servers, limit each client's handshakes, and tell it why one has failed."""
 
 ALPN = ("http/1.1", "h2")
-"""The protocols of a port that serves both HTTP and gRPC."""
+"""The ALPN protocols of a port that serves both HTTP and gRPC, in order of preference."""

@@ -1,4 +1,4 @@
-"""Certificates of the mesh: CAs kept as secrets, and what is issued from them.
+"""Create and load the CAs of meshes, and issue and renew the certificates of proxies and of the control plane.
 
 Mesh.mtls ──> provisioned_cas: the CA's key pair, two Secrets, written once
                 └──> issuer: one leaf certificate per connected proxy, renewed in time

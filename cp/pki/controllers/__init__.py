@@ -1,1 +1,1 @@
-"""Controllers of MeshIdentities and of mTLS rollouts."""
+"""Reconcile MeshIdentities: write their statuses, and a MeshTrust for each bundled CA."""

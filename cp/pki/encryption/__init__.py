@@ -1,8 +1,8 @@
-"""Encryption at rest (docs/security/encryption.md, docs/adr/0043).
+"""Encrypt sensitive records before they reach the Raft log, and rotate the keys (docs/security/encryption.md, ADR 43).
 
     master_keys (file, environment, Vault) ──wrap──> data keys, in the keyring record ──encrypt──> records (envelope)
 
     view, API, KDS  <── plain ──  store.EncryptedStore  ── encrypted ──>  log, snapshots, backups
 
-inventory: what is encrypted with which key. rotation: switches encryption on, and replaces keys.
+inventory.py reports which key encrypts each record, and rotation.py switches encryption on and replaces keys.
 """

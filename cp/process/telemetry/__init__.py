@@ -1,1 +1,1 @@
-"""What the control plane reports about itself: metrics of its disk and certificates; export over OTLP."""
+"""Report on the control plane itself: collect metrics of its disk, expiries and problems, and export over OTLP."""

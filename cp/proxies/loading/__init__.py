@@ -1,1 +1,1 @@
-"""The learned destinations of workloads whose proxies load destinations on demand."""
+"""Store the destinations that each workload has loaded on demand, so that its proxies can preload them (ADR 119)."""

@@ -1,1 +1,1 @@
-"""The port for data-plane proxies (5678): bootstrap, registration, xDS."""
+"""Run the data-plane port (5678), where proxies enroll, get their bootstrap, renew tokens and open xDS streams."""

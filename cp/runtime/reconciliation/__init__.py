@@ -1,1 +1,4 @@
-"""The controller runtime (ADR 85). To write a controller, start with controller.py."""
+"""Run controllers, with one implementation of work queues, retries and leadership for all of them (ADR 85).
+
+To write a controller, begin with controller.py.
+"""

@@ -1,1 +1,1 @@
-"""Write hooks that keep security policies in effect."""
+"""Refuse writes that would weaken security policies, or let one tenant exceed its rights or its memory budget."""

@@ -1,1 +1,1 @@
-"""Commands that give and take away access: `login`, `logout`, `revoke`."""
+"""Implement the commands that grant and revoke access: `login`, `logout`, `gui`, `revoke`, `readmit`, `get tokens`."""

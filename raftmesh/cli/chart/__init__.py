@@ -1,1 +1,1 @@
-"""`raftmesh install control-plane`: the values of the Helm chart, and its templates rendered without Helm."""
+"""Declare the Helm chart's values, and render its templates without Helm for `raftmesh install control-plane`."""

@@ -1,1 +1,1 @@
-"""`raftmesh doctor`: what is wrong with the replicas, the meshes or one proxy, and what to do about it."""
+"""Implement `raftmesh doctor`, which reports the problems of replicas, meshes, proxies and pods, with remedies."""

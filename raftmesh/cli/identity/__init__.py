@@ -1,1 +1,1 @@
-"""`raftmesh mesh`: shows the certificate issuers of a mesh, and starts and follows the rollouts that change them."""
+"""Implement `raftmesh mesh`, which creates a mesh with mTLS, shows its certificate issuers, and starts CA rollouts."""

@@ -1,1 +1,1 @@
-"""`raftmesh inspect` and `raftmesh explain`."""
+"""Implement the commands that observe a mesh: `status`, `inspect`, `explain`, `top`, `tap` and `suggest`."""

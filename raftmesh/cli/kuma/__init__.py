@@ -1,1 +1,1 @@
-"""The command lines of kumactl and kuma-dp: what they accept, and what raftmesh does with it (ADR 78)."""
+"""Translate kumactl and kuma-dp command lines into those of `raftmesh`, so that scripts keep working (ADR 78)."""

@@ -1,1 +1,1 @@
-"""What the command says about itself: its help in groups, examples, and man pages."""
+"""Provide the command line's own documentation: examples for `--help`, man pages, completion and `raftmesh docs`."""

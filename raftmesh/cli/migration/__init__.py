@@ -1,1 +1,1 @@
-"""`raftmesh migrate kuma`: copy the resources of a running Kuma into this cluster."""
+"""Implement `raftmesh migrate kuma`, which copies a running Kuma's resources or takes over its control plane."""

@@ -1,1 +1,1 @@
-"""`raftmesh install observability`: files for Prometheus, Grafana and the OpenTelemetry collector."""
+"""Implement `raftmesh install observability`, which writes files for Prometheus, Grafana and an OTel collector."""

@@ -1,1 +1,1 @@
-"""Commands of operators: the cluster, backups, certificates, tokens, the log on disk."""
+"""Implement the operators' commands, such as `cluster`, `backup`, `cert`, `generate`, `encryption` and `guard`."""

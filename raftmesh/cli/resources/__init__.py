@@ -1,1 +1,1 @@
-"""Commands that read and write resources: apply, get, plan, history, watch and more."""
+"""Implement the commands that read and write resources, such as `get`, `apply`, `plan`, `history` and `rollback`."""

@@ -1,1 +1,1 @@
-"""`raftmesh sync`: keeps the resources of a control plane equal to those of a folder (ADR 84)."""
+"""Implement `raftmesh sync`, which keeps a control plane's resources equal to those in a folder (ADR 84)."""

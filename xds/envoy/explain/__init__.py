@@ -1,1 +1,1 @@
-"""Explains the configuration of a proxy: the resources, policies and events that determine each value."""
+"""Explain a proxy's Envoy configuration: find the resources, policies and commits that determine each value."""

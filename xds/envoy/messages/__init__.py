@@ -1,1 +1,1 @@
-"""Builders for parts of Envoy's messages that many resources share."""
+"""Build the parts of Envoy's API messages that many resources share, such as filters, routes and TLS sockets."""

@@ -1,1 +1,1 @@
-"""Envoy's resources for observability: the admin interface, probes, metrics, collectors."""
+"""Generate the Envoy resources for a proxy's admin interface, health checks, probes, metrics and telemetry export."""

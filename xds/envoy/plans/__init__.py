@@ -1,1 +1,1 @@
-"""Plans: the lists of resources of sidecars, gateways, zone ingresses and egresses."""
+"""Compute each proxy's plan: the list of the Envoy resources that it needs, with the derivation that builds each."""

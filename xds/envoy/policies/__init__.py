@@ -1,6 +1,7 @@
-"""The effects of policies on drafts: one module for each kind, which registers its functions with hooks.py.
+"""Apply policies to Envoy resources while they are being built, with one module for each policy kind.
 
-All modules of this package are imported with it, so the hooks are complete wherever they are used (ADR 88).
+Each module registers its functions with hooks.py, and importing this package imports them all, so the hooks are always
+complete (ADR 88).
 """
 
 import pkgutil

@@ -1,1 +1,1 @@
-"""The connected proxies: the configuration of each, and its changes."""
+"""Keep the derived configuration of each connected proxy up to date, and pass its changes to the ADS server."""

@@ -1,1 +1,4 @@
-"""Envoy's resources for traffic: listeners, clusters, routes and assignments. Each is made by one derivation."""
+"""Generate the Envoy listeners, routes, clusters and endpoints that carry a proxy's traffic.
+
+Each resource is built by one derivation.
+"""

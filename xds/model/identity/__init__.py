@@ -1,1 +1,1 @@
-"""mTLS: the certificates that proxies present, and the identities that they accept."""
+"""Determine the mTLS identities that proxies present, and the identities and server names that they accept."""

@@ -1,1 +1,1 @@
-"""What derivations read from the view: destinations, endpoints, policy configs, other zones."""
+"""Read destinations, endpoints, merged policies and other zones from the view, as inputs for the generators."""

@@ -1,1 +1,1 @@
-"""Scenarios in which a cluster, a zone or Global comes back with less data than it had."""
+"""Declare the outage scenarios in which a cluster, a zone or Global comes back with less data than it had."""

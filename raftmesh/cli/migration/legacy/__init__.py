@@ -1,1 +1,1 @@
-"""Translates the kinds that Kuma had before `targetRef`, so that requests fare as they did (ADR 79)."""
+"""Translate Kuma's legacy policies, which predate `targetRef`, into current ones that treat requests alike (ADR 79)."""

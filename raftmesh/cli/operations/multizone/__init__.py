@@ -1,1 +1,1 @@
-"""`raftmesh zone` and its subcommands."""
+"""Implement `raftmesh zone`, which names zones, joins them to Global, and manages their links and permissions."""

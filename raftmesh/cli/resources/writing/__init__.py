@@ -1,1 +1,1 @@
-"""What the commands that write have in common: preconditions, batches, and the question before a harmful write."""
+"""Provide the steps that all writing commands share: preconditions, batching, and confirmation of harmful changes."""

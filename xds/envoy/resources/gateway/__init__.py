@@ -1,4 +1,4 @@
-"""Builtin gateways: Dataplanes that accept traffic from outside the mesh, as a MeshGateway defines.
+"""Generate the Envoy resources of builtin gateways, which accept outside traffic as a MeshGateway defines.
 
 Each port is one listener. Plain HTTP serves all host names of a port with one set of routes. HTTPS has a filter chain
 per host name, selected by server name, with its own certificate and routes. TCP and TLS passthrough forward bytes.

@@ -1,1 +1,1 @@
-"""The resources of a proxy to which its host redirects connections and DNS queries."""
+"""Generate the Envoy resources for transparent proxying, where the host redirects connections and DNS to its proxy."""

@@ -1,1 +1,1 @@
-"""The host names and virtual addresses at which applications call their destinations."""
+"""Determine the host names and virtual IP addresses at which applications call their destinations."""
