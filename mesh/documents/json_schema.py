@@ -152,7 +152,7 @@ def meanings(struct: mi.StructType) -> dict[str, str]:
                 elif not is_base:  # a base may describe fields that only some of its subclasses have
                     raise ValueError(f"{declared.__name__}: {name!r} under `Attributes:` is not a field")
         else:
-            by_field |= _fields_in_running_text(docstring, names, is_base=is_base)
+            by_field[""] = _one_line(docstring)
     return {
         name: re.sub(r"\w+", lambda word: names.get(word[0], word[0]), text)
         for name, text in by_field.items()
@@ -169,24 +169,6 @@ def _attributes(entries: str) -> dict[str, str]:
         head, _, meaning = _one_line(entry).partition(": ")
         described |= dict.fromkeys(head.split(", "), meaning)
     return described
-
-
-def _fields_in_running_text(docstring: str, names: dict[str, str], *, is_base: bool) -> dict[str, str]:
-    """Parse a docstring that describes fields as `name: meaning.` after its summary, which gets the key "".
-
-    Only the chart's values (raftmesh/cli/chart/values.py) have this form.
-    """
-    summary, *parts = re.split(r"(?:^|(?<=\.) )(`?[a-z]\w*`?(?:, \w+)*): ", _one_line(docstring))
-    by_field = {"": summary}
-    current = [""]
-    for head, meaning in zip(parts[::2], parts[1::2], strict=True):
-        written = (names.get(word, word) for word in re.findall(r"\w+", head))
-        if fields := [name for name in written if name in names.values()]:
-            current = fields
-            by_field |= dict.fromkeys(fields, meaning)
-        elif not is_base:  # it names a value, not a field
-            by_field |= {name: f"{by_field[name]} {head}: {meaning}" for name in current}
-    return by_field
 
 
 def _one_line(text: str) -> str:

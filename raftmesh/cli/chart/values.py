@@ -1,6 +1,7 @@
 """The values of the Helm chart. `make reference` writes values.yaml, its schema and the reference page from them.
 
-Names are those of Kuma's chart where they mean the same. Docstrings describe each value as `name: meaning.`
+A value has the same name as in Kuma's chart if it means the same. The reference page takes its descriptions from the
+`Attributes:` sections of the docstrings.
 """
 
 from __future__ import annotations
@@ -28,21 +29,21 @@ def _requests(cpu: str, memory: str) -> Any:
 
 
 class Section(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """Base of all sections.
-
-    annotations: of the Service. resources: requests and limits of the container. node_selector, tolerations,
-    priority_class_name: as in a Pod. pod_annotations: added to each pod. pod_labels: added to each pod. node_port: on
-    each node; 0 lets Kubernetes choose. type: of the Service. port: of the Service. enabled: whether it is created.
-    """
+    """The base of all sections. Values are written in camel case, and an unknown value is an error."""
 
 
 class Image(Section, frozen=True):
-    """The one image of control plane, sidecar and init container: `REGISTRY/REPOSITORY:TAG`.
+    """The image of the control plane, the sidecar and the init container: `REGISTRY/REPOSITORY:TAG`.
 
     Under a parent chart, only `registry` applies, because the other values describe the parent's own images.
 
-    registry: to which you pushed the image; "" for one that the nodes have. repository: its name. tag: "" for the
-    chart's version. digest: `sha256:…`, which then decides instead of the tag. pull_policy: as in a container.
+    Attributes:
+        registry: The registry to which you pushed the image. If empty, `global.imageRegistry` applies. Leave both empty
+            for an image that is already on the nodes.
+        repository: The name of the image in the registry.
+        tag: The tag of the image. If empty, the chart's version is used.
+        digest: The digest of the image, as `sha256:…`. It takes precedence over the tag.
+        pull_policy: The `imagePullPolicy` of the containers.
     """
 
     registry: str = ""
@@ -53,9 +54,14 @@ class Image(Section, frozen=True):
 
 
 class OwnImage(Section, frozen=True):
-    """Takes precedence over `global.image`. Under a parent chart, set the image here.
+    """The image settings that take precedence over `global.image`. Under a parent chart, set the image here.
 
-    registry, repository, tag, digest, pull_policy: as in `global.image`; "" for the value there.
+    Attributes:
+        registry: The registry to which you pushed the image. If empty, that of `global.image` applies.
+        repository: The name of the image in the registry. If empty, that of `global.image` applies.
+        tag: The tag of the image. If both `tag` and `digest` are empty, those of `global.image` apply.
+        digest: The digest of the image, as `sha256:…`. It takes precedence over the tag.
+        pull_policy: The `imagePullPolicy` of the containers. If empty, that of `global.image` applies.
     """
 
     registry: str = ""
@@ -66,10 +72,11 @@ class OwnImage(Section, frozen=True):
 
 
 class Global(Section, frozen=True):
-    """Shared with a parent chart, so Helm accepts unknown values here.
+    """The values that are shared with a parent chart. For that reason, Helm accepts unknown values here.
 
-    image_registry: the registry, if neither `image` nor `global.image` names one. image_pull_secrets: Secrets for the
-    chart's own pods, each as a name or as `{name: NAME}`.
+    Attributes:
+        image_registry: The registry of the image, if neither `image` nor `global.image` names one.
+        image_pull_secrets: The image pull Secrets of the chart's own pods, each as a name or as `{name: NAME}`.
     """
 
     image: Image = Image()
@@ -78,9 +85,18 @@ class Global(Section, frozen=True):
 
 
 class Exposure(Section, frozen=True):
-    """Base of the sections for Services.
+    """The base of the sections that configure a Service.
 
-    load_balancer_source_ranges, load_balancer_class, load_balancer_ip, external_traffic_policy: as in a Service.
+    Attributes:
+        annotations: The annotations of the Service.
+        load_balancer_source_ranges: The CIDR ranges of the clients that the load balancer admits.
+        load_balancer_class: The load balancer implementation. If empty, the cluster's default is used.
+        load_balancer_ip: The IP address to request for the load balancer.
+        external_traffic_policy: Whether a node forwards external traffic to all pods (`Cluster`) or only to its own
+            (`Local`). If empty, the default of Kubernetes applies.
+        type: The type of the Service.
+        port: The port of the Service.
+        node_port: The port that the Service opens on each node. With 0, Kubernetes chooses one.
     """
 
     annotations: dict[str, str] = {}
@@ -91,9 +107,10 @@ class Exposure(Section, frozen=True):
 
 
 class Service(Exposure, frozen=True):
-    """The Service for proxies, webhooks and the API.
+    """The Service through which proxies, the Kubernetes API server and API clients reach the control plane.
 
-    name: "" for `raftmesh-control-plane`.
+    Attributes:
+        name: The name of the Service. If empty, it is `raftmesh-control-plane`.
     """
 
     name: OptionalName = ""
@@ -101,7 +118,7 @@ class Service(Exposure, frozen=True):
 
 
 class ZoneSyncService(Exposure, frozen=True):
-    """The Service of a global control plane for its zones."""
+    """The Service through which zones connect to a global control plane."""
 
     type: ServiceType = "LoadBalancer"
     port: Port = 5685
@@ -109,10 +126,13 @@ class ZoneSyncService(Exposure, frozen=True):
 
 
 class Persistence(Section, frozen=True):
-    """The volume of each replica.
+    """The persistent volume of each replica.
 
-    size: a larger one [expands the volumes](../kubernetes/operations.md#expand-the-volumes). storage_class: "" for the
-    cluster's default; it cannot change in an upgrade.
+    Attributes:
+        size: The size of the volume. Increasing it [expands the
+            volumes](../kubernetes/operations.md#expand-the-volumes).
+        storage_class: The StorageClass of the volume. If empty, the cluster's default is used. An upgrade cannot change
+            it.
     """
 
     size: Annotated[str, Meta(pattern=r"^[0-9]+(\.[0-9]+)?([KMGT]i|[kMGT])?$")] = "2Gi"
@@ -120,20 +140,33 @@ class Persistence(Section, frozen=True):
 
 
 class Defaults(Section, frozen=True):
-    """skip_mesh_creation: do not create the mesh `default`."""
+    """The resources that a new control plane creates.
+
+    Attributes:
+        skip_mesh_creation: Whether to skip creating the mesh `default`.
+    """
 
     skip_mesh_creation: bool = False
 
 
 class ZoneToken(Section, frozen=True):
-    """secret_name: a Secret whose key `token` has the token with which this zone authenticates to Global."""
+    """The token with which this zone authenticates to the global control plane.
+
+    Attributes:
+        secret_name: The name of a Secret that has the token under the key `token`.
+    """
 
     secret_name: OptionalName = ""
 
 
 class IssuerRef(Section, frozen=True):
-    """name: of the issuer; "" for a CA that the chart has cert-manager create. kind: such as `ClusterIssuer`. group:
-    differs for an external issuer."""
+    """The cert-manager issuer that signs the certificate.
+
+    Attributes:
+        name: The name of the issuer. If empty, the chart has cert-manager create a CA.
+        kind: The kind of the issuer, such as `ClusterIssuer`.
+        group: The API group of the issuer. Change it only for an external issuer.
+    """
 
     name: OptionalName = ""
     kind: str = "Issuer"
@@ -141,31 +174,42 @@ class IssuerRef(Section, frozen=True):
 
 
 class CertManager(Section, frozen=True):
-    """[cert-manager](../kubernetes/cert-manager.md) issues and renews the certificate of all servers.
+    """The settings with which [cert-manager](../kubernetes/cert-manager.md) issues and renews the server certificate.
 
-    enabled: whether the chart creates a Certificate. duration: its lifetime. renew_before: "" for a third of that.
+    Attributes:
+        enabled: Whether the chart creates a Certificate.
+        duration: The lifetime of the certificate.
+        renew_before: How long before its expiry the certificate is renewed. If empty, a third of its lifetime.
     """
 
     enabled: bool = False
-    # A third of it must exceed the 30 days before its expiry in which doctor and the alerts warn of a certificate.
+    # Renewal, with a third of the lifetime left, must come before doctor and the alerts warn, 30 days before expiry.
     duration: Duration = "2880h"
     renew_before: OptionalDuration = ""
     issuer_ref: IssuerRef = IssuerRef()
 
 
 class ServerCertificate(Section, frozen=True):
-    """secret_name: a Secret with `tls.crt`, `tls.key` and `ca.crt` for all servers; "" for certificates that the
-    replicas issue and renew. With cert-manager, the Secret that it writes; "" for `raftmesh-tls`."""
+    """The TLS certificate of all the control plane's servers.
+
+    Attributes:
+        secret_name: The name of a Secret with `tls.crt`, `tls.key` and `ca.crt`. If empty, the replicas issue and renew
+            their own certificates. With cert-manager, this is the Secret that it writes, by default `raftmesh-tls`.
+    """
 
     secret_name: OptionalName = ""
     cert_manager: CertManager = CertManager()
 
 
 class GlobalCa(Section, frozen=True):
-    """How a zone verifies Global; by default, with the system's CAs.
+    """The CA with which a zone verifies the global control plane. By default, the system's CAs are trusted.
 
-    secret_name: a Secret whose key `ca.crt` has the CA. cert: instead, the CA as PEM. create: only for the values of
-    Kuma's chart; `cert` does not need it. skip_verify: accept any certificate.
+    Attributes:
+        secret_name: The name of a Secret that has the CA certificate under the key `ca.crt`.
+        cert: The CA certificate as PEM, as an alternative to `secret_name`.
+        create: A switch that is accepted for compatibility with Kuma's chart. It requires `cert`, which also works
+            without it.
+        skip_verify: Whether to accept any certificate without verifying it.
     """
 
     secret_name: OptionalName = ""
@@ -175,8 +219,13 @@ class GlobalCa(Section, frozen=True):
 
 
 class Tls(Section, frozen=True):
-    """host_names: further names and addresses in the replicas' certificates, by which virtual machines, zones and
-    users reach them from outside the cluster. cluster_domain: the DNS domain of the cluster."""
+    """The TLS settings of the control plane.
+
+    Attributes:
+        host_names: Additional DNS names and IP addresses for the replicas' certificates. List those by which virtual
+            machines, zones and users reach the control plane from outside the cluster.
+        cluster_domain: The DNS domain of the Kubernetes cluster.
+    """
 
     host_names: tuple[str, ...] = ()
     cluster_domain: str = "cluster.local"
@@ -185,17 +234,31 @@ class Tls(Section, frozen=True):
 
 
 class DisruptionBudget(Section, frozen=True):
-    """A PodDisruptionBudget, which lets one pod be evicted at a time."""
+    """A PodDisruptionBudget that allows one pod to be evicted at a time.
+
+    Attributes:
+        enabled: Whether the chart creates the PodDisruptionBudget.
+    """
 
     enabled: bool = True
 
 
 class Workload(Section, frozen=True):
-    """Base of the sections for pods.
+    """The base of the sections for the pods of the control plane and of the zone proxies.
 
-    affinity: as in a Pod; its `podAntiAffinity` replaces the chart's. topology_spread_constraints: as in a Pod;
-    without a `labelSelector`, they count these pods. container_security_context: merged over one that meets the Pod
-    Security level `restricted`. service_account_annotations: of the pods' ServiceAccount, such as a cloud role.
+    Attributes:
+        node_selector: The labels that a node must have to run the pods.
+        tolerations: The tolerations of the pods.
+        affinity: The affinity rules of the pods. A `podAntiAffinity` here replaces the chart's own.
+        topology_spread_constraints: The topology spread constraints of the pods. A constraint without a `labelSelector`
+            counts the pods of this workload.
+        priority_class_name: The name of the pods' PriorityClass.
+        pod_annotations: Additional annotations for each pod.
+        pod_labels: Additional labels for each pod.
+        container_security_context: The security context of the container. It is merged over one that meets the Pod
+            Security level `restricted`.
+        service_account_annotations: The annotations of the pods' ServiceAccount, for example to assign a cloud role.
+        resources: The resource requests and limits of the container.
     """
 
     node_selector: dict[str, str] = {}
@@ -211,20 +274,42 @@ class Workload(Section, frozen=True):
 
 
 class ControlPlane(Workload, frozen=True):
-    """mode: a zone, or the global control plane. environment: with `universal`, it has no CRDs and no webhooks, and
-    resources are written through its API. zone: the name of this zone; "" for `default`. kds_global_address: the URL of
-    Global, such as `grpcs://global.example.com:5685`; it requires `zone`. replicas: 3 tolerate the loss of one, 5 of
-    two; 1 is for trying it. log_level: the least severe that is logged. config: any [settings](settings.md), as a map
-    or as YAML text; they take precedence over those that the chart derives. env_vars: environment variables of the
-    replicas. injector_failure_policy: with `Ignore`, pods start without a sidecar while no replica responds.
-    pod_anti_affinity: whether replicas should, or must, run on different nodes. termination_grace_period_seconds: the
-    longest time that a replica waits until the others can spare it. pod_security_context: of the replicas and zone
-    proxies; null or `{enabled: false}` leaves the user and the group to OpenShift. env_var_entries: more variables as
-    in a container's `env`, so also from Secrets. env_from: as in a container. host_network: use the node's network,
-    where the API server cannot reach pods. dns_config: as in a Pod. extra_volumes: more volumes of the pods.
-    extra_volume_mounts: more mounts of the control plane's container. extra_containers: more containers, such as Vault
-    Agent. extra_secrets: Secrets to mount, for files that `config` names. exempt_service_accounts: accounts of the
-    system namespace whose writes the webhooks do not check, such as that of Kuma during a takeover."""
+    """The control plane, whose replicas run as a StatefulSet.
+
+    Attributes:
+        mode: Whether this is the control plane of a zone or the global control plane.
+        environment: The source of the mesh's resources. With `universal`, the chart installs no CRDs and no webhooks,
+            and resources are written through the control plane's API.
+        zone: The name of this zone. If empty, it is `default`.
+        kds_global_address: The URL of the global control plane, such as `grpcs://global.example.com:5685`. It requires
+            `zone`.
+        replicas: The number of replicas. Three tolerate the loss of one, and five the loss of two. Use a single replica
+            only for evaluation.
+        log_level: The lowest severity that is logged.
+        config: Any [settings](settings.md) of the control plane, as a map or as YAML text. They take precedence over
+            those that the chart derives from other values.
+        env_vars: Environment variables for the replicas, as a map from name to value.
+        env_var_entries: Additional environment variables in the form of a container's `env`, which can also refer to
+            Secrets.
+        env_from: The ConfigMaps and Secrets whose keys become environment variables, in the form of a container's
+            `envFrom`.
+        injector_failure_policy: The failure policy of the sidecar injection webhooks. With `Ignore`, pods start without
+            a sidecar while no replica responds.
+        pod_anti_affinity: Whether the replicas should (`preferred`) or must (`required`) run on different nodes.
+        termination_grace_period_seconds: The longest time, in seconds, that a terminating replica waits until the
+            others can do without it.
+        host_network: Whether the replicas use the node's network. Enable it if the Kubernetes API server cannot reach
+            pods.
+        dns_config: The DNS settings of the pods, in the form of a Pod's `dnsConfig`.
+        pod_security_context: The pod security context of the replicas and of the zone proxies. Set it to null or to
+            `{enabled: false}` to let OpenShift choose the user and the group.
+        extra_secrets: Additional Secrets to mount, for files that `config` refers to.
+        extra_volumes: Additional volumes for the pods.
+        extra_volume_mounts: Additional volume mounts for the control plane's container.
+        extra_containers: Additional containers for the pods, such as Vault Agent.
+        exempt_service_accounts: The ServiceAccounts of the system namespace whose writes the webhooks do not check,
+            such as Kuma's during a takeover.
+    """
 
     mode: Literal["zone", "global"] = "zone"
     environment: Literal["kubernetes", "universal"] = "kubernetes"
@@ -259,36 +344,57 @@ class ControlPlane(Workload, frozen=True):
 
 
 class MountedSecret(Section, frozen=True):
-    """name: of the Secret. mount_path: the directory of its files."""
+    """A Secret that is mounted read-only in the control plane's container.
+
+    Attributes:
+        name: The name of the Secret.
+        mount_path: The directory in which the Secret's files appear.
+    """
 
     name: Name
     mount_path: str
 
 
 class SidecarContainer(Section, frozen=True):
-    """resources: `cpu` and `memory` of the sidecar's `requests` and `limits`, in place of the injector's defaults."""
+    """The injected sidecar container.
+
+    Attributes:
+        resources: The `cpu` and `memory` of the sidecar's `requests` and `limits`. They override the injector's
+            defaults.
+    """
 
     resources: Object = {}
 
 
 class InitContainer(Section, frozen=True):
-    """resources: the same for the init container."""
+    """The injected init container.
+
+    Attributes:
+        resources: The `cpu` and `memory` of the init container's `requests` and `limits`. They override the injector's
+            defaults.
+    """
 
     resources: Object = {}
 
 
 class DataPlane(Section, frozen=True):
+    """The containers that the control plane injects into the pods of the mesh."""
+
     sidecar_container: SidecarContainer = field(default_factory=SidecarContainer)
     init_container: InitContainer = field(default_factory=InitContainer)
 
 
 class IngressService(Exposure, frozen=True):
+    """The Service of the zone ingress."""
+
     type: ServiceType = "LoadBalancer"
     port: Port = 10001
     node_port: NodePort = 0
 
 
 class EgressService(IngressService, frozen=True):
+    """The Service of the zone egress."""
+
     type: ServiceType = "ClusterIP"
     port: Port = 10002
 
@@ -296,7 +402,10 @@ class EgressService(IngressService, frozen=True):
 class Ingress(Workload, frozen=True):
     """The zone ingress, through which other zones call this one.
 
-    enabled: whether it is installed. replicas: of its Deployment. log_level: of its runner.
+    Attributes:
+        enabled: Whether the chart installs this zone proxy.
+        replicas: The number of pods in the proxy's Deployment.
+        log_level: The lowest severity that the proxy's runner, `raftmesh dp run`, logs.
     """
 
     enabled: bool = False
@@ -313,17 +422,28 @@ class Egress(Ingress, frozen=True):
 
 
 class NodeAgent(Section, frozen=True):
-    """The [node agent](../kubernetes/node-agent.md), with which the pods of the mesh need no privileges.
+    """The [node agent](../kubernetes/node-agent.md), which redirects the pods' traffic, so that they need no
+    privileges.
 
-    enabled: whether it is installed, and new pods rely on it. namespace: of its DaemonSet, which needs the Pod Security
-    level `privileged`; "" for the system namespace. netns_dir: where the container runtime mounts the network
-    namespaces of pods. affinity: as in a Pod.
+    Attributes:
+        enabled: Whether the chart installs the node agent. New pods then rely on it.
+        namespace: The namespace of the agent's DaemonSet, which needs the Pod Security level `privileged`. If empty,
+            the system namespace is used.
+        netns_dir: The directory on each node in which the container runtime mounts the network namespaces of pods.
+        resources: The resource requests and limits of the agent's container.
+        node_selector: The labels that a node must have to run the agent, in addition to `kubernetes.io/os: linux`.
+        tolerations: The tolerations of the agent's pods. By default, they tolerate every taint.
+        priority_class_name: The name of the PriorityClass of the agent's pods.
+        affinity: The affinity rules of the agent's pods.
+        pod_labels: Additional labels for each pod.
+        pod_annotations: Additional annotations for each pod.
     """
 
     enabled: bool = False
     namespace: OptionalName = "kube-system"
     netns_dir: Annotated[str, Meta(pattern=r"^/.+")] = "/var/run/netns"
-    # On a busy node it gets no more CPU than this. Its four installers, of 0.4 s each, must end within their minute.
+    # On a busy node, the agent gets only the CPU that it requests. That must be enough for four concurrent installers
+    # of redirection rules, which need 0.4 s of CPU each, to finish within their timeout of one minute.
     resources: Object = _requests("100m", "96Mi")
     node_selector: dict[str, str] = {}
     tolerations: tuple[Object, ...] = field(default_factory=lambda: ({"operator": "Exists"},))
@@ -334,34 +454,53 @@ class NodeAgent(Section, frozen=True):
 
 
 class PodMonitor(Section, frozen=True):
-    """A PodMonitor for the replicas."""
+    """A PodMonitor that scrapes the replicas.
+
+    Attributes:
+        enabled: Whether the chart creates the PodMonitor.
+    """
 
     enabled: bool = False
 
 
 class ServiceMonitor(Section, frozen=True):
-    """A ServiceMonitor for the replicas, instead of the PodMonitor."""
+    """A ServiceMonitor that scrapes the replicas, as an alternative to the PodMonitor.
+
+    Attributes:
+        enabled: Whether the chart creates the ServiceMonitor.
+    """
 
     enabled: bool = False
 
 
 class ScrapeConfig(Section, frozen=True):
-    """A ScrapeConfig for the proxies that a MeshMetric selects."""
+    """A ScrapeConfig for the proxies that a MeshMetric selects.
+
+    Attributes:
+        enabled: Whether the chart creates the ScrapeConfig.
+    """
 
     enabled: bool = False
 
 
 class PrometheusRule(Section, frozen=True):
-    """A PrometheusRule with the alerts of `raftmesh install observability`."""
+    """A PrometheusRule with the alerts of `raftmesh install observability`.
+
+    Attributes:
+        enabled: Whether the chart creates the PrometheusRule.
+    """
 
     enabled: bool = False
 
 
 class Monitoring(Section, frozen=True):
-    """[Connects Prometheus](../kubernetes/chart.md#prometheus).
+    """The [integration with Prometheus](../kubernetes/chart.md#prometheus).
 
-    scrape_annotations: give the replicas' pods the annotations `prometheus.io/*`. labels: of the objects below, by
-    which your Prometheus selects them. interval: between two scrapes.
+    Attributes:
+        scrape_annotations: Whether the replicas' pods get the annotations `prometheus.io/*`.
+        labels: The labels by which your Prometheus selects the PodMonitor, ServiceMonitor, ScrapeConfig and
+            PrometheusRule.
+        interval: The scrape interval of the PodMonitor, ServiceMonitor and ScrapeConfig.
     """
 
     scrape_annotations: bool = True
@@ -374,11 +513,18 @@ class Monitoring(Section, frozen=True):
 
 
 class NetworkPolicy(Section, frozen=True):
-    """A [NetworkPolicy](../kubernetes/chart.md#a-networkpolicy) for connections to the replicas. Each list has peers,
-    as in a rule's `from`.
+    """A [NetworkPolicy](../kubernetes/chart.md#a-networkpolicy) that restricts connections to the replicas.
 
-    webhooks_from: the API server; required. metrics_from: Prometheus; empty for nobody. api_from: clients of the API
-    and the web UI; empty for nobody. clients_from: proxies, or the zones of a global control plane; empty for everyone.
+    Each list contains peers, in the form of an ingress rule's `from`.
+
+    Attributes:
+        enabled: Whether the chart creates the NetworkPolicy.
+        webhooks_from: The peers that may call the webhooks, which must include the Kubernetes API server. It is
+            required unless `controlPlane.environment` is `universal`.
+        metrics_from: The peers that may scrape metrics, such as Prometheus. If empty, nobody may.
+        api_from: The peers that may use the API and the web UI. If empty, nobody may.
+        clients_from: The peers that may connect as proxies or, to a global control plane, as zones. If empty, everyone
+            may.
     """
 
     enabled: bool = False
@@ -389,10 +535,11 @@ class NetworkPolicy(Section, frozen=True):
 
 
 class TeamRoles(Section, frozen=True):
-    """[Roles for teams](../kubernetes/chart.md#roles-for-teams).
+    """The ClusterRoles that give [teams](../kubernetes/chart.md#roles-for-teams) access to the mesh's resources.
 
-    aggregate_to_view: Kubernetes' roles `view`, `edit` and `admin` may read the mesh's resources. aggregate_to_edit:
-    `edit` and `admin` may also write policies.
+    Attributes:
+        aggregate_to_view: Whether the Kubernetes roles `view`, `edit` and `admin` may read the mesh's resources.
+        aggregate_to_edit: Whether the Kubernetes roles `edit` and `admin` may write policies.
     """
 
     aggregate_to_view: bool = True
@@ -400,16 +547,27 @@ class TeamRoles(Section, frozen=True):
 
 
 class Values(Section, frozen=True):
-    """enabled: for the `condition` of a parent chart. name_override: replaces `raftmesh` in the names of all objects
-    and in the label `app.kubernetes.io/name`, for a second release in one cluster. fullname_override: replaces it in
-    the names only. namespace_override: the system namespace, if it is not the release's; it must exist. common_labels:
-    added to all objects and pods, except the CRDs.
-    namespace_allow_list: the only namespaces in which the control plane has rights, besides its own; they must exist.
-    Empty for all. skip_rbac: create no roles and bindings. install_crds: install and upgrade the
-    CustomResourceDefinitions. gateway_instances: run builtin gateways for MeshGatewayInstances; the control plane then
-    may create Deployments and Services in the namespaces of the mesh. gateways: implement the Gateways of the Gateway
-    API; the control plane then may create Deployments, Services and ServiceAccounts there. gateway_secrets: let
-    Gateways use TLS Secrets outside the release's namespace; the control plane then may read all Secrets there."""
+    """The top-level values of the chart.
+
+    Attributes:
+        enabled: The switch for the `condition` with which a parent chart disables this one.
+        name_override: The name that replaces `raftmesh` in the names of all objects and in the label
+            `app.kubernetes.io/name`. Set it for a second release in one cluster.
+        fullname_override: The name that replaces `raftmesh` in the names of all objects, but not in the label. It takes
+            precedence over `name_override`.
+        namespace_override: The system namespace, which must exist. If empty, the release's namespace is used.
+        common_labels: Additional labels for all objects and pods, except the CRDs.
+        namespace_allow_list: The only namespaces in which the control plane has permissions, besides its own. They must
+            exist. If empty, it has permissions in all namespaces.
+        skip_rbac: Whether to skip creating roles and role bindings.
+        install_crds: Whether the chart installs and upgrades the CustomResourceDefinitions.
+        gateway_instances: Whether the control plane runs builtin gateways for MeshGatewayInstances. It may then create
+            Deployments and Services in the namespaces of the mesh.
+        gateways: Whether the control plane implements the Gateways of the Gateway API. It may then create Deployments,
+            Services and ServiceAccounts in the namespaces of the mesh.
+        gateway_secrets: Whether Gateways may use TLS Secrets outside the system namespace. The control plane may then
+            read all Secrets in the namespaces of the mesh.
+    """
 
     enabled: bool = True
     name_override: Prefix = ""
@@ -437,14 +595,14 @@ class Values(Section, frozen=True):
 
 
 def _empty_value(declared: mi.Type) -> Object | list[Any] | None:
-    """Return what null means for a map or a list; None for the other types, which must not be null."""
+    """Return the empty map or list that replaces a null of this type; None for all other types."""
     if isinstance(declared, mi.DictType):
         return {}
     return [] if isinstance(declared, mi.VarTupleType) else None
 
 
 def with_empty_values(values: Object, section: type[msgspec.Struct] = Values) -> Object:
-    """Return the values with an empty map or list for each that is null. As in Helm, it does not get its default."""
+    """Return a copy of the values in which each null map or list is empty. As in Helm, null overrides the default."""
     declared = mi.type_info(section)
     assert isinstance(declared, mi.StructType)
     result = dict(values)

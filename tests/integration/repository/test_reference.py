@@ -31,6 +31,13 @@ def test_every_setting_is_explained() -> None:
     assert inherited.meaning == "How long a client may take to send the request line and headers."
 
 
+def test_every_value_of_the_chart_is_explained() -> None:
+    rows = re.findall(r"^\| `([^`]+)` \|(.*)", (FOLDER / "chart-values.md").read_text(), re.MULTILINE)
+    assert rows
+    unexplained = [name for name, cells in rows if not cells.endswith(". |")]
+    assert not unexplained, f"describe it under `Attributes:` in its section's docstring, and run `{COMMAND}`"
+
+
 def test_a_section_is_introduced_by_its_summary_or_by_its_parent() -> None:
     descriptions = {path: description for path, description, _ in sections()}
     assert descriptions["apiServer.gui"] == "The web UI."
