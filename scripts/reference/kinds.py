@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from msgspec import inspect as mi
 
 from mesh.documents.json_schema import meanings, schema_default, schema_of
-from mesh.kinds.without_effect import FIELDS
+from mesh.kinds.without_effect import EXCEPTIONS, FIELDS
 from mesh.registry import KINDS, Kind
 from scripts.reference.markdown import code, prose, struct_in, table, type_text
 
@@ -94,5 +94,12 @@ def _struct(kind: Kind, shown: dict[type, str], info: mi.Type, path: str) -> Ite
 
 
 def _without_effect(kind: Kind, path: str) -> str:
+    """Return the note that a field has no effect, with the types for which it does; "" if it always has one."""
     reason = FIELDS.get(kind.name, {}).get(path.removeprefix("spec."))
-    return f"**No effect**: {reason}." if reason else ""
+    if not reason:
+        return ""
+    steps = path.split(".")
+    types = [code(item_type) for list_name, item_type in EXCEPTIONS if f"{list_name}[]" in steps]
+    if types:
+        return f"**Only takes effect** with the types {', '.join(types)}. With the others, {reason}."
+    return f"**No effect**: {reason}."

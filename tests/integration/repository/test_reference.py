@@ -44,6 +44,17 @@ def test_a_section_is_introduced_by_its_summary_or_by_its_parent() -> None:
     assert descriptions["access.static.generateUserToken"] == "The right to generate user tokens."
 
 
+def test_a_field_that_only_some_types_use_is_not_said_to_have_no_effect() -> None:
+    lines = (FOLDER / "kinds/Mesh.md").read_text().splitlines()
+    timeouts = [line for line in lines if line.startswith("| `requestTimeout` |")]
+    assert len(timeouts) == 2
+    for row in timeouts:
+        assert "No effect" not in row
+        assert "`vault`" in row
+    (unused,) = [line for line in lines if line.startswith("| `skipValidation` |")]
+    assert "**No effect**" in unused
+
+
 @pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.path])
 def test_links_lead_to_every_field_of_the_schema(kind: str) -> None:
     parts = (FOLDER / "kinds" / f"{kind}.md").read_text().split("\n## ")[2:]
