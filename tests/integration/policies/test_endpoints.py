@@ -53,7 +53,11 @@ PROBED = {
     "healthyThreshold": 1,
     "noTrafficInterval": "100ms",
     "healthyPanicThreshold": 0,
-    "http": {"path": "/health", "expectedStatuses": [200]},
+    "http": {
+        "path": "/health",
+        "expectedStatuses": [200],
+        "requestHeadersToAdd": {"set": [{"name": "x-checks", "value": "database, cache"}]},
+    },
 }
 
 
@@ -65,7 +69,8 @@ async def test_meshhealthcheck_takes_an_unhealthy_endpoint_out(mesh: Services) -
     mesh.apps["v1"].answer = unhealthy
     async with mesh.policy("MeshHealthCheck", {"to": [{**TO_BACKEND, "default": PROBED}]}):
         await until_backends(mesh, "only the healthy backend is used", lambda found: found == {"v2"})
-        assert "/health" in mesh.apps["v1"].paths()
+        checks = [seen for seen in mesh.apps["v1"].seen if seen.path == "/health"]
+        assert {check.headers["x-checks"] for check in checks} == {"database, cache"}
         mesh.apps["v1"].answer = None
         await until_backends(mesh, "it comes back when it is well", lambda found: found == {"v1", "v2"})
 

@@ -67,11 +67,16 @@ async def test_meshretry_tries_again_and_the_upstream_sees_it(mesh: Services) ->
 
 async def test_meshratelimit_answers_429(mesh: Services) -> None:
     rate = {"requestRate": {"num": 2, "interval": "600s"}}
-    limited = {"status": 429, "headers": {"set": [{"name": "x-limited", "value": "yes"}]}}
+    headers = [
+        {"name": "x-limited", "value": "yes"},
+        {"name": "cache-control", "value": "no-cache, no-store"},
+    ]
+    limited = {"status": 429, "headers": {"set": headers}}
     conf = {"local": {"http": {**rate, "onRateLimit": limited}}}
     async with mesh.policy("MeshRateLimit", {**AT_V1, "rules": [{"default": conf}]}):
         reply = await reaches(mesh, 429, mesh.ports.v1)
         assert reply.headers["x-limited"] == "yes"
+        assert reply.headers["cache-control"] == "no-cache, no-store"
         seen = len(mesh.apps["v1"].seen)
         assert [(await mesh.request(mesh.ports.v1)).status for _ in range(3)] == [429] * 3
         assert len(mesh.apps["v1"].seen) == seen

@@ -121,8 +121,10 @@ def _http(config: Http, protocol: str, tags: Pairs) -> Draft:
 
 
 def _headers(header: HeaderKeyValue, *, append: bool) -> list[Draft]:
-    """One header for each of its comma-separated values."""
-    return [header_option(header.name, value, append=append) for value in header.value.split(",")]
+    """Return Envoy's options for a header. An appended header gets one for each comma-separated value."""
+    # A header that is set stays whole, because each of its parts would overwrite the previous one.
+    values = header.value.split(",") if append else [header.value]
+    return [header_option(header.name, value, append=append) for value in values]
 
 
 def _grpc(config: Grpc) -> Draft:

@@ -126,11 +126,7 @@ def response_headers(response: OnRateLimit | None) -> list[Draft]:
         return []
     options = [
         *(header_option(h.name, h.value, append=True) for h in response.headers.add or ()),
-        *(
-            header_option(h.name, value, append=False)
-            for h in response.headers.set or ()
-            for value in h.value.split(",")
-        ),
+        *(header_option(h.name, h.value, append=False) for h in response.headers.set or ()),
     ]
     # Envoy would reject the filter. A write warns of this header.
     return [option for option in options if option["header"]["key"] != "host"]

@@ -52,7 +52,8 @@ def test_each_protocol_has_its_probe() -> None:
 
 
 def test_requests_tell_who_asks_and_carry_each_value_of_a_header() -> None:
-    conf = {"http": {"requestHeadersToAdd": {"set": [{"name": "x-a", "value": "1,2"}]}}}
+    headers = {"set": [{"name": "x-a", "value": "1,2"}], "add": [{"name": "x-b", "value": "3,4"}]}
+    conf = {"http": {"requestHeadersToAdd": headers}}
     assert checked(conf, HTTP_CLUSTER)["httpHealthCheck"]["requestHeadersToAdd"] == [
         {
             "header": {
@@ -60,8 +61,9 @@ def test_requests_tell_who_asks_and_carry_each_value_of_a_header() -> None:
                 "value": "&kuma.io/protocol=http&&kuma.io/service=web,web-db&&team=a&",
             }
         },
-        {"header": {"key": "x-a", "value": "1"}, "appendAction": "OVERWRITE_IF_EXISTS_OR_ADD"},
-        {"header": {"key": "x-a", "value": "2"}, "appendAction": "OVERWRITE_IF_EXISTS_OR_ADD"},
+        {"header": {"key": "x-b", "value": "3"}},
+        {"header": {"key": "x-b", "value": "4"}},
+        {"header": {"key": "x-a", "value": "1,2"}, "appendAction": "OVERWRITE_IF_EXISTS_OR_ADD"},
     ]
 
 
