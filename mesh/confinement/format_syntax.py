@@ -87,8 +87,8 @@ OPERATORS: Mapping[str, Syntax] = dict.fromkeys(sorted(ALLOWED - PLACEHOLDERS), 
 _TOKEN = re.compile(r"%%|%(?P<name>[A-Z0-9_]+)(?:\((?P<argument>.*?)\))?(?::(?P<length>[0-9]+))?%|%")
 _PLACEHOLDER = re.compile(f"%(?:{'|'.join(sorted(PLACEHOLDERS))})%")
 _LENGTH_DIGITS_MAX = 9
-# A value in this list of a MeshHealthCheck becomes one header for each comma-separated part.
-_SPLIT_FIELD = ".requestHeadersToAdd.add["
+# Header values that are split at commas: here under `add`, and also under `set` in the zones of Kuma and of 0.3.0.
+_SPLIT_FIELDS = (".requestHeadersToAdd.", ".onRateLimit.headers.set[")
 
 
 def format_errors(kind: str, spec: Mapping[str, Any]) -> Iterator[FieldError]:
@@ -111,7 +111,8 @@ def _fill_placeholder(token: re.Match[str]) -> str:
 
 
 def _split_error(path: str, text: str) -> str:
-    if _SPLIT_FIELD in path and any(map(syntax_error, text.split(","))):
+    is_split = any(field in path for field in _SPLIT_FIELDS)
+    if is_split and any(map(syntax_error, text.split(","))):
         return "a comma separates header values, so a command operator cannot contain one; remove it"
     return ""
 

@@ -386,9 +386,3 @@ def test_a_format_is_checked_as_envoy_gets_it(text: str, kinds: set[str]) -> Non
     assert {
         policy["kind"] for policy in policies_with_format(text, SYSTEM) if admitted(policy).resource
     } == kinds
-
-
-def test_an_operator_in_a_header_that_is_set_may_contain_a_comma() -> None:
-    headers = {"set": [{"name": "a", "value": "%START_TIME(%a, %d)%"}]}
-    entry = {"targetRef": service("web"), "default": {"http": {"requestHeadersToAdd": headers}}}
-    assert admitted(custom("MeshHealthCheck", "a", SYSTEM, to=[entry])).resource
