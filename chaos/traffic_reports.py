@@ -3,7 +3,7 @@
     report = report_of(sent("backend", 100), received(8080, 100, peer="spiffe://default/web"))
     collector.receive(NodeInfo("default.web-1"), 15.0, report)
 
-tests/integration/cp/observability/traffic/test_reasons.py checks that a real Envoy has these names.
+tests/integration/observe/traffic/test_reasons.py checks that a real Envoy has these names.
 """
 
 from __future__ import annotations

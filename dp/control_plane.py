@@ -23,9 +23,9 @@ from dp.opa import find_opa
 from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
-from dp.versions import installed_version
 from mesh.proxies.types import PROBE_FEATURE
 from mesh.tasks.backoff import Backoff
+from raftmesh_api.version import installed_version
 
 log = logging.getLogger("raftmesh.dp")
 

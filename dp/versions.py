@@ -1,20 +1,8 @@
-"""The versions of installed packages."""
+"""Parse the version of Envoy."""
 
 from __future__ import annotations
 
 import re
-from functools import cache
-
-
-@cache
-def installed_version(package: str) -> str:
-    """Return the version of a distribution, e.g. "0.1.0"; "" if it is not installed."""
-    from importlib import metadata  # most commands do not need it
-
-    try:
-        return metadata.version(package)
-    except metadata.PackageNotFoundError:
-        return ""
 
 
 def release_of(version: str) -> tuple[int, int]:

@@ -14,14 +14,6 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from raftmesh.api.confirmations import HeldChange
-    from raftmesh.api.endpoint import Document
-    from raftmesh.api.guards import Guard
-    from raftmesh.api.history import Commit, Event, Snapshot
-    from raftmesh.api.problems import Diagnosis, Diagnostic
-    from raftmesh.api.rollouts import NewCA, RolloutStatus, StartRollout
-    from raftmesh.api.traffic import Traffic
-    from raftmesh.api.transactions import Delete, Plan, Put, Result, Written
     from raftmesh.client.client import Client, Stored, connect
     from raftmesh.client.contexts import ControlPlane
     from raftmesh.client.errors import (
@@ -33,21 +25,29 @@ if TYPE_CHECKING:
         UnknownOutcome,
         Unreachable,
     )
+    from raftmesh_api.confirmations import HeldChange
+    from raftmesh_api.endpoint import Document
+    from raftmesh_api.guards import Guard
+    from raftmesh_api.history import Commit, Event, Snapshot
+    from raftmesh_api.problems import Diagnosis, Diagnostic
+    from raftmesh_api.rollouts import NewCA, RolloutStatus, StartRollout
+    from raftmesh_api.traffic import Traffic
+    from raftmesh_api.transactions import Delete, Plan, Put, Result, Written
 else:
     _MODULES = (
-        "client.errors",
-        "api.transactions",
-        "api.history",
-        "api.rollouts",
-        "api.problems",
-        "api.traffic",
-        "client.contexts",
-        "client.client",
+        "raftmesh.client.errors",
+        "raftmesh_api.transactions",
+        "raftmesh_api.history",
+        "raftmesh_api.rollouts",
+        "raftmesh_api.problems",
+        "raftmesh_api.traffic",
+        "raftmesh.client.contexts",
+        "raftmesh.client.client",
     )
 
     def __getattr__(name):
         for module in _MODULES if name in __all__ else ():
-            if value := getattr(import_module(f"raftmesh.{module}"), name, None):
+            if value := getattr(import_module(module), name, None):
                 return value
         raise AttributeError(f"module 'raftmesh' has no attribute {name!r}")
 

@@ -29,7 +29,7 @@ check() {  # VERSION [OPTION OF THE DEMO...]
     "$venv/bin/python" -P - <<'END'
 import importlib, importlib.metadata
 modules = [file for file in importlib.metadata.files("raftmesh") if file.suffix == ".py" and file.stem != "__main__"]
-assert {file.parts[0] for file in modules} == {"cp", "dp", "kds", "kube", "mesh", "raftmesh", "raftstore", "xds"}
+assert {file.parts[0] for file in modules} == {"cp", "dp", "kds", "kube", "mesh", "observe", "raftmesh", "raftmesh_api", "raftstore", "xds"}
 for file in modules:
     importlib.import_module(".".join(file.with_suffix("").parts).removesuffix(".__init__"))
 END

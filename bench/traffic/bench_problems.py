@@ -25,11 +25,11 @@ from bench.harness import Report, scratch_directory
 from bench.peers.fleet import Fleet
 from bench.traffic import zone
 from bench.xds.envoys import open_many_files
-from cp.observability.traffic.counting.collector import default_interval_s
 from dp.ports import free_ports
-from raftmesh.api.transport.local_token import find_token
+from observe.traffic.counting.collector import default_interval_s
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Cluster
+from raftmesh_api.transport.local_token import find_token
 from tests.support.peers.documents import access_log
 
 ROUNDS = 3

@@ -32,8 +32,8 @@ from bench.traffic.zone import (
     start_zone,
 )
 from bench.xds.envoys import open_many_files
-from cp.observability.traffic.counting.collector import default_interval_s
 from dp.ports import free_ports
+from observe.traffic.counting.collector import default_interval_s
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Cluster, Replica
 from xds.limits import KEEPALIVE_INTERVAL_S

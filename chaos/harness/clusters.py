@@ -23,9 +23,9 @@ from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME
-from raftmesh.api.headers import REQUEST_ID_HEADER
-from raftmesh.api.transport.responses import ApiResponse
 from raftmesh.demo.launcher import THIS_BUILD, replica_process
+from raftmesh_api.headers import REQUEST_ID_HEADER
+from raftmesh_api.transport.responses import ApiResponse
 from raftstore.net.certificates import create_ca, issue
 from raftstore.types import Commit
 

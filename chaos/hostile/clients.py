@@ -7,7 +7,7 @@ from typing import Any
 import grpc.aio
 
 from chaos.harness.clusters import Cluster
-from raftmesh.api.transport.responses import ApiResponse
+from raftmesh_api.transport.responses import ApiResponse
 
 
 async def ask_as(token: str, cluster: Cluster, method: str, path: str, body: Any = None) -> ApiResponse:

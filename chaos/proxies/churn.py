@@ -63,16 +63,16 @@ def _scaled_limits(scale: int) -> Patches:
         "cp.enrollment.pruning:LOOK_S",
         "raftstore.limits:REQUESTS_REMEMBERED_MIN",
         "raftstore.limits:REQUESTS_REMEMBERED_MS",
-        "cp.observability.traffic.limits:STEPS",
-        "cp.observability.traffic.limits:SERIES_CACHED_S",
-        "cp.observability.traffic.limits:REPORTER_KEPT_S",
+        "observe.traffic.limits:STEPS",
+        "observe.traffic.limits:SERIES_CACHED_S",
+        "observe.traffic.limits:REPORTER_KEPT_S",
     )
     return {
         "chaos.proxies.cluster:settings": returns(load_tree(settings)),
         "chaos.proxies.processes:CALLBACKS_MAX": lambda _: math.inf,
         "cp.runtime.view.history:History": lambda create: functools.partial(create, **history),
         "raftstore.state.feed:Feed": lambda create: lambda state, **_: create(state, **feed),
-        "cp.observability.traffic.limits:CALLS_KEPT_S": lambda _: 14_400 // scale,
+        "observe.traffic.limits:CALLS_KEPT_S": lambda _: 14_400 // scale,
         "cp.auth.issued.retention:_retained_until_s": lambda _: (
             lambda token: token.renewed_s + 14_400 // scale
         ),

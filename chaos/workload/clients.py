@@ -34,8 +34,8 @@ from chaos.workload.history import (
 from chaos.workload.linearizability import Operation
 from chaos.workload.watch_client import Watcher
 from cp.net.api_client import FAILURES, ApiClient
-from raftmesh.api.headers import REQUEST_ID_HEADER
-from raftmesh.api.transport.responses import ApiResponse
+from raftmesh_api.headers import REQUEST_ID_HEADER
+from raftmesh_api.transport.responses import ApiResponse
 from raftstore.types import Key, Outcome
 
 SLOTS = 5

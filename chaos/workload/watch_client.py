@@ -15,7 +15,7 @@ from typing import Any
 from chaos.guarantees import Violation
 from chaos.workload.history import MESH, PLURAL, Unforeseen, key_of, told_by_watch, value_of
 from cp.net.api_client import FAILURES, ApiClient, events
-from raftmesh.api.headers import MIN_INDEX_HEADER
+from raftmesh_api.headers import MIN_INDEX_HEADER
 from raftstore.types import (
     Bookmark,
     FeedItem,

@@ -24,7 +24,7 @@ from cp.auth.rights import Right
 from cp.enrollment.addresses import published_version
 from cp.net.request_body import BODY_TIMEOUT
 from cp.net.slow_clients import connection_of
-from raftmesh.api.headers import INDEX_HEADER, REPLICAS_HEADER, REQUEST_ID_HEADER, STALE_HEADER
+from raftmesh_api.headers import INDEX_HEADER, REPLICAS_HEADER, REQUEST_ID_HEADER, STALE_HEADER
 
 log = logging.getLogger(__name__)
 access_log = logging.getLogger("cp.access")

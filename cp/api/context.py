@@ -17,8 +17,6 @@ from cp.auth.login.local_admin import LocalAdmin
 from cp.auth.token_keys import Verifier
 from cp.auth.token_watch import TokenWatch
 from cp.limits import WATCHES_MAX
-from cp.observability.tap.taps import Taps
-from cp.observability.traffic.service import Traffic
 from cp.pki.certificates.source_files import SourceFiles
 from cp.pki.encryption.store import EncryptedStore
 from cp.pki.external.clients import ExternalCas
@@ -30,6 +28,8 @@ from cp.runtime.view.live import LiveView
 from cp.runtime.view.self_check import ViewCheck
 from cp.write.writer import ResourceWriter
 from cp.zones.queries.sending import ZoneQueries
+from observe.tap.taps import Taps
+from observe.traffic.service import Traffic
 from raftstore.net.certificates import CA_CERT, cluster_id
 from raftstore.port import Status, Workers
 

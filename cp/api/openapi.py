@@ -35,8 +35,8 @@ from cp.auth.rights import Right, Scope
 from mesh.documents.json_schema import components
 from mesh.kinds.base import Kind
 from mesh.registry import KINDS, kind_by_path
-from raftmesh.api.endpoint import NO_BODY
-from raftmesh.version import version
+from raftmesh_api.endpoint import NO_BODY
+from raftmesh_api.version import version
 
 _ABOUT = (
     "Kuma's API with raftmesh's additions; see docs/interfaces/api.md. "

@@ -33,7 +33,7 @@ from cp.http_errors import bad_request
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from mesh.kinds.base import Kind
-from raftmesh.api.endpoint import Endpoint, RequestT, ResponseT
+from raftmesh_api.endpoint import Endpoint, RequestT, ResponseT
 
 Function = Callable[..., Awaitable[Any]]
 F = TypeVar("F", bound=Function)
@@ -144,7 +144,7 @@ def route(
     or other JSON value, a Reply, or a complete response; it reports errors by raising Problem.
 
     Args:
-        endpoints: For raftmesh's own routes, a declaration from `raftmesh.api` (ADR 176). For Kuma's routes and those
+        endpoints: For raftmesh's own routes, a declaration from `raftmesh_api` (ADR 176). For Kuma's routes and those
             without JSON, `METHOD /path` in the syntax of aiohttp's router.
         right: Is checked before the handler runs. The handler checks what depends on the resource (cp/auth/access.py).
         scope: By default, users who are limited to some meshes are refused. With Scope.MESH, the `mesh` in the path and

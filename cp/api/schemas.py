@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from raftmesh.api.transport.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
+from raftmesh_api.transport.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 
 Spec = dict[str, Any]
 

@@ -30,7 +30,7 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.records import KUBERNETES_COPIED, SERVICE_ACCOUNT_KEYS
 from mesh.resource import Resource, ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
-from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
+from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 from xds.config_source import StreamRefused
 
 log = logging.getLogger(__name__)

@@ -28,7 +28,7 @@ from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.proxies import ProxyToken
 from mesh.reader import Reader
 from mesh.records import READMITTED_TOKENS
-from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
+from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,8 +32,8 @@ from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.reader import Reader
 from mesh.resource import ResourceKey
 from mesh.signing_secrets import KNOWN_TO_ZONE, LOCAL, ZONE_TOKEN_KEY, token_key_prefix
-from raftmesh.api.tokens import LOGIN
-from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
+from raftmesh_api.tokens import LOGIN
+from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 from raftstore.net.certificate_parts import private_pem
 
 KEY_BITS = 2048

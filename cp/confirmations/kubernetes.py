@@ -8,7 +8,7 @@ from cp.runtime.settings.schema import Config
 from cp.write.operations import Operation, PutOp
 from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_STATUS
 from mesh.view import View
-from raftmesh.api.confirmations import HeldChange
+from raftmesh_api.confirmations import HeldChange
 
 
 def held_deletions(config: Config, view: View) -> Iterator[HeldChange]:

@@ -22,7 +22,7 @@ from mesh.records.links import NAMES_MAX
 from mesh.records.values import Epoch
 from mesh.resource import Resource
 from mesh.view import View
-from raftmesh.api.confirmations import HeldChange, Reason
+from raftmesh_api.confirmations import HeldChange, Reason
 
 
 def held_updates(config: Config, view: View) -> Iterator[HeldChange]:

@@ -14,7 +14,7 @@ from cp.http_errors import Problem, bad_parameter
 from cp.runtime.settings.schema import Config
 from cp.write.operations import Operation
 from mesh.view import View
-from raftmesh.api.confirmations import Confirmed, HeldChange
+from raftmesh_api.confirmations import Confirmed, HeldChange
 
 TITLE = "Could not confirm"
 

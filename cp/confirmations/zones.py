@@ -40,7 +40,7 @@ from mesh.records import (
 )
 from mesh.records.links import Held, Holder, LinkStatus
 from mesh.view import View
-from raftmesh.api.confirmations import HeldChange
+from raftmesh_api.confirmations import HeldChange
 
 
 def held_changes(config: Config, view: View) -> Iterator[HeldChange]:

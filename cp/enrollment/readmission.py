@@ -12,7 +12,7 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
 from mesh.records import READMITTED_TOKENS
 from mesh.resource import Resource
-from raftmesh.api.tokens import READMITTED_TOKENS_MAX
+from raftmesh_api.tokens import READMITTED_TOKENS_MAX
 
 WINDOW_S_MAX = 7 * 86_400
 

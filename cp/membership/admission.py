@@ -16,7 +16,7 @@ from mesh.reader import Reader
 from mesh.records import JOINING_REPLICA
 from mesh.records.values import JoiningReplica
 from mesh.transactions import put_of, require_unchanged
-from raftmesh.api.cluster import JoinRequest
+from raftmesh_api.cluster import JoinRequest
 from raftstore.port import Member
 from raftstore.types import Txn
 

@@ -22,7 +22,7 @@ from cp.runtime.settings.member import is_managed, member_dir, member_settings_f
 from cp.runtime.settings.ports import StoreUnusable, check_free, raft_listener
 from cp.runtime.settings.schema import Config, Raft
 from mesh.formats import yaml_loader
-from raftmesh.api.transport.local_token import FILE_NAME as LOCAL_TOKEN_FILE
+from raftmesh_api.transport.local_token import FILE_NAME as LOCAL_TOKEN_FILE
 from raftstore.log.data_directory import read_meta
 from raftstore.net.certificates import CA_CERT, CA_KEY, create_ca
 from raftstore.private_files import sync_dir, write_private

@@ -15,7 +15,7 @@ from typing import Any
 import aiohttp
 import orjson
 
-from raftmesh.api.transport.responses import (
+from raftmesh_api.transport.responses import (
     CONNECT_S,
     READ_BYTES,
     ApiResponse,

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from functools import partial
 
-from cp.api.administration.checks import MEMBER_CHECKS, CheckRuns
 from cp.api.context import Context
-from cp.api.summaries.problems import diagnostician_of
-from cp.diagnosis.incremental.sharing import KEPT_PROBLEMS
-from cp.observability.tap.taps import TAP
-from cp.observability.traffic.history.keeper import COPY_HISTORIES
-from cp.observability.traffic.service import WORKER_TRAFFIC
 from cp.runtime.queries import WorkerQueryServer
 from cp.runtime.reconciliation.stalls import STALLED_CONTROLLERS, Stalls
 from cp.runtime.view.clock import CLOCK
 from cp.runtime.view.progress import VIEW_INDEX
 from cp.runtime.view.unreadable import READABILITY, UnreadableRecords
-from cp.zones.queries.ended_calls import ENDED_CALLS, ZoneChecks
 from cp.zones.queries.serving import ZoneQueryServer
-from cp.zones.queries.traffic import ZONE_TRAFFIC, respond_to_global
+from observe.api.checks import MEMBER_CHECKS, CheckRuns
+from observe.api.problems import diagnostician_of
+from observe.diagnosis.incremental.sharing import KEPT_PROBLEMS
+from observe.tap.taps import TAP
+from observe.traffic.history.keeper import COPY_HISTORIES
+from observe.traffic.service import WORKER_TRAFFIC
+from observe.zones.ended_calls import ENDED_CALLS, ZoneChecks
+from observe.zones.traffic import ZONE_TRAFFIC, respond_to_global
 
 
 def worker_query_server(context: Context, unreadable: UnreadableRecords) -> WorkerQueryServer:

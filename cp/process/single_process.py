@@ -16,7 +16,7 @@ from cp.process.store import store_config, unusable_store
 from cp.process.supervisor import start_again
 from cp.process.worker import Worker
 from cp.runtime.settings.schema import Config
-from raftmesh.api.transport.local_token import new_token
+from raftmesh_api.transport.local_token import new_token
 from raftstore.service.embedded import EmbeddedStore
 
 

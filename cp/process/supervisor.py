@@ -35,7 +35,7 @@ from cp.limits import HEALTHY_AFTER_S, STOP_TIMEOUT_S
 from cp.runtime.background_tasks import BackgroundTasks, Ended
 from cp.runtime.settings.ports import StoreUnusable, Unusable
 from cp.runtime.settings.schema import Config
-from raftmesh.api.transport.local_token import new_token
+from raftmesh_api.transport.local_token import new_token
 
 log = logging.getLogger(__name__)
 

@@ -18,22 +18,17 @@ from typing import Any, NamedTuple
 
 from cp.api.app import create_app
 from cp.api.context import Context
-from cp.api.summaries.problems import diagnostician_of
 from cp.auth.access import Access
 from cp.auth.login.local_admin import LocalAdmin
 from cp.auth.pod_tokens import PodTokens
 from cp.auth.token_keys import verifier
 from cp.auth.token_watch import TokenWatch
-from cp.initialization.initial_resources import provided_by
+from cp.initial_resources import provided_by
 from cp.isolation.controller import halt_quarantined_meshes
 from cp.isolation.watchdog import Watchdog
 from cp.limits import STOP_TIMEOUT_S
 from cp.observability.config_audit import Auditor
 from cp.observability.monitoring.server import MonitoringAssignments
-from cp.observability.tap.streams import TapStreams
-from cp.observability.tap.taps import Taps
-from cp.observability.traffic.metrics import TrafficMetrics
-from cp.observability.traffic.service import Traffic
 from cp.pki.certificates.issuer import Issuer
 from cp.pki.certificates.server_tls import server_context
 from cp.pki.certificates.source_files import SourceFiles
@@ -48,7 +43,6 @@ from cp.process.query_handlers import worker_query_server, zone_query_server
 from cp.process.startup_warnings import log_warnings
 from cp.process.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
 from cp.process.telemetry.export import Telemetry
-from cp.process.telemetry.problems import ProblemMetrics
 from cp.proxies.lifecycle.applied_steps import Progress
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.loading.learned_destinations import DestinationLearner
@@ -69,10 +63,16 @@ from cp.write.writer import ResourceWriter
 from cp.zone_naming.workers import advance_source, require_stored_name
 from cp.zones.global_server import ZoneServer
 from cp.zones.queries.sending import ZoneQueries
-from cp.zones.queries.traffic import GlobalTraffic
 from cp.zones.zone_side import ZoneSide
 from mesh.quarantine.substitutes import EffectiveView
 from mesh.view import View
+from observe.api.problems import diagnostician_of
+from observe.diagnosis.metrics import ProblemMetrics
+from observe.tap.streams import TapStreams
+from observe.tap.taps import Taps
+from observe.traffic.metrics import TrafficMetrics
+from observe.traffic.service import Traffic
+from observe.zones.traffic import GlobalTraffic
 from raftstore.port import Store, Workers
 from xds.engine.turns import Breakers
 from xds.envoy.proxies.demand import LoadingTimes
@@ -87,7 +87,7 @@ LOADING_S = 20.0
 # Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
 CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.enrollment",
-    "cp.guards",
+    "observe.guards",
     "cp.isolation",
     "cp.membership",
     "cp.observability.monitoring",
@@ -105,7 +105,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.zones.enrollment",
 )
 # This module has further COMPONENTS and CONTROLLER_PACKAGES. Other control planes do not pay for importing it.
-KUBERNETES = "kube.components"
+KUBERNETES = "kube.extension"
 # The same for a replica in a StatefulSet, whatever its environment.
 STATEFUL_SET = "kube.replicas.readiness"
 

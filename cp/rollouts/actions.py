@@ -31,7 +31,7 @@ from mesh.records.guards import Author
 from mesh.records.rollouts import RolloutRun
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
-from raftmesh.api.rollouts import RolloutOptions
+from raftmesh_api.rollouts import RolloutOptions
 
 TITLE = "Could not change a rollout"
 

@@ -20,7 +20,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from cp.auth.access import Access
-from cp.guards.changes import rights_of
 from cp.http_errors import Problem
 from cp.rollouts import kubernetes
 from cp.rollouts.actions import authorize_secrets, check_control_plane, due_rollout
@@ -48,6 +47,7 @@ from mesh.records.record import RECORD_KIND
 from mesh.records.rollouts import RolloutRun
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
+from observe.guards.changes import rights_of
 
 log = logging.getLogger(__name__)
 

@@ -30,7 +30,7 @@ from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.records import LINK_STATUS
 from mesh.resource import DISPLAY_NAME, WORKLOAD, Resource
-from raftmesh.api.rollouts import NewCA, RolloutType, StartRollout
+from raftmesh_api.rollouts import NewCA, RolloutType, StartRollout
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
 START_TITLE = "Could not start a rollout"

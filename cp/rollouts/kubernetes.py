@@ -15,7 +15,7 @@ from mesh.documents.ownership import MIRROR, SOURCE_KIND, is_from_kubernetes, so
 from mesh.kinds.security.rollout import Rollout
 from mesh.redaction import redact_resource
 from mesh.resource import ORIGIN, Resource
-from raftmesh.api.rollouts import KubernetesChange
+from raftmesh_api.rollouts import KubernetesChange
 
 
 def is_owned(state: MeshState, resource: Resource | None) -> bool:

@@ -28,7 +28,7 @@ from mesh.proxies.identity import is_ready
 from mesh.records.rollouts import RolloutOutline, RolloutRun
 from mesh.redaction import redact_resource
 from mesh.wording import some_of
-from raftmesh.api.rollouts import (
+from raftmesh_api.rollouts import (
     AwaitedProxy,
     IdentityReadiness,
     IdentityStatus,

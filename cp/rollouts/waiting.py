@@ -21,7 +21,7 @@ from mesh.records import LINK_STATUS
 from mesh.records.rollouts import RolloutRun
 from mesh.resource import Resource
 from mesh.wording import some_of
-from raftmesh.api.rollouts import AwaitedProxy
+from raftmesh_api.rollouts import AwaitedProxy
 from xds.engine import Engine
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 from xds.model.inputs.endpoints import candidates, service_selector

@@ -22,7 +22,7 @@ from prometheus_client.registry import Collector
 from cp.runtime.background_tasks import BackgroundTasks
 from kds.link_status import count_of
 from mesh.records.links import LinkStatus
-from raftmesh.version import BASED_ON_KUMA, PRODUCT, version
+from raftmesh_api.version import BASED_ON_KUMA, PRODUCT, version
 from raftstore.port import Status
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"

@@ -6,7 +6,7 @@ import secrets
 import time
 
 from mesh.documents.codec import rfc3339
-from raftmesh.api.history import CONTROL_PLANE_ACTOR
+from raftmesh_api.history import CONTROL_PLANE_ACTOR
 
 ACTOR = CONTROL_PLANE_ACTOR
 

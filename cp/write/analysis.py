@@ -1,6 +1,6 @@
 """Adds the warnings of analyzers to a write, and declares the analyzers that depend on xds or kds (ADR 174).
 
-The planner runs the analyzers that `lint` can also run. cp/diagnosis/consequences.py runs the others.
+The planner runs the analyzers that `lint` can also run. observe/diagnosis/consequences.py runs the others.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from mesh.kinds.security.meshidentity import MESH_IDENTITY, creates_trust
 from mesh.proxies.identity import is_in_use, trust_domain
 from mesh.resource import UNNAMED_ZONE, ZONE, Resource
 from mesh.view import View
-from raftmesh.api.zones import TrustDomainMove
+from raftmesh_api.zones import TrustDomainMove
 
 
 def pending_moves(view: View, zone: str) -> Iterator[TrustDomainMove]:

@@ -15,7 +15,7 @@ from cp.zone_naming.transaction import naming_changes, writes_of
 from mesh.records import GLOBAL_LINK, ZONE_NAME
 from mesh.transactions import require_unchanged
 from mesh.view import View
-from raftmesh.api.zones import ZoneNaming
+from raftmesh_api.zones import ZoneNaming
 from raftstore.types import Txn
 
 TITLE = "Could not name the zone"

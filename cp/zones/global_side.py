@@ -60,7 +60,7 @@ from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, KdsVersion, KumaCpVer
 from mesh.records import LINK_STATUS
 from mesh.records.links import Holder
 from mesh.view import View
-from raftmesh.version import BASED_ON_KUMA, version
+from raftmesh_api.version import BASED_ON_KUMA, version
 from raftstore.port import Store
 from raftstore.types import Exists, Key, Precondition
 from xds.config_source import AdmittedHeaders

@@ -47,7 +47,7 @@ from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.records import CLUSTER_ID, LINK_STATUS
 from mesh.records.links import LinkStatus
 from mesh.view import View
-from raftmesh.version import BASED_ON_KUMA, version
+from raftmesh_api.version import BASED_ON_KUMA, version
 from raftstore.port import Store
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 

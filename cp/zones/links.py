@@ -17,7 +17,7 @@ from mesh.records import (
 )
 from mesh.records.links import LinkStatus
 from mesh.view import View
-from raftmesh.api.zones import LinkState
+from raftmesh_api.zones import LinkState
 
 
 def known_links(config: Config, reader: Reader) -> Iterator[LinkStatus]:

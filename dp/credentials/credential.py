@@ -26,7 +26,7 @@ from dp.options import Options, token_in_file
 from dp.workdir import write_token
 from mesh.proxies.types import SIDECAR
 from mesh.tasks.backoff import Backoff
-from raftmesh.api.transport.join_token import credential_of, unverified_claims
+from raftmesh_api.transport.join_token import credential_of, unverified_claims
 
 log = logging.getLogger("raftmesh.dp")
 

@@ -29,8 +29,9 @@ from dp.http.client import Failed
 from dp.opa.left_agents import stop_agents
 from dp.options import Options, check_resource
 from dp.reports import Reports, current_run_id, with_metadata, with_new_run_id
-from dp.versions import installed_version, release_of
+from dp.versions import release_of
 from dp.workdir import write_bootstrap
+from raftmesh_api.version import installed_version
 
 log = logging.getLogger("raftmesh.dp")
 

@@ -18,7 +18,7 @@ from typing import Any
 
 from dp.errors import BadInput, EnvoyFailed
 from dp.options import Options
-from dp.versions import installed_version
+from raftmesh_api.version import installed_version
 
 STOP_GRACE_S = 1.5  # short, because Envoy has no state that could be lost
 # As the path of the bootstrap: Envoy loads, and then waits for `Envoy.configure`.

@@ -80,7 +80,10 @@ def check_owned_by_root(program: str) -> None:
     That includes this Python, its environment, and raftmesh's packages.
     """
     packages = Path(__file__).parents[2]
-    trees = [packages / name for name in ("cp", "dp", "mesh", "raftmesh", "raftstore", "xds")]
+    trees = [
+        packages / name
+        for name in ("cp", "dp", "mesh", "observe", "raftmesh", "raftmesh_api", "raftstore", "xds")
+    ]
     trees += [Path(sys.prefix)] if sys.prefix != sys.base_prefix else []
     searched = [Path(each) for each in sys.path if each and os.path.exists(each)]
     if writable := writable_by_others([Path(program), Path(sys.executable), *searched], trees):

@@ -16,7 +16,7 @@ from dp.metrics.families import Family, Sample
 from dp.metrics.names import name_metrics
 from dp.metrics.push import Collector, Pushes, collectors_of
 from dp.redirection import Redirection
-from dp.versions import installed_version
+from raftmesh_api.version import installed_version
 
 
 class Metrics:

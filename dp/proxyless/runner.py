@@ -31,11 +31,11 @@ from dp.proxyless.servers import is_still_serving, remember_servers
 from dp.reports import Reports, with_new_run_id
 from dp.rpc import Stream, serve_grpc
 from dp.runner import Signals, probed_socket
-from dp.versions import installed_version
 from dp.workdir import locked_dir, work_dir
 from mesh.proxies.types import PROXYLESS_FEATURE
 from mesh.resource import PROXYLESS
 from mesh.tasks.concurrency import race
+from raftmesh_api.version import installed_version
 
 SOCKET_BYTES_MAX = 107
 

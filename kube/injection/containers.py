@@ -24,7 +24,7 @@ from kube.injection import keys
 from kube.pods.objects import INIT, SIDECAR
 from mesh.formats.durations import format_s
 from mesh.resource import PROXYLESS
-from raftmesh.version import version
+from raftmesh_api.version import version
 
 TOKEN_LIFE_S: Final = 3600
 CA_CONFIG_MAP: Final = "raftmesh-ca"

@@ -28,7 +28,7 @@ from kube.pods.annotations import mesh_of
 from kube.pods.any_pod import AnyPod
 from kube.pods.unmeshed import UNMESHED_PODS
 from mesh.view import View
-from raftmesh.api.inspection import PodSidecar, PodSidecars, RefusingNamespace
+from raftmesh_api.inspection import PodSidecar, PodSidecars, RefusingNamespace
 
 LIST_TIMEOUT_S: Final = 8.0
 QUOTAS_TIMEOUT_S: Final = 4.0

@@ -30,7 +30,7 @@ from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.targetref import match_proxy
 from mesh.proxies.coverage import has_mtls, proxy_for
 from mesh.reader import Reader
-from raftmesh.api.inspection import NamespaceFinding, NamespaceReview
+from raftmesh_api.inspection import NamespaceFinding, NamespaceReview
 
 _JOINED = {INJECTION: "enabled"}
 _PERMISSIVE = (

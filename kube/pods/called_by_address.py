@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from cp.api.summaries.problems import diagnostician_of
-from cp.diagnosis.diagnostician import WINDOW_S, Diagnostician
 from cp.process.worker import Worker
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from kube.api.cluster import Cluster
@@ -14,7 +12,9 @@ from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.proxies.coverage import has_mtls
 from mesh.view import View
-from raftmesh.api.problems import Diagnostic
+from observe.api.problems import diagnostician_of
+from observe.diagnosis.diagnostician import WINDOW_S, Diagnostician
+from raftmesh_api.problems import Diagnostic
 
 
 def offer_diagnosis(worker: Worker) -> None:

@@ -2,7 +2,7 @@
 
 The log stays their owner, so that commands can rotate and revoke. The leader mirrors each to a Kubernetes Secret in
 Kuma's format. A log that begins, or begins anew after a recovery, first gets the secrets that it lacks: the mirrored
-ones, and those that Kuma has left. Only then does the control plane create keys (cp/initialization).
+ones, and those that Kuma has left. Only then does the control plane create keys (cp/initial_resources.py).
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ from mesh.records import SERVICE_DETAILS
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
-from raftmesh.api.problems import PolicyStatus
+from raftmesh_api.problems import PolicyStatus
 
 EFFECTIVE = "Effective"
 # The pause after a computation is its CPU time multiplied by this factor, within the bounds below.

@@ -6,7 +6,7 @@
 
     TRANSLATOR = Translator(watch=SERVICES, translate=translate, reads=(NAMESPACES,))
 
-Add it to TRANSLATORS in kube/components.py. Every read through `inputs` is recorded, and an object is translated again
+Add it to TRANSLATORS in kube/extension.py. Every read through `inputs` is recorded, and an object is translated again
 exactly when it, or something that it has read, changes. A resource exists as long as some object produces it.
 """
 

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from cp.api.context import Context
-from cp.diagnosis.consequences import review_write
 from cp.http_errors import Problem
 from cp.write.checks import MESH_NOT_FOUND, control_plane_of
 from cp.write.operations import DeleteOp, Operation, PutOp
@@ -35,6 +34,7 @@ from mesh.formats.dns_names import is_1123_subdomain
 from mesh.kinds.base import required
 from mesh.resource import MESH, SERVICE_TAG, ResourceKey
 from mesh.view import View
+from observe.diagnosis.consequences import review_write
 
 Get = Callable[[ApiKind, str, str], Awaitable[Json | None]]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from mesh.proxies.external_access import DIRECT, DIRECT_FROM
-from raftmesh.api.problems import Severity
+from raftmesh_api.problems import Severity
 
 
 class Code(NamedTuple):

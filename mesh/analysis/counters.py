@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from mesh.analysis.diagnostic import Diagnostic, Subject
 from mesh.naming import NO_DESTINATION_INBOUND
-from raftmesh.api.problems import Direction, Severity
+from raftmesh_api.problems import Direction, Severity
 
 Statistics = Mapping[str, int]
 

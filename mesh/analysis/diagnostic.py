@@ -8,7 +8,7 @@ from typing import get_args
 
 from mesh.analysis.codes import CODES
 from mesh.resource import Resource
-from raftmesh.api.problems import Diagnostic, Severity
+from raftmesh_api.problems import Diagnostic, Severity
 
 # Analyzers import the type together with its constructors.
 __all__ = ["Diagnostic", "Subject", "about", "by_urgency", "diagnostic", "problem_id"]

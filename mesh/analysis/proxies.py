@@ -20,7 +20,7 @@ from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.proxies.identity import caller_name
 from mesh.proxies.serving import ClosedPorts, takes_traffic
 from mesh.resource import Resource
-from raftmesh.api.topology import ProxyState
+from raftmesh_api.topology import ProxyState
 
 _NONE = ("", "0")
 

@@ -1,4 +1,4 @@
-"""Diagnoses the recorded state of proxies, services and zones, for the analyzers in cp/diagnosis."""
+"""Diagnoses the recorded state of proxies, services and zones, for the analyzers in observe/diagnosis."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from mesh.proxies.unreachable import is_unreachable, unreachable_proxies
 from mesh.quarantine.failures import failures
 from mesh.reader import Reader
 from mesh.resource import Resource
-from raftmesh.api.topology import ServiceSummary
+from raftmesh_api.topology import ServiceSummary
 
 # A certificate is near its end if less than this share of its lifetime is left. Then its renewal is overdue: raftmesh
 # renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.

@@ -19,7 +19,7 @@ from mesh.proxies.coverage import accepts_plain_text
 from mesh.reader import Reader
 from mesh.records import SERVICE_DETAILS
 from mesh.resource import Resource, ResourceKey
-from raftmesh.api.topology import ServiceSummary
+from raftmesh_api.topology import ServiceSummary
 
 Proxies = Mapping[ResourceKey, ProxySummary]
 _ROLES = {"MeshService": "service", "MeshExternalService": "external", "MeshMultiZoneService": "multizone"}

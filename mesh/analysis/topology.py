@@ -16,7 +16,7 @@ from mesh.records import SERVICE_DETAILS
 from mesh.records.record import RECORD_KIND
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.topology import ServiceSummary
+from raftmesh_api.topology import ServiceSummary
 
 # Beyond this many changed Dataplanes, the indexes find those of each MeshService faster than a comparison with all.
 _COMPARED_MAX = 8

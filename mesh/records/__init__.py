@@ -59,7 +59,7 @@ FAILURE = Record("failure.", Failure, unreadable=None, cached=256)
 ISSUED_TOKEN = Record("issued-token.", IssuedToken, unreadable=None)
 
 # --- guards ------------------------------------------------------------------------------------
-# By the id of a guard: its progress or outcome (cp/guards/).
+# By the id of a guard: its progress or outcome (observe/guards/).
 GUARD = Record("guard.", Guard, unreadable=None, cached=256)
 # By the id of a running guard. It has copies of resources, which may contain credentials.
 GUARD_PLAN = Record("guard-plan.", GuardPlan, unreadable=None, cached=32)

@@ -9,7 +9,7 @@ import msgspec
 
 from mesh.kinds.proxies.zoneproxy import ZoneIngress
 from mesh.resource import Resource
-from raftmesh.api.zones import ZonePermissions
+from raftmesh_api.zones import ZonePermissions
 
 ZONE_REVOCATIONS = "zone-token-revocations"
 # The GlobalSecrets that a zone needs.

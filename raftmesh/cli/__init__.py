@@ -20,7 +20,7 @@ from raftmesh.cli.command import Group, LazyCommands, report_usage_error
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.kuma.arguments import Refused, translate
 from raftmesh.cli.output import filtered_output
-from raftmesh.version import version as installed_version
+from raftmesh_api.version import version as installed_version
 
 PROGRAM = "raftmesh"
 COMPLETION_VARIABLE = "_RAFTMESH_COMPLETE"

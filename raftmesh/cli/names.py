@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from mesh.errors import closest
-from raftmesh.api.transport.limits import PAGE_SIZE_MAX
 from raftmesh.cli.common import Connection
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.parameters import Decorator, complete_kinds
 from raftmesh.client.client import Client, Stored, path_of
 from raftmesh.client.errors import NotFound
+from raftmesh_api.transport.limits import PAGE_SIZE_MAX
 
 if TYPE_CHECKING:
     from mesh.registry import Kind

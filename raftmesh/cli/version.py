@@ -16,7 +16,7 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import is_terminal, show
 from raftmesh.cli.parameters import output_option
-from raftmesh.version import BASED_ON_KUMA, PRODUCT, version
+from raftmesh_api.version import BASED_ON_KUMA, PRODUCT, version
 
 
 @command("version")

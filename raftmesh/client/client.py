@@ -11,9 +11,16 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from raftmesh.api.confirmations import CONFIRM, LIST_HELD_CHANGES, Confirmation, Confirmed, HeldChange
-from raftmesh.api.endpoint import Document, Model
-from raftmesh.api.guards import (
+from raftmesh.client.contexts import default_path, select_control_plane
+from raftmesh.client.discovery import discovery_for
+from raftmesh.client.errors import Error, decode_response
+from raftmesh.client.kinds import ResourceKind, ServedKinds
+from raftmesh.client.rollouts import RolloutMethods
+from raftmesh.client.session import Session
+from raftmesh.client.watch import follow
+from raftmesh_api.confirmations import CONFIRM, LIST_HELD_CHANGES, Confirmation, Confirmed, HeldChange
+from raftmesh_api.endpoint import Document, Model
+from raftmesh_api.guards import (
     ABORT_GUARD,
     GET_GUARD,
     LIST_GUARDS,
@@ -24,9 +31,9 @@ from raftmesh.api.guards import (
     Guard,
     StartedCanary,
 )
-from raftmesh.api.headers import REASON_HEADER
-from raftmesh.api.history import GET_HISTORY, Commit, Event, Snapshot
-from raftmesh.api.problems import (
+from raftmesh_api.headers import REASON_HEADER
+from raftmesh_api.history import GET_HISTORY, Commit, Event, Snapshot
+from raftmesh_api.problems import (
     CREATE_SILENCE,
     EXPIRE_SILENCE,
     LIST_PROBLEMS,
@@ -35,8 +42,8 @@ from raftmesh.api.problems import (
     Silence,
     SilenceRequest,
 )
-from raftmesh.api.traffic import GET_TRAFFIC, Traffic
-from raftmesh.api.transactions import (
+from raftmesh_api.traffic import GET_TRAFFIC, Traffic
+from raftmesh_api.transactions import (
     COMMIT_GUARDED,
     COMMIT_TRANSACTION,
     PLAN_TRANSACTION,
@@ -47,14 +54,7 @@ from raftmesh.api.transactions import (
     Transaction,
     Written,
 )
-from raftmesh.api.transport.limits import REASON_BYTES_MAX
-from raftmesh.client.contexts import default_path, select_control_plane
-from raftmesh.client.discovery import discovery_for
-from raftmesh.client.errors import Error, decode_response
-from raftmesh.client.kinds import ResourceKind, ServedKinds
-from raftmesh.client.rollouts import RolloutMethods
-from raftmesh.client.session import Session
-from raftmesh.client.watch import follow
+from raftmesh_api.transport.limits import REASON_BYTES_MAX
 
 Moment = int | str
 """A log index, or a time in RFC 3339."""

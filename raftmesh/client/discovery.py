@@ -10,12 +10,12 @@ from pathlib import Path
 
 import msgspec
 
-from raftmesh.api.cluster import ClusterAddresses
-from raftmesh.api.transport.responses import ResponseTooLarge
-from raftmesh.api.transport.urls import is_confidential
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.errors import Error
 from raftmesh.client.transport import NotSent, Request, RequestFailed, Timeout, send
+from raftmesh_api.cluster import ClusterAddresses
+from raftmesh_api.transport.responses import ResponseTooLarge
+from raftmesh_api.transport.urls import is_confidential
 
 VARIABLE = "RAFTMESH_CP_DISCOVERY"
 REPLICAS_MAX = 16

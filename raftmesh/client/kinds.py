@@ -9,9 +9,9 @@ from typing import Protocol
 
 import msgspec
 
-from raftmesh.api.endpoint import Model
 from raftmesh.client.errors import Error, decode_response
 from raftmesh.client.session import Session
+from raftmesh_api.endpoint import Model
 
 
 class ResourceKind(Protocol):

@@ -5,8 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator
 
-from raftmesh.api import rollouts as api
-from raftmesh.api.rollouts import (
+from raftmesh.client.errors import Error
+from raftmesh.client.session import Session
+from raftmesh_api import rollouts as api
+from raftmesh_api.rollouts import (
     IgnoreProxies,
     PauseAfter,
     RolloutOptions,
@@ -14,8 +16,6 @@ from raftmesh.api.rollouts import (
     RolloutStatus,
     StartRollout,
 )
-from raftmesh.client.errors import Error
-from raftmesh.client.session import Session
 
 POLL_S_MIN = 0.05
 POLL_S_MAX = 1.0

@@ -25,22 +25,22 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 import msgspec
 
-from raftmesh.api.cluster import GET_ADDRESSES, ClusterAddresses
-from raftmesh.api.endpoint import Document, Endpoint, RequestT, ResponseT
-from raftmesh.api.headers import (
+from raftmesh.client.contexts import ControlPlane
+from raftmesh.client.discovery import VERIFY_S, Discovery
+from raftmesh.client.errors import ApiError, Error, UnknownOutcome, Unreachable, api_error, decode_response
+from raftmesh.client.transport import NotSent, Request, RequestFailed, Response, Timeout, local_access, send
+from raftmesh_api.cluster import GET_ADDRESSES, ClusterAddresses
+from raftmesh_api.endpoint import Document, Endpoint, RequestT, ResponseT
+from raftmesh_api.headers import (
     INDEX_HEADER,
     MIN_INDEX_HEADER,
     REPLICAS_HEADER,
     REQUEST_ID_HEADER,
     STALE_HEADER,
 )
-from raftmesh.api.transport.limits import PAGE_SIZE_MAX
-from raftmesh.api.transport.responses import ApiResponse, ResponseTooLarge
-from raftmesh.api.transport.urls import is_confidential
-from raftmesh.client.contexts import ControlPlane
-from raftmesh.client.discovery import VERIFY_S, Discovery
-from raftmesh.client.errors import ApiError, Error, UnknownOutcome, Unreachable, api_error, decode_response
-from raftmesh.client.transport import NotSent, Request, RequestFailed, Response, Timeout, local_access, send
+from raftmesh_api.transport.limits import PAGE_SIZE_MAX
+from raftmesh_api.transport.responses import ApiResponse, ResponseTooLarge
+from raftmesh_api.transport.urls import is_confidential
 
 log = logging.getLogger("raftmesh.client")
 
@@ -159,7 +159,7 @@ class Session:
         headers: Mapping[str, str] | None = None,
         **path: str,
     ) -> ResponseT:
-        """Send a request to an endpoint of `raftmesh.api`, and return its typed response. Raises the errors of `call`.
+        """Send a request to an endpoint of `raftmesh_api`, and return its typed response. Raises the errors of `call`.
 
         Args:
             params: The query parameters.

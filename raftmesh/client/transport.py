@@ -16,8 +16,8 @@ from http.client import HTTPException, IncompleteRead
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
-from raftmesh.api.transport.local_token import LocalAccess, find_token
-from raftmesh.api.transport.responses import (
+from raftmesh_api.transport.local_token import LocalAccess, find_token
+from raftmesh_api.transport.responses import (
     CONNECT_S,
     READ_BYTES,
     ApiResponse,

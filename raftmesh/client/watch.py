@@ -13,10 +13,10 @@ from typing import Any
 
 import msgspec
 
-from raftmesh.api.transport.limits import WATCH_BOOKMARK_S
-from raftmesh.api.transport.responses import EventReader
 from raftmesh.client.errors import ApiError, Compacted, Error, Unreachable
 from raftmesh.client.session import TRY_ANOTHER, Session, log
+from raftmesh_api.transport.limits import WATCH_BOOKMARK_S
+from raftmesh_api.transport.responses import EventReader
 
 SILENCE_S = 2.5 * WATCH_BOOKMARK_S  # then the replica is taken to be frozen
 REFRESH_S = 10.0

@@ -10,11 +10,11 @@ from functools import partial
 
 import msgspec
 
-from raftmesh.api.cluster import ClusterStatus
 from raftmesh.compose.docker_api import Engine, EngineError
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.faults import PROJECT, SERVICE, Cluster
 from raftmesh.compose.layout import PEER_NETWORK, REPLICAS, ROLE_LABEL, peer_alias
+from raftmesh_api.cluster import ClusterStatus
 
 POLL_S = 0.5
 

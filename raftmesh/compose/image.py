@@ -13,11 +13,11 @@ from pathlib import Path
 
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.project import docker, inspect_image
-from raftmesh.version import version
+from raftmesh_api.version import version
 
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 DEFAULT_BASE = f"python:{PYTHON}-slim"
-PACKAGES = ("cp", "dp", "kds", "kube", "mesh", "raftmesh", "raftstore", "xds")
+PACKAGES = ("cp", "dp", "kds", "kube", "mesh", "observe", "raftmesh", "raftmesh_api", "raftstore", "xds")
 _SITE = f"/opt/raftmesh/lib/python{PYTHON}/site-packages"
 _DOCKERFILE = f"""\
 RUN command -v iptables-restore && command -v ip \\

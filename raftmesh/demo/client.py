@@ -11,9 +11,9 @@ from typing import Any
 import aiohttp
 
 from cp.net.api_client import FAILURES, ApiClient
-from raftmesh.api.headers import REQUEST_ID_HEADER
-from raftmesh.api.transport.local_token import find_token
-from raftmesh.api.transport.responses import ApiResponse
+from raftmesh_api.headers import REQUEST_ID_HEADER
+from raftmesh_api.transport.local_token import find_token
+from raftmesh_api.transport.responses import ApiResponse
 
 TIMEOUT_S = 10.0
 RETRY_S = 0.05

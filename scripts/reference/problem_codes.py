@@ -5,11 +5,11 @@ from __future__ import annotations
 import inspect
 
 import cp.write.planner  # noqa: F401 - it registers the analyzers of writes
-from cp.diagnosis import analyzers
 from mesh.analysis.codes import CODES
 from mesh.analysis.registry import Analyzer, Category, Needs, select
 from mesh.analysis.runner import load_analyzers
 from mesh.analysis.status import statuses
+from observe.diagnosis import analyzers
 from scripts.reference.markdown import table
 
 _INTRODUCTION = """\

@@ -15,7 +15,7 @@ from chaos.harness.machines import Machine
 from chaos.trials import RigFailed
 from chaos.waiting import eventually
 from cp.net.api_client import FAILURES
-from raftmesh.api.problems import Diagnostic
+from raftmesh_api.problems import Diagnostic
 from tests.generated_outages.grading import describe
 from tests.generated_outages.noise import Noise
 from tests.generated_outages.site import POLL_S, Site

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from chaos.trials import apply
-from raftmesh.api.problems import Change, Diagnostic
+from raftmesh_api.problems import Change, Diagnostic
 
 _INNOCENT = Change(1, "2026-01-01T00:00:00Z", "created", "Mesh", "", "default", "operator", True)
 BUILDS: Mapping[str, Callable[[Diagnostic], Diagnostic]] = {
@@ -24,4 +24,4 @@ def install(name: str) -> None:
     def falsify(visible: Any) -> Any:
         return lambda *arguments: [BUILDS[name](problem) for problem in visible(*arguments)]
 
-    apply({"cp.api.summaries.problems:_visible": falsify})
+    apply({"observe.api.problems:_visible": falsify})

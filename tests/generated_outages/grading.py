@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import NamedTuple
 
-from raftmesh.api.problems import Diagnostic
+from raftmesh_api.problems import Diagnostic
 
 # These say that something is amiss, and claim no cause.
 _UNSPECIFIC_CODES = ("calls-failing", "instance-avoided", "instances-ejected", "connections-drained")

@@ -13,7 +13,7 @@ from playwright.async_api import expect
 from chaos.fault_proxy import FaultProxy
 from chaos.harness.clusters import API_PORT, START_S, Cluster
 from chaos.waiting import eventually
-from raftmesh.api.problems import Diagnostic
+from raftmesh_api.problems import Diagnostic
 from tests.generated_outages.alarms import Prometheus
 from tests.generated_outages.catalogue import Case
 from tests.generated_outages.grading import describe

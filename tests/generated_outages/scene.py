@@ -15,7 +15,7 @@ from chaos.harness.namespaces import DEVICE
 from chaos.harness.proxies import Proxy
 from chaos.trials import RigFailed, path_of
 from chaos.workloads.dimensions import Workload
-from raftmesh.api.problems import Diagnostic
+from raftmesh_api.problems import Diagnostic
 from tests.generated_outages.applications import Application, Behavior
 from tests.generated_outages.deployment import PORT, Deployment, Instance
 from tests.generated_outages.grading import Cause, Expected, concerning

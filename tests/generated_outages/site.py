@@ -19,8 +19,8 @@ from chaos.harness.mesh import MESH, MeshHarness
 from chaos.harness.namespaces import Network
 from chaos.waiting import eventually
 from mesh.resource import PROXYLESS
-from raftmesh.api.problems import Diagnosis, Diagnostic
 from raftmesh.demo.launcher import THIS_BUILD
+from raftmesh_api.problems import Diagnosis, Diagnostic
 from tests.generated_outages.certificates import Authority
 from tests.generated_outages.clients import SLOW_S
 

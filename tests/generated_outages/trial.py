@@ -14,7 +14,7 @@ import msgspec
 from chaos.commands import CommandFailed
 from chaos.trials import RigFailed
 from chaos.waiting import eventually
-from raftmesh.api.problems import Diagnostic
+from raftmesh_api.problems import Diagnostic
 from tests.generated_outages.clients import Outcome
 from tests.generated_outages.faults import FAULTS
 from tests.generated_outages.grading import Expected, Grade, Verdict, describe, grade

@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 
 from chaos.trials import RigFailed
-from cp.guards.limits import RUNNING_PER_AUTHOR_MAX
+from observe.guards.limits import RUNNING_PER_AUTHOR_MAX
 from tests.generated_outages import noise, site
 from tests.guarded_changes.harmful import HARMFUL
 from tests.guarded_changes.harmless import HARMLESS

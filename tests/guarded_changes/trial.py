@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from raftmesh.api.guards import Guard
+from raftmesh_api.guards import Guard
 from tests.generated_outages.clients import PATIENCE_S, Outcome
 from tests.guarded_changes.scene import Change, Scene
 

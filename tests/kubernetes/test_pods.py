@@ -22,12 +22,12 @@ from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK
 from chaos.waiting import eventually
 from cp.auth import pod_tokens
-from cp.observability.tap.streams import LOGS_METHOD
 from cp.pki.certificates.server_tls import server_files
 from cp.process.worker import Worker
 from dp.reports import PATH as REPORT_PATH
 from mesh.records import SERVICE_ACCOUNT_KEYS
 from mesh.view import View
+from observe.tap.streams import LOGS_METHOD
 from tests.support.kubernetes import derived
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.derived import Json

@@ -36,7 +36,9 @@ def stored_schema() -> set[str]:
 
 def _of_internal_records() -> Iterator[type]:
     yield from (record.value_type for record in RECORDS)
-    for path in sorted(path for package in ("cp", "kds", "mesh") for path in (ROOT / package).rglob("*.py")):
+    for path in sorted(
+        path for package in ("cp", "kds", "mesh", "observe") for path in (ROOT / package).rglob("*.py")
+    ):
         text = path.read_text()
         if "Struct" in text and _STORES.search(text):
             module = importlib.import_module(".".join(path.relative_to(ROOT).with_suffix("").parts))

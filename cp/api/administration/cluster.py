@@ -33,7 +33,7 @@ from cp.runtime.view.progress import view_indexes
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
 from mesh.features import cluster_version
-from raftmesh.api.cluster import (
+from raftmesh_api.cluster import (
     ADD_MEMBER,
     GET_ADDRESSES,
     GET_CLUSTER,

@@ -15,8 +15,8 @@ from cp.api.schemas import READ, TEXT, query
 from cp.auth.rights import Right
 from cp.confirmations.sources import TITLE, held_changes, plan_confirmation
 from cp.write.operations import DeleteOp, PutOp
-from raftmesh.api.confirmations import CONFIRM, LIST_HELD_CHANGES, Confirmed, HeldChangeList
-from raftmesh.api.headers import INDEX_HEADER
+from raftmesh_api.confirmations import CONFIRM, LIST_HELD_CHANGES, Confirmed, HeldChangeList
+from raftmesh_api.headers import INDEX_HEADER
 
 # Deleting a proxy also deletes its insight, and the size of a transaction is limited.
 _DELETIONS_PER_TRANSACTION = 250

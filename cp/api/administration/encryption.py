@@ -15,7 +15,7 @@ from cp.http_errors import Problem, bad_request
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.rotation import member_ids, rotate
 from cp.pki.encryption.status import describe
-from raftmesh.api.encryption import GET_ENCRYPTION, ROTATE_KEYS, EncryptionStatus
+from raftmesh_api.encryption import GET_ENCRYPTION, ROTATE_KEYS, EncryptionStatus
 
 log = logging.getLogger(__name__)
 

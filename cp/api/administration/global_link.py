@@ -41,10 +41,10 @@ from mesh.records.links import GlobalLink
 from mesh.resource import ResourceKey
 from mesh.transactions import require_unchanged
 from mesh.view import View
-from raftmesh.api.endpoint import Empty
-from raftmesh.api.headers import INDEX_HEADER
-from raftmesh.api.transport.join_token import InvalidJoinToken, parse_join_token
-from raftmesh.api.zones import (
+from raftmesh_api.endpoint import Empty
+from raftmesh_api.headers import INDEX_HEADER
+from raftmesh_api.transport.join_token import InvalidJoinToken, parse_join_token
+from raftmesh_api.zones import (
     CHECK_GLOBAL_LINK,
     ENROLL_ZONE,
     GET_GLOBAL_LINK,

@@ -23,7 +23,7 @@ from cp.api.routing import GUI_PATH, gui_path, route
 from cp.api.schemas import describe_media
 from cp.auth.rights import Right
 from cp.http_errors import not_found
-from raftmesh.version import BASED_ON_KUMA, PRODUCT
+from raftmesh_api.version import BASED_ON_KUMA, PRODUCT
 
 # With Trusted Types and no policy for them, the browser refuses to parse any string as HTML.
 POLICY = (

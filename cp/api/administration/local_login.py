@@ -20,8 +20,8 @@ from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_json
 from cp.net.responses import json_response
 from cp.runtime import audit
-from raftmesh.api.tokens import CREATE_SIGN_IN_LINK, SignInLink
-from raftmesh.api.transport.local_token import NONCE_BYTES, proof
+from raftmesh_api.tokens import CREATE_SIGN_IN_LINK, SignInLink
+from raftmesh_api.transport.local_token import NONCE_BYTES, proof
 
 TITLE = "Could not sign in"
 LINK_S = 120

@@ -34,7 +34,7 @@ from mesh.kinds.base import Kind
 from mesh.kinds.mesh import MESH
 from mesh.records import CLUSTER_ID
 from mesh.registry import KINDS, PolicyKind
-from raftmesh.version import BASED_ON_KUMA, PRODUCT, version
+from raftmesh_api.version import BASED_ON_KUMA, PRODUCT, version
 from raftstore.errors import StoreError
 from raftstore.port import Status
 

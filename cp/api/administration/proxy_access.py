@@ -49,8 +49,8 @@ from mesh.registry import KINDS
 from mesh.resource import Resource, is_proxyless
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
-from raftmesh.api.endpoint import Empty
-from raftmesh.api.tokens import (
+from raftmesh_api.endpoint import Empty
+from raftmesh_api.tokens import (
     LIST_REVOKED_INSTANCES,
     READMIT_INSTANCE,
     READMIT_TOKENS,

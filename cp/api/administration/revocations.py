@@ -40,7 +40,7 @@ from mesh.records import ISSUED_TOKEN, STRICT_PROFILE
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.tokens import LOG_OUT, LOGIN, REVOKE_TOKENS, RevokedTokens, TokenRevocation
+from raftmesh_api.tokens import LOG_OUT, LOGIN, REVOKE_TOKENS, RevokedTokens, TokenRevocation
 
 TITLE = "Could not revoke"
 # Some 13,000 ids; in base64, this fits a value of the log.

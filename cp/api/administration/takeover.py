@@ -31,9 +31,9 @@ from mesh.records import CLUSTER_ID, LINK_STATUS
 from mesh.records.links import Problem as Refused
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
-from raftmesh.api.headers import INDEX_HEADER
-from raftmesh.api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
-from raftmesh.api.zones import SET_CLUSTER_ID, STORE_COPIES, ClusterId, RefusedCopy, StoredCopies
+from raftmesh_api.headers import INDEX_HEADER
+from raftmesh_api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
+from raftmesh_api.zones import SET_CLUSTER_ID, STORE_COPIES, ClusterId, RefusedCopy, StoredCopies
 
 TITLE = "Could not take over the resources of the zone"
 ID_CHARS_MAX = 100

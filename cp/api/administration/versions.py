@@ -15,7 +15,7 @@ from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers, upgrade_txn
 from mesh.features import cluster_version
-from raftmesh.api.cluster import DISCARD_UNREADABLE, FINISH_UPGRADE, DiscardedRecords, FinishedUpgrade
+from raftmesh_api.cluster import DISCARD_UNREADABLE, FINISH_UPGRADE, DiscardedRecords, FinishedUpgrade
 from raftstore.limits import TXN_PRECONDITIONS_MAX, TXN_WRITES_MAX
 from raftstore.types import Delete, Key, Txn, VersionIs
 

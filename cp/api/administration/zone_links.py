@@ -37,9 +37,9 @@ from mesh.records.links import LinkStatus
 from mesh.records.links import Problem as LinkProblem
 from mesh.records.permissions import Permissions
 from mesh.view import View
-from raftmesh.api.endpoint import Empty, ResponseT
-from raftmesh.api.headers import INDEX_HEADER
-from raftmesh.api.zones import (
+from raftmesh_api.endpoint import Empty, ResponseT
+from raftmesh_api.headers import INDEX_HEADER
+from raftmesh_api.zones import (
     CHANGE_PERMISSIONS,
     GET_ZONE_LINK,
     LIST_ZONE_LINKS,

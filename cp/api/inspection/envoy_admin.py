@@ -27,7 +27,7 @@ from cp.zones.inspection import inspect
 from mesh.analysis import counters
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.problems import Diagnostics
+from raftmesh_api.problems import Diagnostics
 
 CHUNK_BYTES = 1 << 16
 DIAGNOSED_BYTES_MAX = 64 << 20  # the statistics of some 4,000 clusters

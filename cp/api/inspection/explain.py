@@ -39,7 +39,7 @@ from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.quarantine.substitutes import effective
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.inspection import EXPLAIN_PROXY, Explanation
+from raftmesh_api.inspection import EXPLAIN_PROXY, Explanation
 from raftstore.types import Commit
 from xds.config_source import NodeInfo
 from xds.engine import DerivationFailed, Engine, Query

@@ -18,7 +18,7 @@ from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.records.loading import called_by, caller_of, is_on_demand, places_in
 from mesh.resource import Resource
 from mesh.view import View
-from raftmesh.api.inspection import GET_LOADING, LoadedDestination, ProxyLoading
+from raftmesh_api.inspection import GET_LOADING, LoadedDestination, ProxyLoading
 
 
 @route(GET_LOADING, right=Right.READ, scope=Scope.MESH, tag="inspection", parameters=READ)

@@ -18,7 +18,7 @@ from cp.api.routing import route
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem
 from mesh.reader import Reader
-from raftmesh.api.inspection import (
+from raftmesh_api.inspection import (
     GET_POD_SIDECAR,
     LIST_PODS_WITHOUT_SIDECAR,
     REVIEW_NAMESPACE,

@@ -14,7 +14,7 @@ from cp.api.issued_tokens.signing import recorded_token
 from cp.auth.tokens import Keys
 from cp.enrollment.addresses import Server, replica_urls, server_ca
 from cp.http_errors import Problem
-from raftmesh.api.transport.join_token import JoinToken, Purpose
+from raftmesh_api.transport.join_token import JoinToken, Purpose
 
 
 async def issue_join_token(

@@ -19,7 +19,7 @@ from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN
 from mesh.records.tokens import IssuedToken
 from mesh.registry import KINDS
-from raftmesh.api.tokens import LIST_TOKENS, TokenPage, TokenRecord
+from raftmesh_api.tokens import LIST_TOKENS, TokenPage, TokenRecord
 
 
 @route(

@@ -34,7 +34,7 @@ from cp.runtime.settings.shared import host_settings, shared_settings
 from mesh.errors import FieldError
 from mesh.features import cluster_version
 from mesh.formats.durations import parse_lifetime_s
-from raftmesh.api.cluster import (
+from raftmesh_api.cluster import (
     CREATE_REPLICA_TOKEN,
     JOIN_BYTES_MAX,
     JOIN_CLUSTER,

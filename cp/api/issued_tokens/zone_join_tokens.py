@@ -20,7 +20,7 @@ from kds.channel import CannotConnect, GlobalAddress
 from mesh.errors import FieldError
 from mesh.formats.durations import parse_lifetime_s
 from mesh.resource import UNNAMED_ZONE
-from raftmesh.api.zones import CREATE_INGRESS_JOIN_TOKEN, CREATE_ZONE_JOIN_TOKEN, ZoneJoinToken
+from raftmesh_api.zones import CREATE_INGRESS_JOIN_TOKEN, CREATE_ZONE_JOIN_TOKEN, ZoneJoinToken
 
 
 # The token can create meshes, which the right to generate zone tokens alone does not allow.

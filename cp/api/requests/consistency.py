@@ -19,7 +19,7 @@ from cp.limits import AT_AHEAD_S_MAX, INDEX_WAIT_S
 from cp.runtime.view.live import LiveView
 from mesh.documents.codec import rfc3339
 from mesh.view import View
-from raftmesh.api.headers import INDEX_HEADER, MIN_INDEX_HEADER
+from raftmesh_api.headers import INDEX_HEADER, MIN_INDEX_HEADER
 
 _INDEX_MAX = 2**63
 INDEX = web.RequestKey("index", int)  # for the response header

@@ -15,7 +15,7 @@ from aiohttp import web
 from cp.http_errors import Problem, bad_request
 from cp.net.responses import error_response
 from mesh.errors import BadRequest
-from raftmesh.api.headers import LEADER_HEADER, REQUEST_ID_HEADER
+from raftmesh_api.headers import LEADER_HEADER, REQUEST_ID_HEADER
 from raftstore.errors import Compacted, Overloaded, StoreError, TooLarge, Unavailable, UnknownOutcome
 from xds.envoy.proxies.precompute import ConfigTooLarge
 

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 from aiohttp import HttpVersion11, web
 
-from raftmesh.api.transport.local_token import SocketAddress, is_same_machine
+from raftmesh_api.transport.local_token import SocketAddress, is_same_machine
 
 # Headers with which proxies, load balancers and tunnels mark forwarded requests.
 FORWARDED = (

@@ -11,14 +11,14 @@ from cp.api.context import Context
 from cp.api.requests.kinds import may_see_proxies
 from cp.api.requests.parameters import seconds
 from cp.api.schemas import TEXT, query
-from cp.diagnosis import consequences
-from cp.diagnosis.consequences import Review
 from cp.limits import (
     CHECK_S_MAX,
 )
 from cp.write.impact import Impact
 from cp.write.operations import Result
 from cp.write.plan import Plan
+from observe.diagnosis import consequences
+from observe.diagnosis.consequences import Review
 
 CHECK = query(
     "check",

@@ -53,8 +53,8 @@ from mesh.redaction import redact_resource
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.headers import INDEX_HEADER, REASON_HEADER, REQUEST_ID_HEADER
-from raftmesh.api.transport.limits import REASON_BYTES_MAX
+from raftmesh_api.headers import INDEX_HEADER, REASON_HEADER, REQUEST_ID_HEADER
+from raftmesh_api.transport.limits import REASON_BYTES_MAX
 
 RETRIEVE = "Could not retrieve a resource"
 _PATHS = ("/meshes/{mesh}/{plural}/{name}", "/{plural}/{name}")

@@ -20,13 +20,6 @@ from cp.api.schemas import (
     FLAG,
     query,
 )
-from cp.diagnosis.consequences import Review
-from cp.guards import limits
-from cp.guards.changes import guard_of
-from cp.guards.measurement import with_baseline
-from cp.guards.scope import longest_drain_s, scope_of
-from cp.guards.splits import is_split
-from cp.guards.start import TITLE, add_guard, changed_keys, new_id
 from cp.http_errors import Problem, bad_parameter
 from cp.write.analysis import add_warnings
 from cp.write.enforcement.reverting import opening_access
@@ -37,11 +30,18 @@ from cp.write.writer import Amend, Origin
 from mesh.documents.codec import rfc3339
 from mesh.formats.durations import format_s
 from mesh.records.guards import PREPARING, Guard, GuardPlan
-from raftmesh.api.guards import (
+from observe.diagnosis.consequences import Review
+from observe.guards import limits
+from observe.guards.changes import guard_of
+from observe.guards.measurement import with_baseline
+from observe.guards.scope import longest_drain_s, scope_of
+from observe.guards.splits import is_split
+from observe.guards.start import TITLE, add_guard, changed_keys, new_id
+from raftmesh_api.guards import (
     Canary,
     GuardedResource,
 )
-from raftmesh.api.guards import Guard as GuardResponse
+from raftmesh_api.guards import Guard as GuardResponse
 
 UNDO_SECURITY = query("undoSecurity", FLAG, "let the guard undo the change even if that may open access")
 GUARDING = (

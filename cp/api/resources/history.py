@@ -32,8 +32,8 @@ from cp.limits import HISTORY_CHUNK, HISTORY_SLICE
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
-from raftmesh.api.headers import INDEX_HEADER, OLDEST_HEADER
-from raftmesh.api.history import GET_HISTORY, HistoryPage
+from raftmesh_api.headers import INDEX_HEADER, OLDEST_HEADER
+from raftmesh_api.history import GET_HISTORY, HistoryPage
 from raftstore.types import Event
 
 FORMATS = ("json", "jsonl")

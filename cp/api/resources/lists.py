@@ -26,7 +26,7 @@ from mesh.quarantine.failures import failures
 from mesh.registry import Kind
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.transport.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
+from raftmesh_api.transport.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 
 # A list of a removed kind, which kumactl still asks for.
 NONE = {"total": 0, "items": [], "next": None}

@@ -29,7 +29,6 @@ from cp.api.resources.restoration import (
 from cp.api.routing import Reply, route
 from cp.api.schemas import MOMENT, NUMBER, READ, SELECTION, TEXT, query
 from cp.auth.rights import Right, Scope
-from cp.guards.rescues import reverted_rescues
 from cp.http_errors import Problem, bad_parameter
 from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
@@ -41,9 +40,10 @@ from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.history import PLAN_ROLLBACK, RollbackProposal
-from raftmesh.api.transactions import Delete, Operation, Put
-from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
+from observe.guards.rescues import reverted_rescues
+from raftmesh_api.history import PLAN_ROLLBACK, RollbackProposal
+from raftmesh_api.transactions import Delete, Operation, Put
+from raftmesh_api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftstore.types import Commit
 
 TITLE = "Could not roll back"

@@ -19,7 +19,6 @@ from cp.api.resources.crud import origin_of
 from cp.api.routing import read_body, route
 from cp.api.schemas import READ, WRITE
 from cp.auth.rights import Right, Scope
-from cp.guards.start import new_id
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
 from cp.rollouts import actions, kubernetes, mtls_rollout
@@ -39,7 +38,8 @@ from mesh.kinds.security.rollout import Rollout, rollout_of
 from mesh.records.rollouts import RolloutRun
 from mesh.registry import KINDS
 from mesh.view import View
-from raftmesh.api import rollouts as api
+from observe.guards.start import new_id
+from raftmesh_api import rollouts as api
 
 _Change = Callable[[MeshState, Rollout, RolloutRun], RolloutRun]
 _read_route = partial(route, right=Right.READ, scope=Scope.MESH, tag="rollouts", parameters=READ)

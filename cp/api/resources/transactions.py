@@ -37,9 +37,9 @@ from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
-from raftmesh.api.headers import INDEX_HEADER
-from raftmesh.api.transactions import COMMIT_TRANSACTION, Delete, Plan, Put, Transaction, Written
-from raftmesh.api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
+from raftmesh_api.headers import INDEX_HEADER
+from raftmesh_api.transactions import COMMIT_TRANSACTION, Delete, Plan, Put, Transaction, Written
+from raftmesh_api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
 TITLE = "Could not process a transaction"
 BODY = {"anyOf": [schema_of(Transaction), array(ANYTHING)]}

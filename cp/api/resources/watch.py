@@ -30,8 +30,8 @@ from cp.limits import WATCH_CHUNK
 from cp.runtime.view.live import LiveView
 from mesh.resource import ResourceKey
 from mesh.view import View
-from raftmesh.api.headers import INDEX_HEADER
-from raftmesh.api.transport.limits import WATCH_BOOKMARK_S
+from raftmesh_api.headers import INDEX_HEADER
+from raftmesh_api.transport.limits import WATCH_BOOKMARK_S
 from raftstore.errors import Compacted
 from raftstore.types import Commit, Event
 

@@ -16,8 +16,8 @@ from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX, WRITE_TIMEOUT_S
 from cp.zone_naming.proposal import TITLE, naming_status, propose
 from mesh.errors import FieldError
 from mesh.formats.dns_names import is_1123_label
-from raftmesh.api.headers import INDEX_HEADER
-from raftmesh.api.zones import GET_ZONE_NAME, NAME_ZONE, ZoneNaming
+from raftmesh_api.headers import INDEX_HEADER
+from raftmesh_api.zones import GET_ZONE_NAME, NAME_ZONE, ZoneNaming
 
 
 @route(GET_ZONE_NAME, right=Right.OPERATE, tag="zones")

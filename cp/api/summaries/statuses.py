@@ -17,7 +17,7 @@ from cp.write.analysis import analysis_context
 from mesh.analysis.status.statuses import KINDS as KINDS_WITH_STATUS
 from mesh.analysis.status.statuses import Statuses
 from mesh.registry import KINDS
-from raftmesh.api.problems import LIST_STATUSES, StatusList
+from raftmesh_api.problems import LIST_STATUSES, StatusList
 
 
 @route(

@@ -18,7 +18,6 @@ from cp.api.requests.consistency import moment, view_at, view_for
 from cp.api.requests.kinds import may_see
 from cp.api.requests.parameters import flag
 from cp.api.requests.scope import in_scope, is_scoped
-from cp.api.resources.guards import is_guard_in_scope
 from cp.api.resources.history import filter_of
 from cp.api.resources.lists import page_of
 from cp.api.resources.restoration import by_users, is_automatic, transactions_of, why_not_undoable
@@ -42,7 +41,8 @@ from mesh.records import GUARD
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.history import (
+from observe.api.guards import is_guard_in_scope
+from raftmesh_api.history import (
     GET_HISTORY_DIFF,
     GET_HISTORY_SUMMARY,
     GUARD_ACTOR,

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 from cryptography.fernet import Fernet, InvalidToken
 
-from raftmesh.api.transport.local_token import FILE_NAME, PREFIX, new_token
+from raftmesh_api.transport.local_token import FILE_NAME, PREFIX, new_token
 from raftstore.private_files import write_private
 
 log = logging.getLogger(__name__)

@@ -20,7 +20,7 @@ from cp.auth.login.identity import LoginRefused, is_complete, mapped_user, verif
 from cp.auth.users import User
 from cp.net.fetch import FetchError, fetch_json, open_session
 from cp.runtime.settings.api_server import Oidc
-from raftmesh.api.transport.urls import is_confidential
+from raftmesh_api.transport.urls import is_confidential
 
 T = TypeVar("T")
 

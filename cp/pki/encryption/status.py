@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from cp.pki.encryption.inventory import Inventory
 from cp.pki.encryption.store import EncryptedStore
-from raftmesh.api.encryption import EncryptionState, EncryptionStatus, ReplicaKeys
+from raftmesh_api.encryption import EncryptionState, EncryptionStatus, ReplicaKeys
 
 
 def describe(inventory: Inventory, members: Sequence[str]) -> EncryptionStatus:

@@ -40,7 +40,7 @@ log = logging.getLogger(__name__)
 # A request that has waited so long for its turn returns to the issuer, which may have another CA by now.
 QUEUED_S_MAX = 10.0
 # This module has the client of cert-manager. Other control planes do not pay for importing that of Kubernetes.
-CERT_MANAGER = "kube.pki.cert_manager"
+CERT_MANAGER = "kube.cert_manager"
 
 
 def open_ca(settings: AuthoritySettings, config: Config) -> ExternalCa:

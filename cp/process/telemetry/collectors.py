@@ -12,9 +12,9 @@ from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from cp.api.context import Context
-from cp.diagnosis.expirations import expirations
 from cp.pki.certificates.issuer import Issuer
 from cp.runtime.settings.schema import Config
+from observe.diagnosis.expirations import expirations
 
 
 class ReplicaDisk(Collector):
@@ -33,7 +33,7 @@ class ReplicaDisk(Collector):
 
 
 class Expirations(Collector):
-    """The list of cp/diagnosis/expirations.py. Of the tokens that need an operator, only the first of each mesh."""
+    """The list of observe/diagnosis/expirations.py. Of the tokens that need an operator, only the first of each mesh."""
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -20,7 +20,7 @@ from cp.api.administration.meta import current_metrics
 from cp.api.context import Context
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.settings.ports import Unusable
-from raftmesh.version import version
+from raftmesh_api.version import version
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.resources import Resource

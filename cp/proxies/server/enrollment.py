@@ -27,7 +27,7 @@ from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from mesh.resource import Resource, ResourceKey
-from raftmesh.api.transport.join_token import credential_of
+from raftmesh_api.transport.join_token import credential_of
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from xds.server.addresses import plain_address

@@ -30,7 +30,7 @@ from mesh.resource import ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
-from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
+from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 
 log = logging.getLogger(__name__)

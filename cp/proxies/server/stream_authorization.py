@@ -57,7 +57,7 @@ from mesh.proxies.credential import IGNORED_MAX, Binding, Credential
 from mesh.proxies.local_addresses import local_addresses
 from mesh.proxies.self_registration import FOR_PROXY, Pair, to_register
 from mesh.resource import CREDENTIAL, Resource
-from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
+from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 
 log = logging.getLogger(__name__)

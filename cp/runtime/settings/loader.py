@@ -22,7 +22,7 @@ from cp.runtime.settings.federation import addresses_of
 from cp.runtime.settings.member import member_settings_file
 from cp.runtime.settings.schema import Config
 from mesh.formats.settings import PREFIXES, Loader, Schema, SettingsError, variable_name
-from raftmesh.api.transport.urls import is_confidential
+from raftmesh_api.transport.urls import is_confidential
 
 FILE_BYTES_MAX = 1 << 20  # a settings file has a page or two; a larger one is a wrong file
 SCHEMA = Schema(

@@ -9,7 +9,7 @@ import msgspec
 from cp.enrollment.join_tokens import CannotEnroll
 from cp.net.fetch import FetchError, fetch, open_session
 from cp.zones.enrollment.messages import BODY_BYTES_MAX, PATH, Request, Response
-from raftmesh.api.transport.join_token import JoinToken
+from raftmesh_api.transport.join_token import JoinToken
 
 CONNECT_TIMEOUT_S = 5.0
 TIMEOUT_S = 15.0

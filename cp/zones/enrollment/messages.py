@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from raftmesh.api.zones import EnrollmentStep
+from raftmesh_api.zones import EnrollmentStep
 
 PATH = "/zone-enrollment"
 BODY_BYTES_MAX = 1 << 20

@@ -1,4 +1,4 @@
-"""Warn the author of a certificate that is not valid. cp/diagnosis/expirations.py watches the stored ones."""
+"""Warn the author of a certificate that is not valid. observe/diagnosis/expirations.py watches the stored ones."""
 
 from __future__ import annotations
 

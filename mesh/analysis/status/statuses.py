@@ -13,7 +13,7 @@ from mesh.analysis.runner import Budget, analyze_resource
 from mesh.limits import STATUSES_WORK_MAX
 from mesh.policy.matching.proxy import item_of
 from mesh.resource import Resource
-from raftmesh.api.problems import PolicyState, PolicyStatus, StatusFinding
+from raftmesh_api.problems import PolicyState, PolicyStatus, StatusFinding
 
 KINDS = matching.KINDS
 """The kinds that have a computed status."""

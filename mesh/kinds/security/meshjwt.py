@@ -18,7 +18,7 @@ from mesh.kinds.policy_structs import TargetRef
 from mesh.kinds.security import jwks
 from mesh.reader import Reader
 from mesh.resource import Resource
-from raftmesh.api.transport.urls import is_confidential
+from raftmesh_api.transport.urls import is_confidential
 
 Text = Annotated[str, Meta(min_length=1, max_length=512)]
 Method = Literal["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"]

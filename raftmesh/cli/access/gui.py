@@ -11,13 +11,13 @@ import sys
 import click
 
 from mesh.formats.durations import format_s
-from raftmesh.api.tokens import CREATE_SIGN_IN_LINK
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import output_option
 from raftmesh.client.contexts import default_path
+from raftmesh_api.tokens import CREATE_SIGN_IN_LINK
 from raftstore.private_files import write_private
 
 

@@ -8,7 +8,13 @@ from dataclasses import dataclass
 import click
 import msgspec
 
-from raftmesh.api.tokens import (
+from raftmesh.cli.command import command, group
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import mesh_option
+from raftmesh.cli.output import confirm_write, narration, show
+from raftmesh.cli.parameters import flag, output_option, pass_flags
+from raftmesh_api.tokens import (
     LIST_REVOKED_INSTANCES,
     READMIT_INSTANCE,
     READMIT_TOKENS,
@@ -16,12 +22,6 @@ from raftmesh.api.tokens import (
     InstanceRevocation,
     ReadmissionRequest,
 )
-from raftmesh.cli.command import command, group
-from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import mesh_option
-from raftmesh.cli.output import confirm_write, narration, show
-from raftmesh.cli.parameters import flag, output_option, pass_flags
 
 
 @dataclass(frozen=True)

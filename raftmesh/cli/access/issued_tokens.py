@@ -6,8 +6,6 @@ from collections.abc import Sequence
 
 import click
 
-from raftmesh.api.endpoint import Document
-from raftmesh.api.tokens import LIST_TOKENS, TokenRecord
 from raftmesh.cli.command import name_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import show
@@ -15,6 +13,8 @@ from raftmesh.cli.parameters import TABLE
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
 from raftmesh.client.errors import decode_response
+from raftmesh_api.endpoint import Document
+from raftmesh_api.tokens import LIST_TOKENS, TokenRecord
 
 _COLUMNS = ("ID", "TYPE", "MESH", "NAME", "ISSUED BY", "EXPIRES", "STATUS")
 _RESOURCE_FLAGS = {"--namespace", "--selector", "--watch", "--if-none-match", "--size", "--offset"}

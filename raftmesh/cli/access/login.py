@@ -9,7 +9,15 @@ from dataclasses import replace
 import click
 
 from mesh.formats.durations import format_s
-from raftmesh.api.tokens import (
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options, save_contexts
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import render, show
+from raftmesh.cli.parameters import output_option
+from raftmesh.client.client import Client
+from raftmesh.client.contexts import ControlPlane
+from raftmesh.client.errors import Unreachable, decode_response
+from raftmesh_api.tokens import (
     BEGIN_LOGIN,
     FINISH_LOGIN,
     LOG_OUT,
@@ -19,16 +27,8 @@ from raftmesh.api.tokens import (
     LoginPoll,
     PendingLogin,
 )
-from raftmesh.api.transport.join_token import unverified_claims
-from raftmesh.api.transport.urls import is_confidential
-from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, connection_options, save_contexts
-from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import render, show
-from raftmesh.cli.parameters import output_option
-from raftmesh.client.client import Client
-from raftmesh.client.contexts import ControlPlane
-from raftmesh.client.errors import Unreachable, decode_response
+from raftmesh_api.transport.join_token import unverified_claims
+from raftmesh_api.transport.urls import is_confidential
 
 SLOW_DOWN_S = 5  # RFC 8628, 3.5
 FAILURES_MAX = 3  # in a row: a replica or the provider may restart while a person logs in

@@ -9,9 +9,6 @@ from pathlib import Path
 import click
 import msgspec
 
-from raftmesh.api.tokens import REVOKE_TOKENS, TokenRevocation, TokenType
-from raftmesh.api.transport.join_token import unverified_claims
-from raftmesh.api.transport.limits import TOKEN_CHARS_MAX
 from raftmesh.cli.access.instances import revoke_dataplane
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
@@ -19,6 +16,9 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import pluralize, show
 from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
+from raftmesh_api.tokens import REVOKE_TOKENS, TokenRevocation, TokenType
+from raftmesh_api.transport.join_token import unverified_claims
+from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 
 _TYPE_BY_CLAIM: dict[str, TokenType] = {"Groups": "user", "Mesh": "dataplane", "Zone": "zone"}
 

@@ -25,7 +25,7 @@ from raftmesh.cli.doctor.scrubbing import Scrubber
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client, path_of
 from raftmesh.client.errors import Unreachable
-from raftmesh.version import version
+from raftmesh_api.version import version
 from raftstore.private_files import private_file
 
 DEFAULT_NAME = "raftmesh-bundle-TIME.tar.gz"

@@ -23,7 +23,6 @@ from pathlib import Path
 
 import click
 
-from raftmesh.api.zones import GET_ZONE_NAME
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor import bundle, namespaces, pods, problems, proxies, replicas
@@ -36,6 +35,7 @@ from raftmesh.cli.parameters import DURATION, PATH, TABLE, output_option
 from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.errors import Unreachable
+from raftmesh_api.zones import GET_ZONE_NAME
 
 PROXIES = {"dataplane": "Dataplane", "zoneingress": "ZoneIngress", "zoneegress": "ZoneEgress"}
 OF_SERVICES = ("service", "call")
@@ -251,11 +251,11 @@ def _of_zone_name(path: Path, client: Client) -> list[CheckResult]:
 def _of_file(path: Path) -> tuple[str, list[CheckResult]]:
     """The URL of the API in a settings file ("" if it is invalid), and its checks. As for `raftmesh cp run`, the
     environment takes precedence. Imports are late, because they load most of the server."""
-    from cp.diagnosis.inputs import Host
-    from cp.diagnosis.runner import analyze_host, to_check
     from cp.runtime.settings.loader import load
     from mesh.formats.settings import SettingsError
     from mesh.view import View
+    from observe.diagnosis.inputs import Host
+    from observe.diagnosis.runner import analyze_host, to_check
 
     try:
         loaded = load(path, os.environ)

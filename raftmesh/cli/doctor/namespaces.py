@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmesh.api.inspection import REVIEW_NAMESPACE
 from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.cli.output import pluralize
 from raftmesh.client.client import Client
+from raftmesh_api.inspection import REVIEW_NAMESPACE
 
 
 def of_namespace(client: Client, name: str) -> list[CheckResult]:

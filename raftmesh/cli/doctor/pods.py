@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from raftmesh.api.inspection import GET_POD_SIDECAR, LIST_PODS_WITHOUT_SIDECAR, PodSidecar
 from raftmesh.cli.doctor import proxies
 from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client
+from raftmesh_api.inspection import GET_POD_SIDECAR, LIST_PODS_WITHOUT_SIDECAR, PodSidecar
 
 NAMES_SHOWN_MAX = 3
 

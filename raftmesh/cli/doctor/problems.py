@@ -9,12 +9,12 @@ from urllib.parse import quote
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.errors import closest
 from mesh.formats.durations import format_latency
-from raftmesh.api.problems import Change, Diagnosis, FailingCall
-from raftmesh.api.topology import GET_TOPOLOGY, ServiceSummary
-from raftmesh.api.traffic import TrafficEdge
 from raftmesh.cli.doctor.results import CheckResult, Status
 from raftmesh.cli.tables import age
 from raftmesh.client.client import Client
+from raftmesh_api.problems import Change, Diagnosis, FailingCall
+from raftmesh_api.topology import GET_TOPOLOGY, ServiceSummary
+from raftmesh_api.traffic import TrafficEdge
 
 CALLS_SHOWN_MAX, PASSING_CALLS_SHOWN_MAX, INSTANCES_SHOWN_MAX = 5, 20, 10
 # It takes five successes to rule out, with 95 % confidence, that half of the calls fail.

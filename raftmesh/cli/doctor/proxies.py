@@ -8,11 +8,11 @@ from datetime import datetime
 
 from mesh.registry import KINDS
 from mesh.resource import PROXYLESS, SERVICE_TAG
-from raftmesh.api.problems import LIST_EXPIRATIONS
-from raftmesh.api.topology import GET_TOPOLOGY, ProxyState
 from raftmesh.cli.doctor.problems import rows_of
 from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.client.client import Client, path_of
+from raftmesh_api.problems import LIST_EXPIRATIONS
+from raftmesh_api.topology import GET_TOPOLOGY, ProxyState
 
 
 def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResult]:

@@ -9,7 +9,10 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from raftmesh.api.cluster import (
+from raftmesh.cli.doctor.results import CheckResult
+from raftmesh.cli.errors import CommandError
+from raftmesh.client.client import Client
+from raftmesh_api.cluster import (
     GET_CHECKS,
     GET_CLUSTER,
     GET_MEMBER_CHECKS,
@@ -17,9 +20,6 @@ from raftmesh.api.cluster import (
     ClusterStatus,
     ReplicaChecks,
 )
-from raftmesh.cli.doctor.results import CheckResult
-from raftmesh.cli.errors import CommandError
-from raftmesh.client.client import Client
 
 CLOCK_DIFFERENCE_MAX_S = 2.0
 CLUSTER = "cluster"

@@ -9,9 +9,6 @@ import click
 
 from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.limits import CERTIFICATES_BYTES_MAX
-from raftmesh.api import rollouts as api
-from raftmesh.api.endpoint import Document
-from raftmesh.api.rollouts import IdentityStatus, NewCA, RolloutStatus, StartRollout
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -30,6 +27,9 @@ from raftmesh.cli.parameters import (
 )
 from raftmesh.cli.resources.documents import decode_document, read
 from raftmesh.cli.resources.update_defaults import update_defaults
+from raftmesh_api import rollouts as api
+from raftmesh_api.endpoint import Document
+from raftmesh_api.rollouts import IdentityStatus, NewCA, RolloutStatus, StartRollout
 
 
 @group("mesh")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 
-from raftmesh.api.rollouts import KubernetesChange, RolloutStatus
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import Progress, render
 from raftmesh.client.client import Client
+from raftmesh_api.rollouts import KubernetesChange, RolloutStatus
 
 # Seconds between two reports of what a step waits for.
 REPORT_S = 5.0

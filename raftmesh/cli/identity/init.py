@@ -10,7 +10,6 @@ import click
 
 from mesh.proxies.identity import new_cluster_domain
 from mesh.resource import DISPLAY_NAME, ORIGIN, UNNAMED_ZONE
-from raftmesh.api.transactions import Put
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -19,6 +18,7 @@ from raftmesh.cli.output import show
 from raftmesh.cli.parameters import DURATION, output_option, reason_option
 from raftmesh.client.client import Client
 from raftmesh.client.errors import NotFound
+from raftmesh_api.transactions import Put
 
 _PERMISSION = "allow-all"
 _ALLOWED = f'The MeshTrafficPermission "{_PERMISSION}" lets all services of this zone call each other.'

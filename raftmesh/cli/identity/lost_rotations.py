@@ -16,10 +16,10 @@ from mesh.documents.ownership import SOURCE_KIND
 from mesh.kinds.security.meshidentity import MANAGER, bundled_of, generated_names
 from mesh.naming import kri_of
 from mesh.resource import DISPLAY_NAME, MANAGED_BY, ORIGIN, ZONE
-from raftmesh.api.confirmations import HeldChange
-from raftmesh.api.transactions import Delete, Put
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import label_of
+from raftmesh_api.confirmations import HeldChange
+from raftmesh_api.transactions import Delete, Put
 
 Document = dict[str, Any]
 

@@ -10,11 +10,11 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from raftmesh.api.rollouts import RolloutStatus, StartRollout
-from raftmesh.api.zones import ZoneLink
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.following import follow, unfinished_rollout
 from raftmesh.client.client import Client
+from raftmesh_api.rollouts import RolloutStatus, StartRollout
+from raftmesh_api.zones import ZoneLink
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 import click
 from msgspec.structs import replace
 
-from raftmesh.api.rollouts import IgnoreProxies, NewCA, PauseAfter, RolloutPlan, RolloutStatus, StartRollout
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -19,6 +18,7 @@ from raftmesh.cli.output import confirm_write, narration, render, show
 from raftmesh.cli.parameters import DURATION, flag, output_option, pass_flags
 from raftmesh.client.client import Client
 from raftmesh.client.errors import ApiError, Conflict
+from raftmesh_api.rollouts import IgnoreProxies, NewCA, PauseAfter, RolloutPlan, RolloutStatus, StartRollout
 
 SHOWN_MAX = 50
 _TIMEOUT_HELP = "how long to wait for one step; the rollout continues afterwards (default: 5m)"

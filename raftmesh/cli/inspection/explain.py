@@ -15,8 +15,6 @@ import click
 import orjson
 from msgspec import UNSET
 
-from raftmesh.api.history import Event
-from raftmesh.api.inspection import EXPLAIN_PROXY, ConfigSource, Explanation, UnappliedPolicy, ValueOrigin
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -26,6 +24,8 @@ from raftmesh.cli.names import complete_names, mesh_option, stored_name
 from raftmesh.cli.output import render, show
 from raftmesh.cli.parameters import TABLE, at_option, complete_kinds, exclusive, output_option
 from raftmesh.cli.tables import table
+from raftmesh_api.history import Event
+from raftmesh_api.inspection import EXPLAIN_PROXY, ConfigSource, Explanation, UnappliedPolicy, ValueOrigin
 
 TYPES = ("cluster", "endpoint", "listener", "route", "secret")
 VALUE_CHARS_MAX = 120

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from dp.versions import installed_version
 from raftmesh.cli.output import render
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
+from raftmesh_api.version import installed_version
 
 OUTDATED = "outdated-proxies"
 # The kind of proxy, the path of its overviews in all meshes, and their member with the insight.

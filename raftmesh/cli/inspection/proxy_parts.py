@@ -15,13 +15,13 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
-from raftmesh.api.inspection import GET_LOADING, ProxyLoading
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import render
 from raftmesh.cli.parameters import flag
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
 from raftmesh.client.errors import decode_response
+from raftmesh_api.inspection import GET_LOADING, ProxyLoading
 
 Document = Mapping[str, Any]
 ASPECTS = ("layout", "rules", "routes", "loading")

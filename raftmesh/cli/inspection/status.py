@@ -7,15 +7,15 @@ from collections.abc import Iterator
 import msgspec
 
 from mesh.registry import KINDS
-from raftmesh.api.cluster import GET_CLUSTER
-from raftmesh.api.endpoint import Document
-from raftmesh.api.problems import Diagnosis
-from raftmesh.api.topology import GET_TOPOLOGY, MeshSummary, MeshTopology
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.output import print_coloured, printable, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.cli.tables import table
+from raftmesh_api.cluster import GET_CLUSTER
+from raftmesh_api.endpoint import Document
+from raftmesh_api.problems import Diagnosis
+from raftmesh_api.topology import GET_TOPOLOGY, MeshSummary, MeshTopology
 
 PROBLEMS_SHOWN_MAX = 5
 

@@ -12,7 +12,6 @@ import click
 import yaml
 
 from mesh.formats.durations import format_s
-from raftmesh.api.traffic import LIST_SUGGESTIONS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -20,6 +19,7 @@ from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import DURATION, output_option
 from raftmesh.cli.tables import human_duration
+from raftmesh_api.traffic import LIST_SUGGESTIONS
 
 UNVERIFIED = (
     "Callers report their own calls, so a compromised proxy can add any call of its own. "

@@ -11,8 +11,6 @@ from typing import Any
 
 import click
 
-from raftmesh.api.inspection import TappedRequest, TapStatus
-from raftmesh.api.transport.responses import EventReader
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -22,6 +20,8 @@ from raftmesh.cli.parameters import DURATION, output_option
 from raftmesh.client.errors import Unreachable, decode_response
 from raftmesh.client.session import Session
 from raftmesh.client.watch import SILENCE_S
+from raftmesh_api.inspection import TappedRequest, TapStatus
+from raftmesh_api.transport.responses import EventReader
 
 Json = Mapping[str, Any]
 RETRY_S = 1.0

@@ -13,7 +13,6 @@ import click
 
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.formats.durations import format_latency, format_s
-from raftmesh.api.traffic import GET_TRAFFIC, Flow, InboundTraffic, Traffic, TrafficEdge
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor.problems import headline
@@ -22,6 +21,7 @@ from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import is_terminal, printable, show, write_raw
 from raftmesh.cli.parameters import DURATION, TABLE, output_option
 from raftmesh.cli.tables import age, table
+from raftmesh_api.traffic import GET_TRAFFIC, Flow, InboundTraffic, Traffic, TrafficEdge
 
 Json = Mapping[str, Any]
 REFRESH_S = 2.0

@@ -8,7 +8,6 @@ again copies what changed since. Exit status: 0 if everything that belongs to th
 
 from __future__ import annotations
 
-from raftmesh.api.transactions import Delete
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, TargetConnection
 from raftmesh.cli.errors import CommandError
@@ -33,6 +32,7 @@ from raftmesh.cli.output import Progress, narration, print_coloured, show
 from raftmesh.cli.parameters import output_option, pass_flags
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.contexts import ControlPlane, address_of
+from raftmesh_api.transactions import Delete
 
 
 @group()

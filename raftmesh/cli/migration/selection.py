@@ -16,13 +16,13 @@ from mesh.proxies.self_registration import FOR_PROXY
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS, POLICY_KINDS, Kind
 from mesh.resource import ENV, MESH, ORIGIN, POLICY_ROLE, ZONE, ResourceKey
-from raftmesh.api.transactions import PLAN_TRANSACTION, FieldChange, Plan
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Inventory
 from raftmesh.cli.resources.export import OWN_CAS, USER_KEYS, arrange_documents, in_order
 from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.client.client import Client
 from raftmesh.client.errors import decode_response
+from raftmesh_api.transactions import PLAN_TRANSACTION, FieldChange, Plan
 
 Document = dict[str, Any]
 Action = Literal["create", "update", "keep", "skip", "refuse"]

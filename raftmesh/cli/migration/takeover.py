@@ -16,7 +16,6 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from mesh.resource import POLICY_ROLE, PRODUCER, ResourceKey
-from raftmesh.api.zones import CHANGE_PERMISSIONS, LIST_ZONE_LINKS, SET_CLUSTER_ID, TAKE_OVER_ZONE, ClusterId
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.global_source import GlobalInventory, read_global
 from raftmesh.cli.migration.initial_resources import superfluous
@@ -39,6 +38,7 @@ from raftmesh.cli.migration.zone_copies import Copied, copy_zones
 from raftmesh.cli.migration.zone_moves import Move, moves_of, next_lines, zone_address, zone_lines
 from raftmesh.cli.output import Progress, pluralize, print_coloured
 from raftmesh.client.client import Client, reason_headers
+from raftmesh_api.zones import CHANGE_PERMISSIONS, LIST_ZONE_LINKS, SET_CLUSTER_ID, TAKE_OVER_ZONE, ClusterId
 
 FOLLOW_INTERVAL_S = 5.0
 

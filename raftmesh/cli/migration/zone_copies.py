@@ -11,11 +11,11 @@ from typing import Any, NamedTuple
 
 from mesh.registry import KINDS
 from mesh.resource import ORIGIN, ZONE
-from raftmesh.api.zones import STORE_COPIES, RefusedCopy, ZoneCopies
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Document
 from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.client.client import Client
+from raftmesh_api.zones import STORE_COPIES, RefusedCopy, ZoneCopies
 
 
 class Copied(NamedTuple):

@@ -7,11 +7,11 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from mesh.kinds.proxies.addresses import is_local
-from raftmesh.api.zones import LIST_ZONE_LINKS, ZoneLink, ZonePermissions
 from raftmesh.cli.migration.global_source import GlobalInventory, ZoneThere
 from raftmesh.cli.migration.kuma import at
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
+from raftmesh_api.zones import LIST_ZONE_LINKS, ZoneLink, ZonePermissions
 
 KDS_PORT = 5685
 

@@ -20,7 +20,7 @@ import click
 import msgspec
 
 from cp.auth.tokens import USER
-from cp.initialization.initial_resources import ADMIN_TOKEN
+from cp.initial_resources import ADMIN_TOKEN
 from cp.pki.certificates.kept_certificate import restore_certificate
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.keyring import KEYRING, DataKeys, read_keyring

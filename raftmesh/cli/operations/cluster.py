@@ -15,7 +15,13 @@ import click
 from msgspec import UNSET
 
 from mesh.formats.durations import format_s
-from raftmesh.api.cluster import (
+from raftmesh.cli.command import group
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import pluralize, show, warn
+from raftmesh.cli.parameters import DURATION, PATH, TABLE, exclusive, output_option
+from raftmesh.cli.tables import table
+from raftmesh_api.cluster import (
     ADD_MEMBER,
     CREATE_REPLICA_TOKEN,
     DISCARD_UNREADABLE,
@@ -32,13 +38,7 @@ from raftmesh.api.cluster import (
     ReplicaTokenRequest,
     Role,
 )
-from raftmesh.api.transport.join_token import parse_join_token
-from raftmesh.cli.command import group
-from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import pluralize, show, warn
-from raftmesh.cli.parameters import DURATION, PATH, TABLE, exclusive, output_option
-from raftmesh.cli.tables import table
+from raftmesh_api.transport.join_token import parse_join_token
 from raftstore.errors import StoreError
 from raftstore.replica import offline_recovery
 

@@ -9,8 +9,6 @@ from dataclasses import dataclass
 import click
 
 from mesh.wording import some_of
-from raftmesh.api.confirmations import Confirmed, HeldChange, HeldChangeList
-from raftmesh.api.zones import LIST_ZONE_LINKS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -20,6 +18,8 @@ from raftmesh.cli.operations.multizone import zone_permissions
 from raftmesh.cli.output import confirm_write, narration, show
 from raftmesh.cli.parameters import DURATION, flag, output_option, pass_flags
 from raftmesh.client.client import Client
+from raftmesh_api.confirmations import Confirmed, HeldChange, HeldChangeList
+from raftmesh_api.zones import LIST_ZONE_LINKS
 
 _POLL_S = 0.5
 _CA_KINDS = {"Mesh", "Secret"}

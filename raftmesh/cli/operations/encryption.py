@@ -10,13 +10,13 @@ import click
 
 from cp.pki.encryption.master_keys import new_master_key
 from mesh.formats.durations import format_s
-from raftmesh.api.encryption import GET_ENCRYPTION, ROTATE_KEYS, EncryptionStatus, RotateKeysRequest
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import Progress, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, output_option
 from raftmesh.cli.tables import table
+from raftmesh_api.encryption import GET_ENCRYPTION, ROTATE_KEYS, EncryptionStatus, RotateKeysRequest
 from raftstore.private_files import private_file
 
 POLL_S = 0.3

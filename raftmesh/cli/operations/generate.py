@@ -36,7 +36,6 @@ from mesh.formats.durations import format_s
 from mesh.proxies.self_registration import outline
 from mesh.proxies.types import ZONE_PROXY_TYPES
 from mesh.resource import SERVICE_TAG, Resource
-from raftmesh.api.zones import CREATE_INGRESS_JOIN_TOKEN, IngressJoinTokenRequest
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -46,6 +45,7 @@ from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import FILE, LIFETIME, exclusive, flag, output_option, pass_flags
 from raftmesh.cli.processes.dp_dataplane import parse_labels
 from raftmesh.cli.resources.documents import decode_document, read, var_option, variables
+from raftmesh_api.zones import CREATE_INGRESS_JOIN_TOKEN, IngressJoinTokenRequest
 
 WITHOUT_ROLE = (
     "Warning: this token has no role. Unless access.type is rbac, it can only read in a new installation, but "

@@ -12,7 +12,6 @@ import click
 import msgspec
 
 from mesh.formats.durations import format_latency, format_s
-from raftmesh.api.guards import Guard, Sample
 from raftmesh.cli.command import command, group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -21,6 +20,7 @@ from raftmesh.cli.output import Progress, narration, show, warn
 from raftmesh.cli.parameters import LIFETIME, TABLE, Parsed, exclusive, output_option, reason_option
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client
+from raftmesh_api.guards import Guard, Sample
 
 # 1 and 2 are errors of the command itself.
 EXIT_STATUS = {

@@ -5,13 +5,13 @@ from __future__ import annotations
 import click
 import msgspec
 
-from raftmesh.api.problems import Silence
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import LIFETIME, TABLE, output_option
 from raftmesh.cli.tables import table
+from raftmesh_api.problems import Silence
 
 
 @group("silence")

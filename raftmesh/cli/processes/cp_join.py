@@ -34,10 +34,10 @@ from cp.runtime.settings.ports import Unusable, check_free, listeners
 from cp.runtime.settings.schema import Config, Raft
 from cp.runtime.settings.shared import flat, host_settings, shared_settings
 from mesh.formats.settings import SettingsError
-from raftmesh.api.cluster import JOIN_CLUSTER, JoinRequest, JoinResponse
-from raftmesh.api.transport.join_token import InvalidJoinToken, JoinToken, parse_join_token
 from raftmesh.client.errors import decode_response
 from raftmesh.client.transport import Request, RequestFailed, Timeout, send
+from raftmesh_api.cluster import JOIN_CLUSTER, JoinRequest, JoinResponse
+from raftmesh_api.transport.join_token import InvalidJoinToken, JoinToken, parse_join_token
 from raftstore import build
 from raftstore.log.data_directory import DataDir, read_meta
 from raftstore.net.certificate_parts import new_ec_key, private_pem

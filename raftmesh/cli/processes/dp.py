@@ -34,7 +34,6 @@ from dp.options import (
 from dp.otel.environment import Variables, variables_in
 from dp.runner import run
 from dp.transparent_proxy import record
-from dp.versions import installed_version
 from dp.workdir import runner_process
 from mesh.proxies.types import SIDECAR
 from raftmesh.cli.command import group
@@ -57,7 +56,7 @@ from raftmesh.cli.processes.dp_service import (
     with_ingress_address,
 )
 from raftmesh.cli.processes.dp_variables import read_variables, with_variables
-from raftmesh.version import BASED_ON_KUMA, PRODUCT, version
+from raftmesh_api.version import BASED_ON_KUMA, PRODUCT, installed_version, version
 
 log = logging.getLogger("raftmesh.dp")
 DEFAULT_CP_ADDRESS = "https://localhost:5678"

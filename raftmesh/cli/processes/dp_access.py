@@ -22,7 +22,7 @@ from dp.credentials.state import file_name, state_file
 from dp.discovery.known_replicas import KnownReplicas
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.options import Options, check_addresses, token_in_file
-from raftmesh.api.transport.join_token import (
+from raftmesh_api.transport.join_token import (
     InvalidJoinToken,
     JoinToken,
     is_join_token,
@@ -186,10 +186,10 @@ async def _check_token(options: Options) -> Outcome:
 def _trusted_client() -> Client:
     """Return a client of the API that other commands use. Raises BadInput, BootstrapRefused, the client's Error."""
     from dp.credentials.local_api import trusted_url
-    from raftmesh.api.transport.urls import is_confidential
     from raftmesh.client.client import Client
     from raftmesh.client.contexts import default_path, select_control_plane
     from raftmesh.client.errors import Unreachable
+    from raftmesh_api.transport.urls import is_confidential
 
     selected = select_control_plane((), default_path(), "", "")
     if not all(map(is_confidential, selected.addresses)):
@@ -207,9 +207,9 @@ def _trusted_client() -> Client:
 def _ask_api(connected_to: Callable[[Sequence[str], str], Options], wait_s: float) -> Options:
     """Return the options with a new token. Raises NoControlPlane, BootstrapRefused, BadInput."""
     # A runner that has its token does not pay for these imports.
-    from raftmesh.api.cluster import GET_ADDRESSES
-    from raftmesh.api.zones import GET_GLOBAL_LINK
     from raftmesh.client.errors import Error, Unreachable
+    from raftmesh_api.cluster import GET_ADDRESSES
+    from raftmesh_api.zones import GET_GLOBAL_LINK
 
     deadline = time.monotonic() + wait_s
     is_logged = False

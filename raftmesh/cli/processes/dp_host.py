@@ -290,7 +290,7 @@ def token_to_install(installation: Installation, join_token_file: str, join_toke
     from dp.credentials.credential import Credential
     from dp.credentials.state import Place, StateFile, file_name
     from dp.host.service import DIRECTORY, WORK_DIR
-    from raftmesh.api.transport.join_token import unverified_claims
+    from raftmesh_api.transport.join_token import unverified_claims
 
     options = replace(options_of(installation), work_dir=installation.path(WORK_DIR))
     token, renewed = installation.token, options.current_token()

@@ -15,7 +15,7 @@ from raftmesh.cli.command import command
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.observability.install import write_files
 from raftmesh.cli.parameters import FILE, output_option
-from raftmesh.version import version
+from raftmesh_api.version import version
 
 # Envoy lists the addresses of its host by netlink.
 _SANDBOX = """\

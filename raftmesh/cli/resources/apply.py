@@ -16,8 +16,6 @@ import msgspec
 from mesh.documents.codec import to_document
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import Resource
-from raftmesh.api.transactions import Delete, Operation, Plan, Put, Result, Written
-from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -45,6 +43,8 @@ from raftmesh.cli.resources.writing.preconditions import (
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.errors import Unreachable
+from raftmesh_api.transactions import Delete, Operation, Plan, Put, Result, Written
+from raftmesh_api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 
 OUTPUTS = ("text", "json", "yaml", "name")
 in_batches_option = click.option(

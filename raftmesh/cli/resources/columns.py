@@ -8,9 +8,9 @@ from functools import partial
 from typing import Any
 
 from mesh.registry import Kind
-from raftmesh.api.problems import PolicyStatus
 from raftmesh.cli.names import ORIGIN_COLUMNS, label_of
 from raftmesh.cli.tables import age
+from raftmesh_api.problems import PolicyStatus
 
 Document = Mapping[str, Any]
 Column = tuple[str, Callable[[Document], str]]

@@ -12,8 +12,6 @@ import msgspec
 from mesh.kinds.base import Kind
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
-from raftmesh.api.guards import Guard
-from raftmesh.api.transactions import Delete, Plan, Result
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -45,6 +43,8 @@ from raftmesh.cli.resources.writing.preconditions import (
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.client.client import Client, path_of, reason_headers
 from raftmesh.client.errors import ApiError, NotFound
+from raftmesh_api.guards import Guard
+from raftmesh_api.transactions import Delete, Plan, Result
 
 
 @command(cls=SelectingCommand)

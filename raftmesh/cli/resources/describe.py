@@ -12,10 +12,6 @@ import msgspec
 
 from mesh.redaction import redacted_document
 from mesh.registry import KINDS, Kind
-from raftmesh.api.endpoint import Document
-from raftmesh.api.history import Event
-from raftmesh.api.inspection import EXPLAIN_PROXY
-from raftmesh.api.problems import Diagnostic, PolicyStatus, StatusFinding
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import complete_more, complete_references, get_stored, mesh_option, named_keys
@@ -25,6 +21,10 @@ from raftmesh.cli.resources.get import statuses_of
 from raftmesh.cli.resources.history import event_lines
 from raftmesh.client.client import Client, path_of
 from raftmesh.client.errors import ApiError, decode_response
+from raftmesh_api.endpoint import Document
+from raftmesh_api.history import Event
+from raftmesh_api.inspection import EXPLAIN_PROXY
+from raftmesh_api.problems import Diagnostic, PolicyStatus, StatusFinding
 
 SHOWN_MAX = 10  # proxies
 EVENTS_MAX = 5

@@ -7,8 +7,6 @@ import tempfile
 import click
 
 from mesh.registry import Kind
-from raftmesh.api.endpoint import Document
-from raftmesh.api.transactions import Put, Written
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError, HarmfulWrite
@@ -22,6 +20,8 @@ from raftmesh.cli.resources.writing.confirmation import check_write
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.client.client import Client, Stored, reason_headers
 from raftmesh.client.errors import Conflict
+from raftmesh_api.endpoint import Document
+from raftmesh_api.transactions import Put, Written
 
 _COMPUTED = ("creationTime", "modificationTime", "kri", "snis", "status")
 _MARK = "#> "  # of our own comments, which are replaced at each attempt

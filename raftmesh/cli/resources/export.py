@@ -22,7 +22,6 @@ from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.pods import MANAGER
 from mesh.registry import KINDS, Kind
 from mesh.resource import MANAGED_BY, ORIGIN
-from raftmesh.api.headers import INDEX_HEADER
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options, served_kinds
 from raftmesh.cli.errors import CommandError
@@ -30,6 +29,7 @@ from raftmesh.cli.output import Progress, render
 from raftmesh.cli.parameters import at_option
 from raftmesh.cli.resources.get import resource_yaml
 from raftmesh.client.client import Client
+from raftmesh_api.headers import INDEX_HEADER
 
 Document = dict[str, Any]
 PROFILES = ("all", "federation", "federation-with-policies", "no-dataplanes")

@@ -14,9 +14,6 @@ import orjson
 from mesh.documents.label_selectors import EVERYTHING, Requirements
 from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
-from raftmesh.api.endpoint import Document
-from raftmesh.api.history import Commit
-from raftmesh.api.problems import LIST_STATUSES, PolicyStatus
 from raftmesh.cli.access.issued_tokens import show_tokens
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
@@ -43,6 +40,9 @@ from raftmesh.cli.resources.writing.preconditions import version_of
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client, label_filters, path_of
 from raftmesh.client.errors import ApiError
+from raftmesh_api.endpoint import Document
+from raftmesh_api.history import Commit
+from raftmesh_api.problems import LIST_STATUSES, PolicyStatus
 
 NOT_MODIFIED = 304
 _TABLES = ("table", "wide")

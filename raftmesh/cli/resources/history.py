@@ -18,9 +18,6 @@ import orjson
 
 from mesh.documents.field_diff import field_changes, of_document
 from mesh.registry import Kind
-from raftmesh.api.endpoint import Document
-from raftmesh.api.headers import OLDEST_HEADER
-from raftmesh.api.history import LIST_COMMITS, CommitSummary, Event
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -41,6 +38,9 @@ from raftmesh.cli.resources.plan import results_lines
 from raftmesh.client.client import Client, history_pages, path_of
 from raftmesh.client.errors import decode_response
 from raftmesh.client.watch import follow
+from raftmesh_api.endpoint import Document
+from raftmesh_api.headers import OLDEST_HEADER
+from raftmesh_api.history import LIST_COMMITS, CommitSummary, Event
 
 COMMITS_SHOWN = 20  # without a kind and --count
 _since_option = click.option(

@@ -18,8 +18,8 @@ import orjson
 from mesh.errors import closest
 from mesh.formats.yaml_loader import line_of
 from mesh.registry import KINDS
-from raftmesh.api.transactions import Operation, Put
 from raftmesh.client.errors import ApiError
+from raftmesh_api.transactions import Operation, Put
 
 Steps = tuple[str | int, ...]
 _VALUE_CHARS_MAX = 40

@@ -19,7 +19,6 @@ import click
 import msgspec
 
 from mesh.documents.field_diff import of_document
-from raftmesh.api.transactions import Operation, Plan, Put, Result
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import describe_key
@@ -35,6 +34,7 @@ from raftmesh.cli.resources.documents import (
 )
 from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
+from raftmesh_api.transactions import Operation, Plan, Put, Result
 
 Key = tuple[str, str, str]
 Sources = Mapping[Any, object]

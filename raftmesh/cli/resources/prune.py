@@ -17,13 +17,13 @@ from mesh.documents.ownership import SOURCE_KIND
 from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.registry import KINDS, Kind
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
-from raftmesh.api.endpoint import Document
-from raftmesh.api.transactions import Delete
-from raftmesh.api.zones import GET_GLOBAL_LINK
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import label_of
 from raftmesh.client.client import Client
 from raftmesh.client.errors import ApiError, NotFound
+from raftmesh_api.endpoint import Document
+from raftmesh_api.transactions import Delete
+from raftmesh_api.zones import GET_GLOBAL_LINK
 
 if TYPE_CHECKING:  # `get` uses the labels, and reads no files
     from raftmesh.cli.resources.documents import Input

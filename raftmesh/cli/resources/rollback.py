@@ -12,7 +12,6 @@ import click
 import msgspec
 
 from mesh.registry import CREDENTIAL_KINDS
-from raftmesh.api.history import GUARD_ACTOR, OTHER_CLUSTERS, PLAN_ROLLBACK, REVERTED_STATES, CommitSummary
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -30,6 +29,7 @@ from raftmesh.cli.resources.prune import requirements_of, selector_option
 from raftmesh.cli.resources.writing.confirmation import confirm_plan
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.client.client import Client, reason_headers
+from raftmesh_api.history import GUARD_ACTOR, OTHER_CLUSTERS, PLAN_ROLLBACK, REVERTED_STATES, CommitSummary
 
 
 @command(cls=SelectingCommand)

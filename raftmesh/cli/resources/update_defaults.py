@@ -13,8 +13,6 @@ from mesh.admission.defaults import is_default_policy
 from mesh.documents.codec import decode, to_document
 from mesh.documents.ownership import is_from_kubernetes, where_to_change
 from mesh.resource import Resource
-from raftmesh.api.transactions import Put
-from raftmesh.api.zones import GET_GLOBAL_LINK
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -26,6 +24,8 @@ from raftmesh.cli.resources.writing.confirmation import confirm_plan
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.cli.sync.ownership import owner_of
 from raftmesh.client.client import Client, reason_headers
+from raftmesh_api.transactions import Put
+from raftmesh_api.zones import GET_GLOBAL_LINK
 
 
 @command("update-defaults")

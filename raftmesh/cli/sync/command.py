@@ -16,8 +16,6 @@ import click
 import msgspec
 
 from mesh.resource import ResourceKey
-from raftmesh.api.transactions import Operation, Plan, Result, Written
-from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.command import SelectingCommand, command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -36,6 +34,8 @@ from raftmesh.cli.sync.comparison import Consent, Declared, Difference, compare
 from raftmesh.cli.sync.ownership import DIGEST, KEY, OWNER
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.errors import Conflict
+from raftmesh_api.transactions import Operation, Plan, Result, Written
+from raftmesh_api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 
 NAME_FILE = ".raftmesh-sync"
 _DIGEST_PATHS = (f"labels.{DIGEST}", f"labels.{KEY}")

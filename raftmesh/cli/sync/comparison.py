@@ -8,10 +8,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from mesh.resource import ResourceKey
-from raftmesh.api.endpoint import Document
-from raftmesh.api.history import GET_HISTORY, Event
-from raftmesh.api.transactions import Delete, Operation, Put
-from raftmesh.api.transport.limits import PAGE_SIZE_MAX
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
 from raftmesh.cli.parameters import flag
@@ -23,6 +19,10 @@ from raftmesh.cli.sync import ownership
 from raftmesh.cli.sync.ownership import CONTAINERS, OWNER
 from raftmesh.client.client import Client
 from raftmesh.client.errors import ApiError, NotFound
+from raftmesh_api.endpoint import Document
+from raftmesh_api.history import GET_HISTORY, Event
+from raftmesh_api.transactions import Delete, Operation, Put
+from raftmesh_api.transport.limits import PAGE_SIZE_MAX
 
 _LISTED_MAX = 10
 Declared = Mapping[ResourceKey, Loaded]

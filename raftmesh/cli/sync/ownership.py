@@ -16,12 +16,12 @@ import orjson
 
 from mesh.redaction import redact_resource
 from mesh.resource import Resource, ResourceKey
-from raftmesh.api.endpoint import Document
-from raftmesh.api.history import CONTROL_PLANE_ACTOR, Event
 from raftmesh.cli.names import label_of
 from raftmesh.cli.resources.history import undone_index
 from raftmesh.cli.resources.locations import Loaded
 from raftmesh.cli.resources.prune import key_of
+from raftmesh_api.endpoint import Document
+from raftmesh_api.history import CONTROL_PLANE_ACTOR, Event
 
 OWNER = "raftmesh.io/sync"
 DIGEST = "raftmesh.io/sync-digest"

@@ -9,7 +9,7 @@ import pytest
 
 from mesh.registry import KINDS
 from raftmesh.cli import COMMANDS, main
-from raftmesh.version import version
+from raftmesh_api.version import version
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
 

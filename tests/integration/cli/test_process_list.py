@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from raftmesh.api.transport.join_token import JoinToken
+from raftmesh_api.transport.join_token import JoinToken
 
 TOKEN = JoinToken("replica", ("https://10.0.0.1:5682",), "the CA", "header.claims.signature")
 TEXT = TOKEN.text()

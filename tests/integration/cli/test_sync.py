@@ -15,11 +15,11 @@ import yaml
 import raftmesh
 from chaos.stored_resources import resource, value_of
 from cp.auth import tokens
-from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.resources.plan import CHANGES
 from raftmesh.cli.sync import command, comparison
 from raftmesh.cli.sync.ownership import DIGEST, OWNER
 from raftmesh.client.client import Client
+from raftmesh_api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftstore.types import Key, Put, Txn
 from tests.support.cli.resources.apply import timeout, write
 from tests.support.cli.running import Cli, Ran

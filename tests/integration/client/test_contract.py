@@ -8,11 +8,11 @@ import msgspec
 import pytest
 
 import raftmesh
-from raftmesh.api.endpoint import NO_BODY, Empty, Endpoint
-from raftmesh.api.history import GET_HISTORY, GET_HISTORY_DIFF, LIST_COMMITS
-from raftmesh.api.inspection import EXPLAIN_PROXY
-from raftmesh.api.tokens import TokenRevocation
-from raftmesh.api.transactions import Plan, Written
+from raftmesh_api.endpoint import NO_BODY, Empty, Endpoint
+from raftmesh_api.history import GET_HISTORY, GET_HISTORY_DIFF, LIST_COMMITS
+from raftmesh_api.inspection import EXPLAIN_PROXY
+from raftmesh_api.tokens import TokenRevocation
+from raftmesh_api.transactions import Plan, Written
 from tests.support.cp.api.contract import undeclared_members
 from tests.support.cp.api.inspection.explain import CLUSTER, with_web
 from tests.support.cp.worker import Api

@@ -15,10 +15,10 @@ from cp.runtime.view.live import LiveView
 from dp.ports import free_port
 from mesh.records import REPLICA_URLS
 from mesh.transactions import put_of
-from raftmesh.api.cluster import GET_ADDRESSES, ClusterAddresses
 from raftmesh.client import watch
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.discovery import Discovery, discovery_for
+from raftmesh_api.cluster import GET_ADDRESSES, ClusterAddresses
 from raftstore.net.certificates import create_ca
 from raftstore.types import Txn
 from tests.support.cp.auth.access import SETTINGS, user

@@ -27,7 +27,7 @@ print(type(next(client.watch("mt", mesh="shop"))).__name__)
 
 
 async def test_an_application_may_have_modules_named_mesh_and_cp(open_api: Api, tmp_path: Path) -> None:
-    for name in ("mesh", "cp", "dp", "xds", "kds", "kube", "raftstore"):
+    for name in ("mesh", "cp", "dp", "xds", "kds", "kube", "observe", "raftstore"):
         (tmp_path / f"{name}.py").touch()
     (tmp_path / "application.py").write_text(APPLICATION)
     contexts = ContextFile(tmp_path / "config")

@@ -14,9 +14,9 @@ from aiohttp import web
 from cp.pki.certificates.server_tls import server_context, server_files
 from cp.runtime.settings.loader import load
 from raftmesh import Client, ControlPlane, Error, Unreachable
-from raftmesh.api.transport import responses
-from raftmesh.api.transport.responses import ApiResponse
 from raftmesh.client.transport import Request, RequestFailed, Timeout, download, send
+from raftmesh_api.transport import responses
+from raftmesh_api.transport.responses import ApiResponse
 from tests.support.cli.running import Host
 
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import grpc
 
-from cp.observability.traffic.failures import Reason
 from dp.ports import free_ports
 from dp.proxyless.cache import Cache, Client
 from dp.proxyless.messages import (
@@ -19,6 +18,7 @@ from dp.proxyless.messages import (
     Request,
 )
 from dp.proxyless.probes import TRUSTED_S, Prober
+from observe.traffic.failures import Reason
 
 
 def cache_with(ports: list[int]) -> Cache:

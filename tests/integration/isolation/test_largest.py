@@ -14,7 +14,6 @@ import pytest
 
 from chaos.builders import dataplane, mesh_service, policy
 from chaos.stored_resources import unvalidated
-from cp.diagnosis.analyzers.replica import _oversized
 from cp.http_errors import Problem
 from cp.limits import DOCUMENT_NODES_MAX, INLINE_WORK_MAX
 from cp.net.request_body import check_document
@@ -27,6 +26,7 @@ from mesh.features import version_record
 from mesh.limits import WORK_MAX
 from mesh.view import View
 from mesh.work import spend
+from observe.diagnosis.analyzers.replica import _oversized
 from tests.support.effects.observed import CONFIG, ZONE
 from tests.support.effects.resources import EDGE_ROUTE, GATEWAY, HOSTS, NODES, WORLD
 from tests.support.isolation.largest import (

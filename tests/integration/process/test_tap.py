@@ -24,7 +24,7 @@ from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Cluster
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.proxies import Proxy, dataplane, make_proxy, mesh_service
-from tests.support.cp.observability.taps import DEADLINE_S, tapping
+from tests.support.observe.taps import DEADLINE_S, tapping
 from tests.support.process.fixtures import _without_tokens, init_mesh, ready  # noqa: F401
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.slow]

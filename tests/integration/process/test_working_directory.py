@@ -16,7 +16,7 @@ from dp.transparent_proxy import ssh
 from raftmesh.demo.processes import python
 from tests.support.paths import ROOT
 
-PACKAGES = ("cp", "dp", "kds", "mesh", "raftmesh", "raftstore", "xds")
+PACKAGES = ("cp", "dp", "kds", "mesh", "observe", "raftmesh", "raftmesh_api", "raftstore", "xds")
 
 
 @pytest.fixture

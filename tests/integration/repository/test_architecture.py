@@ -17,7 +17,19 @@ from kube.replicas import readiness
 from mesh.registry import POLICY_KINDS
 from tests.support.paths import ROOT
 
-PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "kube", "raftmesh", "chaos")
+PACKAGES = (
+    "raftmesh_api",
+    "mesh",
+    "raftstore",
+    "xds",
+    "kds",
+    "dp",
+    "cp",
+    "observe",
+    "kube",
+    "raftmesh",
+    "chaos",
+)
 
 
 def modules() -> list[Path]:
@@ -59,8 +71,8 @@ def test_internal_records_are_reached_through_their_declarations() -> None:
 
 
 def test_the_api_declarations_need_only_msgspec() -> None:
-    names = {name for path in (ROOT / "raftmesh/api").rglob("*.py") for name in imported(path)}
-    packages = {name.split(".")[0] for name in names if not name.startswith("raftmesh.api.")}
+    names = {name for path in (ROOT / "raftmesh_api").rglob("*.py") for name in imported(path)}
+    packages = {name.split(".")[0] for name in names if not name.startswith("raftmesh_api.")}
     assert packages - sys.stdlib_module_names == {"msgspec"}
 
 
@@ -68,7 +80,7 @@ def test_commands_use_the_declared_endpoints() -> None:
     """The response of `call` is untyped, so mypy would not notice a renamed field (ADR 176)."""
     declared = {
         route
-        for path in (ROOT / "raftmesh/api").glob("*.py")
+        for path in (ROOT / "raftmesh_api").glob("*.py")
         for route in re.findall(r'Endpoint\(\s*"(\w+) ([^"]+)"', path.read_text())
     }
     called = {
@@ -96,7 +108,7 @@ def test_commands_send_requests_only_through_the_client() -> None:
     ("call", "callers"),
     [
         (r"\bfirst_record\(", {"mesh/proxies/mtls_rollout.py", "mesh/write_hooks.py"}),
-        (r"\.stored_as\(", {"kds/apply/batch.py", "cp/zones/queries/ended_calls.py"}),  # which only predicts
+        (r"\.stored_as\(", {"kds/apply/batch.py", "observe/zones/ended_calls.py"}),  # which only predicts
         (r"\bis_suspicious\(", {"kds/apply/deletions.py"}),
         (r"\berror\.retry\b", {"kds/submission.py"}),
     ],
@@ -104,7 +116,7 @@ def test_commands_send_requests_only_through_the_client() -> None:
 )
 def test_writes_and_copies_take_one_path(call: str, callers: set[str]) -> None:
     """See ADR 87."""
-    paths = (path for package in ("mesh", "kds", "cp") for path in (ROOT / package).rglob("*.py"))
+    paths = (path for package in ("mesh", "kds", "cp", "observe") for path in (ROOT / package).rglob("*.py"))
     assert {str(path.relative_to(ROOT)) for path in paths if re.search(call, path.read_text())} == callers
 
 
@@ -173,7 +185,8 @@ SUBSCRIBERS = {
 
 def test_controllers_neither_subscribe_to_the_view_nor_poll_the_leadership() -> None:
     """Declare a Controller instead of writing a loop (ADR 85)."""
-    texts = {str(path.relative_to(ROOT)): path.read_text() for path in (ROOT / "cp").rglob("*.py")}
+    paths = (path for package in ("cp", "observe") for path in (ROOT / package).rglob("*.py"))
+    texts = {str(path.relative_to(ROOT)): path.read_text() for path in paths}
     assert {name for name, text in texts.items() if "live.subscribe(" in text} == set(SUBSCRIBERS)
     asking = {name for name, text in texts.items() if 'status.role == "leader"' in text}
     # A locked worker runs no components.
@@ -314,13 +327,15 @@ def test_the_api_has_only_declared_routes() -> None:
     adding = (
         r"web\.(get|put|post|delete|route|RouteDef|RouteTableDef)\b|\.add_(routes?|get|put|post|delete)\("
     )
-    assert _modules_with(adding, "cp/api") == {"cp/api/app.py"}
+    assert _modules_with(adding, "cp/api", "observe") == {"cp/api/app.py"}
 
 
 def test_the_control_plane_sends_requests_in_one_way() -> None:
     """cp/net/fetch.py has the limits, and follows no redirect. The client of our own API is for commands."""
     sending = r"ClientSession\(|\bsession\.(get|post|put|request)\(|urlopen\("
-    assert _modules_with(sending, "cp", "kds", "xds") - {"cp/net/api_client.py"} == {"cp/net/fetch.py"}
+    assert _modules_with(sending, "cp", "observe", "kds", "xds") - {"cp/net/api_client.py"} == {
+        "cp/net/fetch.py"
+    }
 
 
 def test_grpc_keepalives_have_the_timeout_that_takes_effect() -> None:
@@ -333,13 +348,15 @@ def test_envoys_counters_of_failures_are_interpreted_in_one_place() -> None:
     """The page and `doctor` once had a table each, and disagreed (ADR 91)."""
     counter = r"upstream_cx_connect_fail|rbac\\?\.denied|fail_verify_no_cert"
     scripts = {path.name for path in (ROOT / "cp/ui").rglob("*.js") if re.search(counter, path.read_text())}
-    assert _modules_with(counter, "mesh", "cp", "raftmesh") | scripts == {"mesh/analysis/counters.py"}
+    assert _modules_with(counter, "mesh", "cp", "observe", "raftmesh") | scripts == {
+        "mesh/analysis/counters.py"
+    }
 
 
 def test_settings_are_loaded_in_one_place() -> None:
     """The precedence of the two prefixes, and the conversion of variables, are in the loader (ADR 91)."""
     prefixes = r'"KUMA_?", "RAFTMESH|"RAFTMESH_?", "KUMA|environ\.get\(f?"KUMA_'
-    assert _modules_with(prefixes, "mesh", "cp", "dp", "raftmesh") == {"mesh/formats/settings.py"}
+    assert _modules_with(prefixes, "mesh", "cp", "observe", "dp", "raftmesh") == {"mesh/formats/settings.py"}
 
 
 def test_one_module_launches_replicas() -> None:

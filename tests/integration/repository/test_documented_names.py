@@ -48,7 +48,19 @@ def constants() -> str:
     """Every string of the program, one per line; a formatted string is cut where values are put in."""
     found = [
         node.value
-        for package in ("bench", "chaos", "cp", "dp", "kube", "mesh", "raftmesh", "raftstore", "xds")
+        for package in (
+            "bench",
+            "chaos",
+            "cp",
+            "dp",
+            "kube",
+            "mesh",
+            "observe",
+            "raftmesh",
+            "raftmesh_api",
+            "raftstore",
+            "xds",
+        )
         for path in sorted((ROOT / package).rglob("*.py"))
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)

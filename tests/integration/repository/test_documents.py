@@ -45,6 +45,8 @@ FOLDERS = (
     "kds",
     "kube",
     "mesh",
+    "observe",
+    "raftmesh_api",
     "raftstore",
     "requirements",
     "scripts",

@@ -72,7 +72,9 @@ async def test_the_timeouts_merge_as_the_page_says(api: Api) -> None:
 
 async def test_every_page_that_a_message_names_can_be_printed(cli: Cli) -> None:
     sources = (
-        path.read_text() for package in ("cp", "kube", "raftmesh") for path in (ROOT / package).rglob("*.py")
+        path.read_text()
+        for package in ("cp", "observe", "kube", "raftmesh", "raftmesh_api")
+        for path in (ROOT / package).rglob("*.py")
     )
     pages = {page for source in sources for page in re.findall(r"raftmesh docs ([\w/#-]+)", source)}
     assert len(pages) > 5

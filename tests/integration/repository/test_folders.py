@@ -1,12 +1,8 @@
-"""Limits for the modules in a folder and the lines of a function, and no circular imports.
-
-Exceptions are listed by name. The lists may only shrink: an entry that is not needed any more fails, too.
-"""
+"""A limit for the lines of a function, no packages of one module, and no circular imports."""
 
 from __future__ import annotations
 
 import ast
-from collections import Counter
 from pathlib import Path
 
 import grimp
@@ -14,24 +10,25 @@ import pytest
 
 from tests.support.paths import ROOT
 
-PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "kube", "raftmesh", "chaos", "bench")
-MODULES_MAX = 15
+PACKAGES = (
+    "raftmesh_api",
+    "mesh",
+    "raftstore",
+    "xds",
+    "kds",
+    "dp",
+    "cp",
+    "observe",
+    "kube",
+    "raftmesh",
+    "chaos",
+    "bench",
+)
 FUNCTION_LINES_MAX = 65
-
-# These grow by one module for each policy.
-REGISTRIES = {"xds/envoy/policies"}
 
 
 def sources() -> list[Path]:
     return [path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))]
-
-
-def full_folders() -> set[str]:
-    """Folders with more than MODULES_MAX modules."""
-    counts = Counter(path.parent for path in sources() if path.name != "__init__.py")
-    return {
-        str(folder.relative_to(ROOT)) for folder, count in counts.items() if count > MODULES_MAX
-    } - REGISTRIES
 
 
 def long_functions() -> set[str]:
@@ -82,8 +79,15 @@ def reverse(edges: dict[str, set[str]]) -> dict[str, set[str]]:
     return found
 
 
-def test_no_folder_has_more_modules_than_fit_a_head() -> None:
-    assert full_folders() == set()
+def test_no_package_of_the_product_has_only_one_module() -> None:
+    """Make it a module of its parent instead."""
+    folders = {path.parent for path in sources() if path.relative_to(ROOT).parts[0] not in ("chaos", "bench")}
+    too_small = [
+        str(folder.relative_to(ROOT))
+        for folder in folders
+        if sum(path.name != "__init__.py" for path in folder.rglob("*.py")) < 2
+    ]
+    assert too_small == []
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raftmesh.api.transport.urls import is_confidential
+from raftmesh_api.transport.urls import is_confidential
 from tests.support.documents import for_each
 from tests.support.paths import ROOT
 

@@ -11,10 +11,10 @@ import pytest
 import pytest_asyncio
 
 from chaos.waiting import eventually
-from cp.observability.traffic.service import DISABLED
 from kds.events.link import ACTOR as LINK
+from observe.traffic.service import DISABLED
 from tests.support.cli.running import Cli
-from tests.support.cp.observability.taps import tapping
+from tests.support.observe.taps import tapping
 from tests.support.policies.harness import DEADLINE_S, MESH, World
 from tests.support.zones.harness import TwoZones
 from tests.support.zones.traffic import ALLOWED, PERMISSION, SETTINGS, WEB, answers

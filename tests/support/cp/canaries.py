@@ -9,9 +9,6 @@ from typing import Any
 import pytest
 
 from chaos.builders import dataplane, mesh, mesh_service, policy
-from cp.guards.canary import CanaryPlan, plan_canary
-from cp.guards.changes import plan_contents
-from cp.guards.versions import Versions
 from cp.runtime.settings.schema import Config
 from cp.write.checks import control_plane_of
 from cp.write.operations import PutOp
@@ -20,6 +17,9 @@ from cp.write.writer import allow_everything
 from mesh.records.guards import Content
 from mesh.resource import ResourceKey
 from mesh.view import View
+from observe.guards.canary import CanaryPlan, plan_canary
+from observe.guards.changes import plan_contents
+from observe.guards.versions import Versions
 from tests.support.xds.envoy.worlds import node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 

@@ -12,12 +12,12 @@ from typing import NamedTuple
 
 from chaos.builders import TRANSPARENT, dataplane, mesh_service
 from chaos.traffic_reports import attempted, encode_report, received, report_of, sent
-from cp.diagnosis.calls.evidence import Evidence
-from cp.diagnosis.calls.problems import diagnose
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.topology import topology_of
-from tests.support.cp.observability.traffic.zone import Zone
+from observe.diagnosis.calls.evidence import Evidence
+from observe.diagnosis.calls.problems import diagnose
 from tests.support.mesh.analysis.documents import Json, insight
+from tests.support.observe.traffic.zone import Zone
 from xds.config_source import NodeInfo
 from xds.server.stat_reports import Report, decode_report
 

@@ -16,7 +16,7 @@ _STATUS = "tests/unit/cp/pki/controllers/test_identity_status.py::"
 _BUNDLED = "tests/unit/cp/pki/certificates/test_bundled.py::"
 _SPIFFE = "tests/unit/xds/model/identity/test_spiffe.py::"
 _ON_DEMAND = "tests/unit/xds/envoy/test_on_demand.py::"
-_PROFILES = "tests/unit/cp/observability/traffic/test_profiles.py::"
+_PROFILES = "tests/unit/observe/traffic/test_profiles.py::"
 _TARGETS = f"{_ROLES}test_the_target_of_a_policy"
 
 # Kind -> test -> fields.

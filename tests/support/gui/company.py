@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
 from chaos.stored_resources import transaction_of
-from cp.observability.traffic.edges import LATENCY_BOUNDS_MS
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
+from observe.traffic.edges import LATENCY_BOUNDS_MS
 from tests.support.gui.large_mesh import StoreWithPeer, insight
 from xds.config_source import NodeInfo
 from xds.server.stat_reports import Report

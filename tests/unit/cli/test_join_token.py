@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from raftmesh.api.transport.join_token import InvalidJoinToken, JoinToken, credential_of, parse_join_token
 from raftmesh.cli import main
+from raftmesh_api.transport.join_token import InvalidJoinToken, JoinToken, credential_of, parse_join_token
 
 TOKEN = JoinToken("replica", ("https://10.0.0.1:5682",), "the CA", "header.claims.signature")
 TEXT = TOKEN.text()

@@ -8,10 +8,10 @@ from chaos.builders import Json, mesh_trust, policy
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.kinds.security.meshidentity import MANAGER
 from mesh.resource import DISPLAY_NAME, MANAGED_BY
-from raftmesh.api.confirmations import HeldChange
-from raftmesh.api.transactions import Delete
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.lost_rotations import lost_rotations
+from raftmesh_api.confirmations import HeldChange
+from raftmesh_api.transactions import Delete
 
 MAIN = policy(
     "MeshIdentity", "main", provider={"type": "Bundled", "bundled": {"autogenerate": {"enabled": True}}}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftmesh.cli import main
-from raftmesh.version import version
+from raftmesh_api.version import version
 
 
 @pytest.mark.slow

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftmesh.api.problems import Change, Diagnostic, FailingCall
+from raftmesh_api.problems import Change, Diagnostic, FailingCall
 from tests.generated_outages.broken_builds import BUILDS
 from tests.generated_outages.grading import Cause, Expected, Grade, concerning, grade
 

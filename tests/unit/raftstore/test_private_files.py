@@ -59,7 +59,7 @@ def test_no_other_code_truncates_a_file_that_it_calls_private() -> None:
     pattern = re.compile(r"O_TRUNC|touch\(mode=0o600\)")
     files = [
         path
-        for package in ("cp", "dp", "kds", "raftmesh", "raftstore")
+        for package in ("cp", "dp", "kds", "observe", "raftmesh", "raftmesh_api", "raftstore")
         for path in (ROOT / package).rglob("*.py")
     ]
     assert [str(path) for path in files if pattern.search(path.read_text())] == []

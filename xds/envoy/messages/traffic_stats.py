@@ -1,7 +1,7 @@
 """The access loggers with which a proxy counts its requests and connections (ADR 94).
 
 Each statistic has one tag, whose value is the fields of a format below, joined by ";". Envoy appends it to the name, so
-the control plane finds all that it knows about a series by one look-up (cp/observability/traffic/counting/series.py).
+the control plane finds all that it knows about a series by one look-up (observe/traffic/counting/series.py).
 No field comes from a path or header. **Any change here drains the connections of every proxy,** unless it depends
 on a new flag of `Counting`, which a proxy gets only when it starts.
 """

@@ -14,16 +14,6 @@ import click
 import msgspec
 
 from mesh.formats.durations import format_s
-from raftmesh.api.zones import (
-    CHANGE_PERMISSIONS,
-    CREATE_ZONE_JOIN_TOKEN,
-    GET_ZONE_LINK,
-    LIST_ZONE_LINKS,
-    HeldDifferences,
-    UncopiedResource,
-    ZoneJoinTokenRequest,
-    ZoneLink,
-)
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -35,6 +25,16 @@ from raftmesh.cli.output import pluralize, show
 from raftmesh.cli.parameters import LIFETIME, TABLE, Decorator, Parsed, output_option, pass_flags
 from raftmesh.cli.tables import age, table
 from raftmesh.client.client import Client
+from raftmesh_api.zones import (
+    CHANGE_PERMISSIONS,
+    CREATE_ZONE_JOIN_TOKEN,
+    GET_ZONE_LINK,
+    LIST_ZONE_LINKS,
+    HeldDifferences,
+    UncopiedResource,
+    ZoneJoinTokenRequest,
+    ZoneLink,
+)
 
 TOKEN_VALID_FOR = "365d"
 COLUMNS = ("ZONE", "STATE", "SINCE", "PEER", "VERSION", "SENT", "BEHIND", "RECEIVED", "NOT COPIED", "HELD")

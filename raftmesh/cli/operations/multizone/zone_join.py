@@ -31,20 +31,6 @@ import msgspec
 from mesh.documents.federation import KINDS_TO_COPY, KINDS_TO_RETURN, kept_from
 from mesh.registry import KINDS
 from mesh.signing_secrets import TOKEN_KEY
-from raftmesh.api.transport.join_token import InvalidJoinToken, is_join_token, parse_join_token
-from raftmesh.api.zones import (
-    CHECK_GLOBAL_LINK,
-    ENROLL_ZONE,
-    GET_GLOBAL_LINK,
-    GET_ZONE_LINK,
-    JOIN_GLOBAL,
-    LEAVE_GLOBAL,
-    TAKE_OVER_ZONE,
-    EnrolledZone,
-    EnrollmentStep,
-    JoinRequest,
-    ZoneEnrollment,
-)
 from raftmesh.cli.command import command
 from raftmesh.cli.common import (
     Connection,
@@ -74,6 +60,20 @@ from raftmesh.cli.resources.prune import key_of
 from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane, address_of
 from raftmesh.client.errors import NotFound
+from raftmesh_api.transport.join_token import InvalidJoinToken, is_join_token, parse_join_token
+from raftmesh_api.zones import (
+    CHECK_GLOBAL_LINK,
+    ENROLL_ZONE,
+    GET_GLOBAL_LINK,
+    GET_ZONE_LINK,
+    JOIN_GLOBAL,
+    LEAVE_GLOBAL,
+    TAKE_OVER_ZONE,
+    EnrolledZone,
+    EnrollmentStep,
+    JoinRequest,
+    ZoneEnrollment,
+)
 
 TOKEN_VALID_FOR = "87600h"
 CERTIFICATE_BYTES_MAX = 1 << 20

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import click
 
-from raftmesh.api.rollouts import RolloutStatus, StartRollout
-from raftmesh.api.zones import GET_GLOBAL_LINK, NAME_ZONE, NameZone, ZoneNaming
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -13,6 +11,8 @@ from raftmesh.cli.identity.following import follow, resume_hint
 from raftmesh.cli.output import confirm_write, narration, show
 from raftmesh.cli.parameters import DURATION, output_option, yes_option
 from raftmesh.client.client import Client
+from raftmesh_api.rollouts import RolloutStatus, StartRollout
+from raftmesh_api.zones import GET_GLOBAL_LINK, NAME_ZONE, NameZone, ZoneNaming
 
 
 @command("name")

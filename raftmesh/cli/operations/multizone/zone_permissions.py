@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from raftmesh.api.zones import ZonePermissions
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names
 from raftmesh.cli.parameters import exclusive, flag
+from raftmesh_api.zones import ZonePermissions
 
 
 def _switch(name: str, text: str) -> Any:

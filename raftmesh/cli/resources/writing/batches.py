@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import msgspec
 
-from raftmesh.api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
+from raftmesh_api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
 T = TypeVar("T")
 _BYTES_MAX = TRANSACTION_BYTES_MAX // 2  # the store's limit includes preconditions and keys

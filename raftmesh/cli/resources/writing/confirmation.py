@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 
-from raftmesh.api.transactions import Operation, Plan, Result
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.names import describe_key
 from raftmesh.cli.output import confirm_write, is_terminal, warn
@@ -13,6 +12,7 @@ from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.plan import Sources, ended_call_warnings
 from raftmesh.cli.sync.ownership import OWNER
 from raftmesh.client.client import Client
+from raftmesh_api.transactions import Operation, Plan, Result
 
 # How long the control plane may check calls: longer if the result decides whether to write.
 CHECK_S = 2.0

@@ -13,14 +13,14 @@ from typing import Any
 import click
 import msgspec
 
-from raftmesh.api.guards import Guard
-from raftmesh.api.transactions import Operation, Plan, Written
 from raftmesh.cli.operations.guards import EXIT_STATUS, wait_for_guard
 from raftmesh.cli.output import show, warn
 from raftmesh.cli.parameters import LIFETIME, exclusive, flag, pass_flags
 from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.plan import Key
 from raftmesh.client.client import Client, Moment
+from raftmesh_api.guards import Guard
+from raftmesh_api.transactions import Operation, Plan, Written
 
 
 @dataclass(frozen=True)

@@ -9,8 +9,8 @@ import pytest
 
 from bench.harness import Report
 from bench.traffic import bench_problems, zone
-from cp.observability.traffic.limits import LARGE_ZONE_PROXIES
 from dp.ports import free_ports
+from observe.traffic.limits import LARGE_ZONE_PROXIES
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Cluster
 

@@ -21,13 +21,13 @@ from aiohttp import web
 from chaos.waiting import eventually
 from cp.auth.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
 from dp.ports import free_ports
-from raftmesh.api.transport import local_token
 from raftmesh.cli.common import Connection
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.demo import client
 from raftmesh.demo.cluster import Cluster
 from raftmesh.demo.launcher import replica_process
 from raftmesh.demo.processes import Process
+from raftmesh_api.transport import local_token
 from tests.support.cli.arguments import parse_flags
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import ApiFactory

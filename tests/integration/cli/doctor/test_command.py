@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from chaos.stored_resources import transaction_of
-from cp.diagnosis.analyzers.host import certificate_check
-from cp.diagnosis.analyzers.replica import check_members, check_quorum
-from cp.diagnosis.runner import snapshot_replica
+from observe.diagnosis.analyzers.host import certificate_check
+from observe.diagnosis.analyzers.replica import check_members, check_quorum
+from observe.diagnosis.runner import snapshot_replica
 from raftstore.net.certificates import create_ca
 from raftstore.port import Member, Status
 from tests.support.cli.running import Cli

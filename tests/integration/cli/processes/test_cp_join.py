@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftmesh.api.cluster import JoinResponse
 from raftmesh.cli.processes.cp_join import probed_plan
+from raftmesh_api.cluster import JoinResponse
 
 UNREACHABLE = {"cp-1": "127.0.0.1:1"}
 PLAN = JoinResponse(

@@ -11,8 +11,8 @@ import pytest
 import yaml
 from aiohttp import web
 
-from raftmesh.api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh.cli.resources.plan import CHANGES
+from raftmesh_api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from tests.support.cli.resources.apply import WEB, timeout, write
 from tests.support.cli.running import Cli, Host
 from tests.support.cp.worker import Api

@@ -10,7 +10,7 @@ from cp.write.writer import Origin
 from tests.support.cli.running import Cli
 from tests.support.cp.api.resources.dry_run import proxy, timeout
 from tests.support.cp.api.resources.history import NOON, Clock, seconds_of
-from tests.support.cp.initialization.initial_resources import until
+from tests.support.cp.initial_resources import until
 from tests.support.cp.worker import Answer, Api, ApiFactory
 
 T1 = "/meshes/default/meshtimeouts/t1"

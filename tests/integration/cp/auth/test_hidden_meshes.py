@@ -16,8 +16,8 @@ from cp.auth.rights import Right, Scope
 from cp.auth.users import ONLY_MESH
 from mesh.registry import KINDS
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
-from tests.support.cp.observability.traffic.zone import load
 from tests.support.cp.worker import Api, ApiFactory
+from tests.support.observe.traffic.zone import load
 
 OTHER = "othermesh"
 MARKER = "classified"  # in the other mesh's resources, and in no request

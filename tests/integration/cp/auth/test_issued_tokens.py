@@ -10,7 +10,7 @@ import pytest
 
 from cp.auth import tokens
 from mesh.records import ISSUED_TOKEN
-from raftmesh.api.transport.join_token import unverified_claims
+from raftmesh_api.transport.join_token import unverified_claims
 from raftstore.errors import Unavailable
 from raftstore.types import Delete, Key, Txn
 from tests.support.cli.running import Cli, cli

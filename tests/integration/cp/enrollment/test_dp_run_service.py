@@ -19,11 +19,11 @@ from dp.discovery.polling import ReplicaPoller
 from dp.errors import BadInput, BootstrapRefused, Busy, NoControlPlane
 from dp.options import Options
 from dp.ports import free_port, reserved_port
-from raftmesh.api.transport.join_token import JoinToken, parse_join_token, unverified_claims
 from raftmesh.cli.processes.dp import complete_options
 from raftmesh.cli.processes.dp_flags import RunFlags
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from, token_to_install
 from raftmesh.cli.processes.dp_service import ServiceFlags
+from raftmesh_api.transport.join_token import JoinToken, parse_join_token, unverified_claims
 from tests.support.cli.arguments import parse_flags
 from tests.support.cp.worker import Api, ApiFactory
 

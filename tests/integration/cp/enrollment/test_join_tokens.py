@@ -26,8 +26,8 @@ from dp.errors import BootstrapRefused, NoControlPlane
 from dp.host.service import WORK_DIR, Installation
 from dp.options import Options
 from mesh.records import REFUSAL
-from raftmesh.api.transport.join_token import credential_of
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from, token_to_install
+from raftmesh_api.transport.join_token import credential_of
 from raftstore.errors import UnknownOutcome
 from tests.support.cli.arguments import parse_flags
 from tests.support.cli.running import Cli

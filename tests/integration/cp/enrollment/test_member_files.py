@@ -19,9 +19,9 @@ from cp.pki.certificates.x509 import host_names, is_issued_by
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import StoreUnusable, Unusable
 from cp.runtime.settings.schema import Config
-from raftmesh.api.transport.join_token import JoinToken
 from raftmesh.cli.processes.cp_join import check_same_cluster
 from raftmesh.cli.processes.run import _prepare_member
+from raftmesh_api.transport.join_token import JoinToken
 from raftstore.net.certificates import cluster_id
 
 

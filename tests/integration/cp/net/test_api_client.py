@@ -12,9 +12,9 @@ from aiohttp.test_utils import TestServer
 
 from cp.net import api_client
 from cp.net.api_client import ApiClient, events, why
-from raftmesh.api.headers import INDEX_HEADER
-from raftmesh.api.transport import responses
-from raftmesh.api.transport.responses import Event, ResponseTooLarge
+from raftmesh_api.headers import INDEX_HEADER
+from raftmesh_api.transport import responses
+from raftmesh_api.transport.responses import Event, ResponseTooLarge
 
 STREAM = 'id: 7\nevent: commit\ndata: {"a": "ü"}\n\nid: 9\nevent: bookmark\ndata: {}\n\nid: 10\nevent: com'
 

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from cp.runtime.settings.loader import load
-from raftmesh.api.cluster import JOIN_BYTES_MAX
+from raftmesh_api.cluster import JOIN_BYTES_MAX
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.paths import ROOT
 

@@ -17,7 +17,7 @@ from cp.auth.users import ONLY_MESH
 from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, rollout_of
 from mesh.records import ROLLOUT_RUNS
-from raftmesh.api.headers import REQUEST_ID_HEADER
+from raftmesh_api.headers import REQUEST_ID_HEADER
 from tests.support.cp.auth.access import until_there, user
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.identity.documents import MTLS, identity, mesh, sidecar
@@ -200,6 +200,6 @@ async def test_a_rollout_without_progress_is_a_problem(api: Api, monkeypatch: py
     await api.delete(f"/meshes/default/secrets/{RECORD}")
     assert not await problems()
 
-    monkeypatch.setattr("cp.diagnosis.analyzers.rollouts.PROGRESS_DEADLINE_S", -1.0)
+    monkeypatch.setattr("observe.diagnosis.analyzers.rollouts.PROGRESS_DEADLINE_S", -1.0)
     await api.put("/meshes/default", mesh())
     assert "accepts plaintext" in (await problems())["rollout-stalled"]

@@ -18,7 +18,7 @@ from cp.zones.link_target import link_target
 from dp.ports import free_port
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.records import GLOBAL_REPLICAS, LINK_STATUS, ZONE_REMOVAL
-from raftmesh.api.transport.join_token import parse_join_token
+from raftmesh_api.transport.join_token import parse_join_token
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.identity.documents import root

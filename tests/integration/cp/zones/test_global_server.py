@@ -20,7 +20,7 @@ from kds.kuma.zone.client import CallEnded
 from kds.link_status import allowed_deletions
 from mesh.records import LINK_STATUS
 from mesh.resource import ResourceKey
-from raftmesh.version import version
+from raftmesh_api.version import version
 from raftstore.errors import Unavailable
 from raftstore.types import Delete, Key, Txn
 from tests.support.cp.confirmations import confirm

@@ -11,15 +11,14 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from chaos.builders import dataplane
 from chaos.stored_resources import value_of
-from cp.diagnosis import consequences
 from kube.api.client import ApiFailure
 from kube.api.objects import ApiKind
 from kube.resources.conversion import admit
 from kube.webhooks import server
 from kube.webhooks.resources import ResourceWebhooks
 from kube.webhooks.reviews import Request, Response
+from observe.diagnosis import consequences
 from raftstore.types import Key, Put, Txn
-from tests.support.cp.observability.traffic.zone import API, DOCUMENTS, Zone, allowing, load
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.kubernetes.custom_resources import (
     ALL,
@@ -32,6 +31,7 @@ from tests.support.kubernetes.custom_resources import (
     service,
     timeout,
 )
+from tests.support.observe.traffic.zone import API, DOCUMENTS, Zone, allowing, load
 from tests.support.policies.binding import BOUND
 
 

@@ -1,4 +1,4 @@
-"""Compares the JSON of a response with its declaration in raftmesh/api."""
+"""Compares the JSON of a response with its declaration in raftmesh_api."""
 
 from __future__ import annotations
 

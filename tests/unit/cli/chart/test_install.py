@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from cp.diagnosis.expirations import CERTIFICATE_NOTICE_S
+from observe.diagnosis.expirations import CERTIFICATE_NOTICE_S
 from raftmesh.cli import main
 from raftmesh.cli.chart.install import chart_folder, render
 from raftstore.build import RELEASE

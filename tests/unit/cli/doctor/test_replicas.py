@@ -6,8 +6,8 @@ import datetime
 
 import msgspec
 
-from raftmesh.api.cluster import ClusterMember, ClusterStatus, ReplicaChecks
 from raftmesh.cli.doctor.replicas import Replica, clock_check, compare
+from raftmesh_api.cluster import ClusterMember, ClusterStatus, ReplicaChecks
 
 
 def member(name: str, role: str = "follower", wanted: str = "") -> ClusterMember:

@@ -7,10 +7,10 @@ import re
 import msgspec
 
 from chaos.traffic_reports import report_of, sent
-from cp.observability.traffic.documents import gaps_document, traffic_document
-from raftmesh.api.traffic import Traffic
+from observe.traffic.documents import gaps_document, traffic_document
 from raftmesh.cli.inspection.top import lines_of
-from tests.support.cp.observability.traffic.zone import API, Zone
+from raftmesh_api.traffic import Traffic
+from tests.support.observe.traffic.zone import API, Zone
 from xds.server.stat_reports import Report
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmesh.api.transactions import Plan, Result
 from raftmesh.cli.resources.plan import IMPLIED_SHOWN_MAX, proxy_lines, results_lines
 from raftmesh.client.errors import decode_response
+from raftmesh_api.transactions import Plan, Result
 
 
 def deleted(name: str, **more: Any) -> Result:

@@ -10,7 +10,7 @@ import pytest
 from cp.api.openapi import description
 from cp.api.routing import Function, Json, Reply, Route, route, routes_of
 from cp.auth.rights import Right
-from raftmesh.api.endpoint import NO_BODY, Endpoint
+from raftmesh_api.endpoint import NO_BODY, Endpoint
 
 
 class Sender(msgspec.Struct):

@@ -14,7 +14,7 @@ from cp.membership.admission import KEYS, ReplicaGrant, obstacles, registration,
 from mesh.documents.codec import decode_value
 from mesh.resource import ResourceKey
 from mesh.view import View
-from raftmesh.api.cluster import JoinRequest
+from raftmesh_api.cluster import JoinRequest
 from raftstore.port import Member
 from raftstore.types import Put
 

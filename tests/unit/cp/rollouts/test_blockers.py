@@ -12,7 +12,7 @@ from cp.http_errors import Problem
 from cp.rollouts.blockers import find_blockers
 from cp.rollouts.initial_steps import rotation, to_identity
 from cp.rollouts.steps import MeshState, shared_trusts
-from raftmesh.api.rollouts import NewCA
+from raftmesh_api.rollouts import NewCA
 from tests.support.identity.documents import (
     DAY_S,
     MTLS,

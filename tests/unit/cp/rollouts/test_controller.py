@@ -22,7 +22,7 @@ from mesh.records.guards import Author
 from mesh.records.links import LinkStatus
 from mesh.records.rollouts import RolloutRun, RolloutRuns
 from mesh.view import View
-from raftmesh.api.rollouts import RolloutOptions, RolloutStatus
+from raftmesh_api.rollouts import RolloutOptions, RolloutStatus
 from raftstore.limits import RESTORE_EPOCH_GAP
 from tests.support.identity.documents import MTLS, Document, identity, mesh, sidecar, trust
 

@@ -15,7 +15,7 @@ from cp.rollouts.waiting import unmet_conditions
 from mesh.kinds.security.rollout import ROTATE, Issuer, Rollout
 from mesh.records.guards import Author
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE
-from raftmesh.api.rollouts import RolloutOptions
+from raftmesh_api.rollouts import RolloutOptions
 from xds.engine import Engine
 from xds.model.identity.spiffe import trusts
 

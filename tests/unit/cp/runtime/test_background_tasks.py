@@ -160,9 +160,9 @@ WATCHED = {
     "cp/runtime/background_tasks.py": "where they are started",
     "cp/net/listener.py": "a proxy's connection is closed unless its task has joined it to gRPC's",
     "cp/auth/pod_tokens.py": "the streams of a pod await the review of its token",
-    "cp/diagnosis/diagnostician.py": "its task group fails with it, and is restarted as a background task",
+    "observe/diagnosis/diagnostician.py": "its task group fails with it, and is restarted as a background task",
     "cp/pki/certificates/issuer.py": "",
-    "cp/api/administration/checks.py": "the replica that asked polls for the result or the error",
+    "observe/api/checks.py": "the replica that asked polls for the result or the error",
     "raftmesh/compose/scenarios.py": "the wait for recovery raises the error of the check's task",
     "raftmesh/demo/traffic.py": "the clients' ends are awaited",
     "raftmesh/demo/zone_scenario.py": "the end of the stream of changes is awaited",
@@ -175,7 +175,9 @@ WATCHED = {
 def test_no_other_module_of_the_control_plane_starts_tasks() -> None:
     """One that nobody watches would end unnoticed. (xds/ and dp/ watch theirs: see their tests.)"""
     found = set()
-    for path in (*(ROOT / "cp").rglob("*.py"), *(ROOT / "raftmesh").rglob("*.py")):
+    for path in (
+        path for package in ("cp", "observe", "raftmesh") for path in (ROOT / package).rglob("*.py")
+    ):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Attribute) and node.attr in ("create_task", "ensure_future"):
                 found.add(str(path.relative_to(ROOT)))

@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from cp.observability.traffic.service import WORKER_TRAFFIC
 from cp.runtime.queries import ERROR, Query, WorkerQueryServer, ask_all
 from cp.runtime.view.clock import CLOCK
 from cp.zones.queries.serving import ZoneQueryServer
 from kds.kuma.proxy_requests import CannotInspect
+from observe.traffic.service import WORKER_TRAFFIC
 
 LENGTH = Query("length", str, int)
 

@@ -11,7 +11,6 @@ from chaos.builders import dataplane, mesh, mesh_service, policy
 from chaos.stored_resources import resource, view_of
 from chaos.workloads.features import POLICIES, PORT, RESOURCES, REVOKED_INSTANCE, other_resources
 from cp.auth.proxy_claims import with_given_zone
-from cp.diagnosis.calls.changes import changes_in
 from cp.http_errors import Problem
 from cp.proxies.server.bootstrap_config import NAMING_FEATURE
 from cp.rollouts.initial_steps import between_identities
@@ -31,6 +30,7 @@ from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.proxies.identity import announced_ids
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE
 from mesh.view import View
+from observe.diagnosis.calls.changes import changes_in
 from xds.engine import Engine
 from xds.envoy.explain.config_dump import derive_snapshot
 from xds.model.inputs.client import Client

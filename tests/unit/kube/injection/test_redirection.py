@@ -14,8 +14,8 @@ from kube.injection.missing import explain, explain_namespace
 from kube.injection.redirection import PATIENCE_S
 from kube.pods.any_pod import AnyPod
 from kube.pods.unmeshed import UNMESHED_PODS
-from raftmesh.api.inspection import PodSidecar
 from raftmesh.cli.processes import transparent_proxy
+from raftmesh_api.inspection import PodSidecar
 from tests.support.kube.injection import ENABLED, WITH_AGENT, Json, injected, pod, starting
 from tests.support.kubernetes.derived import kept_by
 

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from chaos.builders import mesh
-from cp.observability.traffic.names import Names
 from kube.pods.annotations import annotation_errors
 from mesh.proxies.identity import services_of, spiffe_id
+from observe.traffic.names import Names
 from tests.support.kubernetes.derived import Json, Zone, namespace, node, pod, service, zone_of
 from tests.support.mesh.analysis.documents import NOON, insight
 from tests.support.xds.envoy.worlds import resource

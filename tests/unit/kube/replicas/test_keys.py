@@ -6,7 +6,7 @@ import base64
 
 import pytest
 
-from cp.initialization.initial_resources import provided_by
+from cp.initial_resources import provided_by
 from cp.runtime.settings.loader import load_tree
 from kube.replicas.keys import TYPES, lost_secrets, mirror_of, names_for, resource_of
 from mesh.kinds.security.secrets import SecretSpec

@@ -13,7 +13,6 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource
-from cp.diagnosis.analyzers.kubernetes import kubernetes_problems
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.joining import kept_on_leaving
@@ -28,6 +27,7 @@ from mesh.documents.ownership import SOURCE_KIND
 from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_COPIED, KUBERNETES_STATUS
 from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of
+from observe.diagnosis.analyzers.kubernetes import kubernetes_problems
 from raftstore.types import Delete, Key, Txn
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.virtualtime import run

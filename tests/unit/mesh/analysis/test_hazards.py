@@ -7,8 +7,6 @@ from typing import Any
 import pytest
 
 from chaos.builders import dataplane, mesh, mesh_service, policy
-from cp.diagnosis.analyzers.mesh_defaults import check_implicit_timeout
-from cp.diagnosis.inputs import ClusterState
 from cp.runtime.settings.schema import Config
 from mesh.admission.defaults import default_documents
 from mesh.admission.kuma_defaults import kuma_default_policies
@@ -16,6 +14,8 @@ from mesh.analysis.status.hazards import HAZARD_CODES
 from mesh.analysis.status.statuses import Statuses
 from mesh.analysis.topology import Topology
 from mesh.view import View
+from observe.diagnosis.analyzers.mesh_defaults import check_implicit_timeout
+from observe.diagnosis.inputs import ClusterState
 from tests.support.mesh.analysis.running import (
     context_of,
     matching_problems,

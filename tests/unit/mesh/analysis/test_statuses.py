@@ -15,7 +15,7 @@ from mesh.admission.defaults import default_policies
 from mesh.analysis.status.statuses import KINDS, Statuses
 from mesh.documents.codec import to_document
 from mesh.view import View
-from raftmesh.api.problems import PolicyStatus
+from raftmesh_api.problems import PolicyStatus
 from tests.support.mesh.analysis.running import (
     context_of,
     matching_problems,

@@ -10,16 +10,16 @@ import pytest
 from chaos.builders import dataplane, mesh, mesh_service, policy
 from chaos.stored_resources import unvalidated
 from cp.api.resources.crud import find_by_kri
-from cp.diagnosis.calls.explanations import destinations
-from cp.guards.scope import scope_of
-from cp.observability.traffic.names import Names
-from cp.zones.queries.traffic import _zone_of
 from mesh.analysis.analyzers import service_modes
 from mesh.naming import kri_of
 from mesh.policy.matching.targetref import find_route
 from mesh.policy.metadata import Meta
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, POLICY_ROLE, ZONE, Resource
 from mesh.view import View
+from observe.diagnosis.calls.explanations import destinations
+from observe.guards.scope import scope_of
+from observe.traffic.names import Names
+from observe.zones.traffic import _zone_of
 from xds.model.identity.permissions import _of_service
 from xds.model.identity.server_identities import service_ids
 

@@ -15,11 +15,11 @@ import raftmesh.cli
 from cp.api.resources.guarding import GUARDING
 from cp.api.routing import Operation, all_routes
 from mesh.registry import KINDS
-from raftmesh.api.transactions import Plan
 from raftmesh.cli.errors import HarmfulWrite
 from raftmesh.cli.manual.commands import walk
 from raftmesh.cli.resources.writing.confirmation import confirm_ended_calls, confirm_plan
 from raftmesh.client.client import Client
+from raftmesh_api.transactions import Plan
 
 NO_RESOURCES = "it writes no resource that proxies use"
 CREDENTIALS = "credentials and revocations are never undone automatically"

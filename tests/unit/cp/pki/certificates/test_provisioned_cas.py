@@ -5,7 +5,7 @@ from __future__ import annotations
 from cryptography import x509
 
 from chaos.builders import MTLS
-from cp.initialization.initial_resources import provided_by
+from cp.initial_resources import provided_by
 from cp.pki.certificates.provisioned_cas import admin_bundle, admin_client
 from cp.runtime.settings.loader import load
 from tests.support.xds.envoy.worlds import view_of

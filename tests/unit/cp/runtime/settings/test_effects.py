@@ -28,7 +28,9 @@ def sources() -> list[str]:
     files = [
         file
         for file in (
-            path for name in ("cp", "kube", "raftmesh") for path in ROOT.with_name(name).rglob("*.py")
+            path
+            for name in ("cp", "observe", "kube", "raftmesh")
+            for path in ROOT.with_name(name).rglob("*.py")
         )
         if "settings" not in file.parts
     ]

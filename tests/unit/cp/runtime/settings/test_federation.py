@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from cp.http_errors import Problem
-from cp.initialization.initial_resources import provided_by
+from cp.initial_resources import provided_by
 from cp.runtime.settings.federation import addresses_of, is_federated, signs_dataplane_tokens
 from cp.runtime.settings.loader import load
 from cp.write.checks import check_writable

@@ -1,1 +1,0 @@
-"""The resources that a new cluster creates for itself."""

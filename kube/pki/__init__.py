@@ -1,1 +1,0 @@
-"""Certificate authorities that are reached through the API server."""

@@ -1,0 +1,122 @@
+"""`GET /problems`: the one list of problems, which the web UI, `doctor`, `top` and the metrics show (ADR 96).
+
+Users see the problems that follow from traffic only in the meshes whose Dataplanes they may read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from cp.api.context import Context
+from cp.api.requests.consistency import view_for
+from cp.api.requests.kinds import may_see, may_see_proxies
+from cp.api.requests.parameters import flag
+from cp.api.requests.scope import mesh_in_scope
+from cp.api.resources.restoration import why_not_undoable
+from cp.api.routing import route
+from cp.api.schemas import FLAG, READ, TEXT, query
+from cp.auth.rights import Right, Scope
+from cp.http_errors import bad_parameter
+from cp.limits import DIAGNOSTICS_MAX
+from mesh.analysis.diagnostic import Diagnostic, by_urgency, problem_id
+from mesh.documents.codec import rfc3339
+from mesh.registry import KINDS
+from mesh.resource import ResourceKey
+from observe.api.topology import evaluation_time_ms
+from observe.diagnosis.calls.explanations.destinations import routed_to
+from observe.diagnosis.calls.selection import Selection
+from observe.diagnosis.diagnostician import Diagnostician, topology_for
+from observe.diagnosis.incremental.sharing import Problems
+from observe.diagnosis.silences import with_silences
+from raftmesh_api.problems import LIST_PROBLEMS, Diagnosis, Status
+
+
+@route(
+    LIST_PROBLEMS,
+    right=Right.READ,
+    scope=Scope.MESH,
+    tag="summaries",
+    parameters=[
+        query("mesh", TEXT, "only this mesh"),
+        query("service", TEXT, "only those of this service, and of the calls from and to it"),
+        query("caller", TEXT, "with `service`: only those of the calls from this service to it"),
+        query("instance", TEXT, "only those of this proxy, and of the calls from and to its services"),
+        query("advice", FLAG, "also list advice: settings that may be intended, and raise no alert"),
+        *READ,
+    ],
+)
+async def list_problems(request: web.Request, context: Context) -> Diagnosis:
+    """What is broken, why and since when; the most urgent first.
+
+    With `at`, the list only has what the log of that moment shows.
+    """
+    mesh, service, caller, instance = (
+        request.query.get(each, "") for each in ("mesh", "service", "caller", "instance")
+    )
+    if caller and not service:
+        raise bad_parameter("caller", "requires the parameter service")
+    view = await view_for(request, context)
+    time_ms = evaluation_time_ms(request, context, view)
+    diagnostician = diagnostician_of(context)
+    with_advice = flag(request, "advice", otherwise=False)
+    if "at" in request.query:
+        found = await diagnostician.at(view, time_ms / 1000, with_advice=with_advice)
+        problems = list(found.listed)
+    else:
+        found = await diagnostician.now(with_advice=with_advice)
+        problems = _visible(request, context, found)
+    if with_advice:
+        problems = by_urgency([*problems, *(found.advice or ())])
+    problems = [problem for problem in problems if mesh_in_scope(request, problem.mesh)]
+    problems = [each for each in problems if not mesh or _concerns_mesh(each, mesh)]
+    if instance:
+        problems = Selection.of_proxy(await topology_for(context, view), mesh, instance).of(problems)
+    elif service:
+        services = {service, *await asyncio.to_thread(routed_to, view, mesh, service)}
+        problems = Selection.of_services(await topology_for(context, view), mesh, services, caller).of(
+            problems
+        )
+    problems = list(with_silences(problems, view, time_ms / 1000, is_global=context.config.mode == "global"))
+    listed = [replace(problem, id=problem_id(problem)) for problem in problems[:DIAGNOSTICS_MAX]]
+    return Diagnosis(len(problems), listed, _status(problems), rfc3339(time_ms))
+
+
+async def visible_problems(request: web.Request, context: Context) -> list[Diagnostic]:
+    """Return the current problems, before silences, without the details that the user may not read."""
+    return _visible(request, context, await diagnostician_of(context).now())
+
+
+def _concerns_mesh(problem: Diagnostic, mesh: str) -> bool:
+    return problem.mesh in (mesh, "") or any(mesh in (each.mesh, each.caller_mesh) for each in problem.calls)
+
+
+def _status(problems: Sequence[Diagnostic]) -> Status:
+    worst = problems[0].severity if problems else "info"
+    return "ok" if worst == "info" else worst
+
+
+def _visible(request: web.Request, context: Context, problems: Problems) -> list[Diagnostic]:
+    """The list without the traffic and the changes that this request's user may not read."""
+    meshes = {each.name for each in context.live.view.list("Mesh")}
+    hidden = {mesh for mesh in meshes if not may_see_proxies(request, context, mesh)}
+    visible = [each for each in problems.of_state if each.mesh in hidden]
+    for problem in (each for each in problems.listed if each.mesh not in hidden):
+        change = problem.change
+        key = change and ResourceKey(change.type, change.mesh, change.name)
+        if key and not may_see(request, context, KINDS[key.kind], key):
+            problem = replace(problem, change=None)
+        if hidden:
+            problem = replace(
+                problem, calls=tuple(each for each in problem.calls if each.caller_mesh not in hidden)
+            )
+        visible.append(problem)
+    return by_urgency(visible) if hidden else visible
+
+
+def diagnostician_of(context: Context) -> Diagnostician:
+    """Return the worker's Diagnostician, which all requests and the metrics share."""
+    return context.state(Diagnostician, context, lambda commit: not why_not_undoable(commit))

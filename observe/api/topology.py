@@ -1,0 +1,87 @@
+"""`GET /topology`: all meshes, services and proxies.
+
+A client that has the topology of an earlier index sends it as `since`. Then `proxies` has only those that changed, and
+`removed` the keys of those that are gone; `since` in the response is null if it is complete all the same.
+"""
+
+from __future__ import annotations
+
+import time
+
+from aiohttp import web
+
+from cp.api.context import Context
+from cp.api.requests.consistency import read_number, view_for
+from cp.api.requests.scope import in_scope, is_scoped, mesh_in_scope, within_scope
+from cp.api.routing import route
+from cp.api.schemas import NUMBER, READ, query
+from cp.auth.rights import Right, Scope
+from cp.runtime.view.history import History
+from cp.zones.links import known_links, public_state
+from mesh.documents.codec import rfc3339
+from mesh.kinds.mesh import Mesh
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+from observe.diagnosis.diagnostician import topology_for
+from observe.diagnosis.worker import own_zone
+from raftmesh_api.topology import GET_TOPOLOGY, MeshSummary, MeshTopology
+
+_PROXY_KINDS = {each: kind for kind, insight in INSIGHT_OF_KIND.items() for each in (kind, insight)}
+
+
+@route(
+    GET_TOPOLOGY,
+    right=Right.READ,
+    scope=Scope.MESH,
+    tag="summaries",
+    parameters=[query("since", NUMBER, "only the proxies that changed after this index"), *READ],
+)
+async def get_topology(request: web.Request, context: Context) -> MeshTopology:
+    """All meshes, services and proxies with their state."""
+    since = read_number("since", request.query["since"]) if "since" in request.query else None
+    view = await view_for(request, context)
+    topology, time_ms = await topology_for(context, view), evaluation_time_ms(request, context, view)
+    history, proxies = context.live.history, topology.proxies
+    if since is None or not history.base_index <= since <= view.index:
+        since, keys = None, list(proxies)
+    else:
+        keys = _changed_proxies(history, since, view.index)
+    keys = [key for key in keys if in_scope(request, key)]
+    return MeshTopology(
+        index=view.index,
+        time=rfc3339(time_ms),
+        zone=own_zone(context),
+        since=since,
+        meshes=[_mesh(view, mesh) for mesh in within_scope(request, view.list("Mesh"))],
+        links=[] if is_scoped(request) else list(map(public_state, known_links(context.config, view))),
+        services=[service for service in topology.services if mesh_in_scope(request, service.mesh)],
+        proxies=[proxies[key] for key in keys if key in proxies],
+        removed=[list(key) for key in keys if key not in proxies],
+    )
+
+
+def evaluation_time_ms(request: web.Request, context: Context, view: View) -> int:
+    """Return the time at which certificates are checked: that of a past state, or now."""
+    history = context.live.history
+    past = (history.time_ms_at(view.index) or history.oldest_time_ms) if "at" in request.query else None
+    return past or time.time_ns() // 1_000_000
+
+
+def _changed_proxies(history: History, since: int, until: int) -> list[ResourceKey]:
+    keys = {event.key for entry in history.between(since, until) for event in entry.commit.events}
+    proxies = {
+        ResourceKey(_PROXY_KINDS[kind], mesh, name) for kind, mesh, name in keys if kind in _PROXY_KINDS
+    }
+    return sorted(proxies)
+
+
+def _mesh(view: View, mesh: Resource[Mesh]) -> MeshSummary:
+    counts = {kind.name: view.count(kind.name, mesh.name) for kind in KINDS.values() if kind.path}
+    return MeshSummary(
+        name=mesh.name,
+        mtls=mesh.spec.mtls.enabled_backend if mesh.spec.mtls else "",
+        mesh_services=mesh.spec.mesh_services_mode,
+        resources={kind: count for kind, count in counts.items() if count},
+    )

@@ -1,0 +1,180 @@
+"""Analyzers of a running replica, and of the cluster's operation. Only operators see their diagnostics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from cp.auth.issued.renewals import copied_tokens
+from cp.restore.reconnections import HoldReason, held_proxies
+from cp.rollouts.mtls_rollout import waiting_messages
+from cp.runtime.settings.security_profile import is_strict
+from cp.runtime.view.cluster_version import target_of, upgrade_blockers
+from cp.runtime.view.unreadable import REMEDY, describe_unreadable
+from mesh.admission import sizes
+from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.registry import Needs, analyzer
+from mesh.features import cluster_version
+from mesh.records import JOINING_REPLICA
+from mesh.registry import KINDS
+from mesh.view import View
+from mesh.wording import some_of
+from observe.diagnosis.inputs import Replica, replica_check
+from raftstore.port import Member
+
+LARGE_RESOURCES_MAX = 20
+COPIED_TOKENS_MAX = 20
+
+
+@analyzer("replicas", "disk", needs=Needs.REPLICA)
+def check_quorum(replica: Replica) -> Iterator[Diagnostic]:
+    """Report unreachable and duplicated replicas, a lost quorum, and a replica that rejects writes or new proxies."""
+    status = replica.status
+    lost = [member for member in status.members if not member.connected and member.role != "removed"]
+    for member in lost:
+        text = f"{status.id} cannot reach {member.id} at {member.address or 'an unknown address'}"
+        remedy = "check its process and the network, or replace it: `raftmesh docs howto/replace-a-replica`"
+        yield replica_check("replicas", "error", f"{text}; {remedy}")
+    for member in status.members:
+        if member.duplicate is not None:
+            refused, kept = member.duplicate
+            text = (
+                f"{member.id} runs at {kept}, and a copy of it at {refused} was refused within the last hour"
+            )
+            remedy = f"check that {kept} is the host to keep, and see `raftmesh docs operations/recovery`"
+            yield replica_check("replicas", "warning", f"{text}; {remedy}")
+    if not status.has_quorum:
+        remedy = "writes are unavailable; start more voters, see `raftmesh docs operations/recovery`"
+        yield replica_check("replicas", "error", f"there is no quorum: {remedy}")
+    elif not lost:
+        yield replica_check(
+            "replicas", "info", f"{len(status.members)} connected; the leader is {status.leader}"
+        )
+    if status.read_only_reason:
+        yield replica_check("disk", "error", f"{status.id} rejects writes: {status.read_only_reason}")
+    if replica.stale_reason:
+        yield replica_check(
+            "replicas", "warning", f"{status.id} serves no new proxies: {replica.stale_reason}"
+        )
+
+
+@analyzer("members", needs=Needs.REPLICA)
+def check_members(replica: Replica) -> Iterator[Diagnostic]:
+    """Report an unfinished membership change, and an even number of voters."""
+    members = replica.status.members
+    voters = sum(member.role not in ("observer", "removed") for member in members)
+    if pending := [member.id for member in members if member.wanted in ("voter", "removed")]:
+        remedy = "start the new replica, or abandon the change with `raftmesh cluster remove`"
+        yield replica_check("members", "warning", f"a change of {', '.join(pending)} is pending; {remedy}")
+    elif waiting := [member.id for member in members if _awaits_vote(replica.view, member)]:
+        remedy = "a new replica votes once it has caught up and there are three; start it, or join another"
+        yield replica_check("members", "warning", f"not voting yet: {', '.join(waiting)}; {remedy}")
+    elif voters and voters % 2 == 0:
+        text = f"{voters} voters tolerate no more failures than {voters - 1}"
+        yield replica_check("members", "warning", f"{text}; add one with `raftmesh cluster token`")
+
+
+def _awaits_vote(view: View, member: Member) -> bool:
+    joining = JOINING_REPLICA.get(view, member.id)
+    return member.role == "observer" and joining is not None and joining.is_voter
+
+
+@analyzer("upgrade", "log", needs=Needs.REPLICA)
+def check_upgrade(replica: Replica) -> Iterator[Diagnostic]:
+    """Report an unfinished upgrade, and the stored records that this release cannot read."""
+    status = replica.status
+    unreadable = replica.unreadable
+    current, target = cluster_version(replica.view), target_of(status)
+    if current < target:
+        before = "".join(f"{blocker}; " for blocker in upgrade_blockers(status))
+        text = f"the upgrade is not finished, so the features of cluster version {target} are off; {before}"
+        yield replica_check(
+            "upgrade", "warning", f"{text}to finish it, run `raftmesh cluster finish-upgrade`"
+        )
+    if unreadable:
+        yield replica_check("log", "error", f"cannot read {describe_unreadable(unreadable)}; {REMEDY}")
+
+
+@analyzer("clock", needs=Needs.REPLICA)
+def check_clock(replica: Replica) -> Iterator[Diagnostic]:
+    """Report a clock that differs from the cluster's."""
+    if replica.clock_problem:
+        yield replica_check("clock", "warning", replica.clock_problem)
+
+
+@analyzer("profile", needs=Needs.REPLICA)
+def check_security_profile(replica: Replica) -> Iterator[Diagnostic]:
+    """Report a cluster that does not use the strict security profile."""
+    config = replica.config
+    view = replica.view
+    # A replica with an empty view does not know its cluster's profile yet.
+    if len(view) and not is_strict(config, view):
+        text = "this cluster keeps the unsafe defaults of Kuma and earlier releases"
+        if config.access.type == "static":
+            text += ", so users without a role can change every Mesh and policy"
+        remedy = "read `raftmesh docs security/profile`, then set defaults.securityProfile to strict"
+        yield replica_check("profile", "warning", f"{text}; {remedy}")
+
+
+@analyzer("held changes", needs=Needs.REPLICA)
+def check_held_proxies(replica: Replica) -> Iterator[Diagnostic]:
+    """Report the proxies from which xDS updates are withheld after a restore."""
+    if replica.config.mode != "zone":
+        return
+    if proxies := list(held_proxies(replica.view)):
+        text = f"changes are held for {some_of([key.name for key, _ in proxies])} after a restore or an empty start"
+        is_urgent = any(held.reason == HoldReason.DIFFERS and not held.renews for _, held in proxies)
+        text += ", and certificates are not renewed" if is_urgent else ""
+        yield replica_check(
+            "held changes", "error" if is_urgent else "warning", f"{text}; see `raftmesh confirm --list`"
+        )
+
+
+@analyzer("mTLS", needs=Needs.REPLICA)
+def check_mtls_switch(replica: Replica) -> Iterator[Diagnostic]:
+    """Report the proxies for which enabling or disabling mTLS is waiting."""
+    for message in waiting_messages(replica.view):
+        yield replica_check("mTLS", "warning", message)
+
+
+@analyzer("authorities", needs=Needs.REPLICA)
+def check_external_cas(replica: Replica) -> Iterator[Diagnostic]:
+    """Report the external CAs whose requests fail."""
+    for name, error in replica.external_cas:
+        yield replica_check(
+            "authorities", "error" if error else "info", f"{name}: {error or 'no request fails'}"
+        )
+
+
+@analyzer("encryption", needs=Needs.REPLICA)
+def check_encryption(replica: Replica) -> Iterator[Diagnostic]:
+    """Report the faults of encryption at rest, such as a locked replica."""
+    report = replica.encryption
+    for warning in report.warnings:
+        yield replica_check("encryption", "warning", warning)
+    if not report.warnings and report.state != "off":
+        yield replica_check("encryption", "info", f"{report.state}, with master key {report.master_key}")
+
+
+@analyzer("sizes", needs=Needs.REPLICA)
+def check_sizes(replica: Replica) -> Iterator[Diagnostic]:
+    """Report stored resources that exceed the size limits for new writes. Only the first few are listed."""
+    return islice(_oversized(replica.view), LARGE_RESOURCES_MAX)
+
+
+def _oversized(view: View) -> Iterator[Diagnostic]:
+    for resource in view.unordered():
+        kind = KINDS[resource.kind]
+        if kind.path and not kind.read_only and (errors := sizes.size_errors(resource)):
+            name = f"{resource.kind} {resource.name} in mesh {resource.mesh!r}"
+            yield replica_check("sizes", "warning", f"{name}: {errors[0].field} {errors[0].reason}")
+
+
+@analyzer("tokens", needs=Needs.REPLICA)
+def check_copied_tokens(replica: Replica) -> Iterator[Diagnostic]:
+    """Report the tokens that were renewed twice, and so may have been stolen."""
+    for token in copied_tokens(replica.view, replica.now_s)[:COPIED_TOKENS_MAX]:
+        text = f"the {token.type} token of {token.name!r} was renewed twice, so it may have been copied"
+        yield replica_check(
+            "tokens", "warning", f"{text}; replace it, then run `raftmesh revoke token --id {token.id}`"
+        )

@@ -1,0 +1,110 @@
+"""Analyzers of the links and the trust between zones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cp.runtime.settings.schema import Config
+from cp.zones.links import known_links, why_waiting
+from kds.budget import EXCEEDED
+from kds.link_status import count_of, holder_of
+from kds.rules.sharing import list_withheld
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
+from mesh.analysis.proxy_state import untrusted_zones
+from mesh.analysis.registry import Needs, analyzer
+from mesh.reader import Reader
+from mesh.records import LINK_STATUS
+from mesh.records.links import LinkStatus
+from mesh.view import View
+from observe.diagnosis.inputs import ClusterState, Replica, replica_check
+
+
+@analyzer("zone-not-trusted", needs=Needs.CLUSTER)
+def check_zone_trust(state: ClusterState) -> Iterator[Diagnostic]:
+    """Report the zones whose certificates other zones refuse."""
+    return untrusted_zones(state.view, state.zone)
+
+
+@analyzer("zone-disconnected", "zone-not-synchronised", needs=Needs.CLUSTER)
+def check_zone_links(state: ClusterState) -> Iterator[Diagnostic]:
+    """Report the zones that are disconnected from Global, or whose resources differ from Global's."""
+    return diagnose_links(state.config, state.view)
+
+
+def diagnose_links(config: Config, view: View) -> Iterator[Diagnostic]:
+    """Yield the problems of the links between Global and its zones."""
+    for link in known_links(config, view):
+        subject = "Zone", "", link.zone, link.zone
+        if not link.connected:
+            yield diagnostic("zone-disconnected", subject, "is not connected to Global", link.last_error)
+        elif count := link.withheld + link.refused + count_of((*link.held, *link.held_by_peer)):
+            yield diagnostic("zone-not-synchronised", subject, f"differs from Global in {count} resources")
+
+
+@analyzer("zones", "zone-disconnected", "held changes", needs=Needs.REPLICA)
+def check_zone_operation(replica: Replica) -> Iterator[Diagnostic]:
+    """Report zones that are disconnected, unauthenticated or claimed twice, or have withheld or refused resources."""
+    config = replica.config
+    reader = replica.view
+    if config.mode == "global":
+        yield from _admission_of_zones(config)
+        yield from _keys_of_zones(reader)
+    for link in known_links(config, reader):
+        if refused := why_waiting(reader, link.zone) or (link.connected and link.notice):
+            yield replica_check("zones", "error", refused)
+        elif not link.connected:
+            reason = f": {link.last_error}" if link.last_error else ""
+            yield replica_check(
+                "zone-disconnected", "warning", f"the link of {link.zone} is not connected{reason}"
+            )
+        elif not link.held and not link.held_by_peer:
+            yield replica_check("zones", "info", f"the link of {link.zone} is connected")
+        if count := count_of((*link.held, *link.held_by_peer)):
+            remedy = (
+                f"`raftmesh zone status {link.zone}` shows them, and `raftmesh confirm zone` releases them"
+            )
+            yield replica_check(
+                "held changes", "warning", f"the link of {link.zone} holds {count} differences; {remedy}"
+            )
+        if config.mode == "global":
+            if link.connected and (rival := holder_of(reader, link.zone).rival) is not None:
+                text = f"another cluster, at {rival.address}, has claimed the name of zone {link.zone}"
+                yield replica_check(
+                    "zones", "warning", f"{text}; stop it, or give it its own name (multizone.zone.name)"
+                )
+            yield from _containment(reader, link)
+
+
+def _admission_of_zones(config: Config) -> Iterator[Diagnostic]:
+    gets = "gets the keys and CAs of all meshes"
+    if config.multizone.global_.kds.auth.type == "none":
+        remedy = "remove the setting, and use `raftmesh zone token` or `raftmesh zone allow` for each zone"
+        text = f"multizone.global.kds.auth.type is none: anyone who can reach the KDS port {gets}; {remedy}"
+        yield replica_check("zones", "warning", text)
+
+
+def _keys_of_zones(reader: Reader) -> Iterator[Diagnostic]:
+    """Report the Kuma zones that lack a private signing key."""
+    for link in LINK_STATUS.values(reader):
+        if reason := next(
+            (problem.reason for problem in link.problems if "--signing-keys" in problem.reason), ""
+        ):
+            yield replica_check("zones", "warning", f"zone {link.zone} lacks a signing key: {reason}")
+
+
+def _containment(reader: Reader, link: LinkStatus) -> Iterator[Diagnostic]:
+    """Report the resources that Global refuses from a zone, or withholds from other zones."""
+    more = f"see `raftmesh zone status {link.zone}`"
+    if kept := list(list_withheld(reader, link.zone)):
+        first = f"{kept[0].key.kind} {kept[0].key.name}: {kept[0].reason}"
+        yield replica_check(
+            "zones",
+            "warning",
+            f"other zones do not get {len(kept)} resources of {link.zone}; {first}; {more}",
+        )
+    if over := [
+        problem for problem in link.problems if problem.side == "here" and problem.reason.startswith(EXCEEDED)
+    ]:
+        yield replica_check(
+            "zones", "error", f"{over[0].kind} {over[0].name} of {link.zone} {over[0].reason}; {more}"
+        )

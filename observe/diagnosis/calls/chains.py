@@ -1,0 +1,180 @@
+"""Attribute cascading failures to the last service in the call chain, not to those that pass them on.
+
+Proxies report at different times. While an outage begins or ends, their rates therefore differ widely, and one may show
+failures that another does not. Only the inbound and outbound counts of a single proxy are always consistent.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from itertools import chain
+from operator import attrgetter
+
+from msgspec.structs import replace
+
+from observe.diagnosis.calls.blame import PROPAGATION_S
+from observe.diagnosis.calls.evidence import Call, Evidence, ProbableCause, Rates, call_of
+from observe.traffic.edges import INBOUND, Edge, Source, Values
+from observe.traffic.failures import Reason
+from observe.traffic.history.episodes import Episode
+
+# A service's failures are put down to those of its own calls, if these are at least this share of them.
+EXPLAINED_SHARE = 0.5
+# A service is rarely listed as slow unless this share of its calls is slow.
+_SLOW_SHARE_MIN = 0.1
+_NEARLY_ALL = 0.9
+# What an application does when a call of its own fails or takes long. Its own proxy counts the first three as failures.
+_OF_INBOUNDS = ("application-errors", "grpc-errors", "application-resets")
+PASSED_ON = (*_OF_INBOUNDS, "slow-application", "no-response", "calls-failing", "client-errors")
+_DELAYS = ("slow-application", "slow-network", "fault-injected")
+
+_Caller = tuple[str, str]
+"""The mesh, and the name under which a service makes calls."""
+
+
+def fold_chains(evidence: Evidence, probable_causes: list[ProbableCause]) -> list[ProbableCause]:
+    """Merge the failures of each service into the cause of its failing upstream calls, and return the root causes."""
+    if not any(cause.problem.code in PASSED_ON for cause in probable_causes):
+        return probable_causes
+    by_caller: dict[_Caller, list[tuple[ProbableCause, Call]]] = defaultdict(list)
+    for probable_cause in probable_causes:
+        for call in probable_cause.calls:
+            by_caller[call.caller_mesh, call.caller].append((probable_cause, call))
+    passes_on = _passing_on(evidence)
+
+    causes: dict[int, ProbableCause] = {}
+    for effect in (each for each in probable_causes if each.problem.code in PASSED_ON):
+        problem = effect.problem
+        services = evidence.services(problem.mesh, problem.name)
+        callers = sorted({(problem.mesh, name) for each in services for name in each.callers})
+        verdicts = {passes_on[each] for each in callers if each in passes_on}
+        is_excused = problem.code in _OF_INBOUNDS and verdicts == {True}
+        affected = 0.0 if is_excused else _affected_rate(effect)
+        upstream = [entry for caller in callers for entry in by_caller.get(caller, ())]
+        candidates = [
+            (cause.calls[call].failed, cause)
+            for cause, call in upstream
+            if cause is not effect
+            and _explains(cause, cause.calls[call], problem.code, affected)
+            and not _was_tolerated(evidence, cause, call, effect)
+        ]
+        if candidates:
+            causes[id(effect)] = max(candidates, key=lambda each: each[0])[1]
+        elif is_excused and not any(
+            cause is effect or _was_tolerated(evidence, cause, call, effect) for cause, call in upstream
+        ):
+            effect.problem = replace(problem, severity="unknown", detail="its own calls failed at that time")
+
+    roots = []
+    for probable_cause in probable_causes:
+        root, passed = probable_cause, set()
+        while id(root) in causes and id(root) not in passed:
+            passed.add(id(root))
+            root = causes[id(root)]
+        if root is probable_cause or id(root) in causes:  # in a circle, nobody is known to be innocent
+            roots.append(probable_cause)
+        else:
+            root.add_calls(probable_cause)
+    return roots
+
+
+def fails_for_it(evidence: Evidence, caller: Source, cancelled: float) -> bool:
+    """Return whether a service fails its inbound requests at about the rate at which it cancels upstream calls.
+
+    Args:
+        cancelled: The upstream calls that it cancels, per second.
+    """
+    failed, _ = _received(evidence).get((caller.mesh, caller.name), (0.0, 0.0))
+    return 0 < failed * EXPLAINED_SHARE <= cancelled <= failed / EXPLAINED_SHARE
+
+
+def _received(evidence: Evidence) -> dict[_Caller, tuple[float, float]]:
+    def add_up() -> dict[_Caller, tuple[float, float]]:
+        others = (entry for entry in evidence.other_edges.items() if entry[0][1].kind == INBOUND)
+        return _failures_by_caller(chain(evidence.traffic.inbounds(), others))
+
+    return evidence.once("received", add_up)
+
+
+def _affected_rate(effect: ProbableCause) -> float:
+    """Return the calls per second that fail, or a low estimate of those that are slow."""
+    if effect.problem.code != "slow-application":
+        return effect.failed
+    return effect.failed or _SLOW_SHARE_MIN * sum(rates.total for rates in effect.calls.values())
+
+
+def _explains(cause: ProbableCause, rates: Rates, code: str, failed: float) -> bool:
+    """Return whether a problem with a service's upstream calls accounts for the service's own problem.
+
+    Args:
+        cause: The problem with the upstream calls.
+        rates: The rates of those upstream calls.
+        code: The diagnostic code of the service's own problem.
+        failed: The failing or slow requests to the service that need explaining, per second.
+    """
+    if not rates.total:
+        return not cause.is_counted  # its calls have no listener
+    if code == "slow-application" and cause.problem.severity == "info":
+        return False  # a note must not take the place of a warning
+    if code == "slow-application" and cause.problem.code in _DELAYS:
+        return True
+    return bool(rates.failed) and rates.failed >= failed * EXPLAINED_SHARE
+
+
+def _was_tolerated(evidence: Evidence, cause: ProbableCause, call: Call, effect: ProbableCause) -> bool:
+    """Return whether a service went on working while an upstream call was as bad as it is now.
+
+    Then that dependency is optional, and its problem, which may be silenced, must not hide the service's own.
+    """
+    if effect.worsened is None or not effect.has_worked:
+        return False
+    rates = cause.calls[call]
+    if cause.problem.code in _DELAYS and not rates.failed:
+        return False  # a growing delay has no onset
+    upstream = _newest_episodes(evidence).get(call)
+    # Failures of only some calls pause and return by chance, and at other times than those upstream.
+    is_total = effect.failed > _NEARLY_ALL * sum(own.total for own in effect.calls.values())
+    is_steady = is_total and (upstream is None or upstream.share > _NEARLY_ALL)
+    began_at = effect.worsened.since if is_steady else effect.since
+    # The reports of the two calls may be a window apart, and a caller may wait long before it gives up.
+    worked_at = began_at - effect.worsened.quiet_s - effect.delay_s - evidence.window_s
+    if not rates.total:
+        # No proxy counts calls without a listener, so only a change tells when they began to fail.
+        return not any(evidence.suspected(cause.suspects, worked_at - PROPAGATION_S))
+    return upstream is not None and upstream.worse_by < worked_at
+
+
+def _newest_episodes(evidence: Evidence) -> dict[Call, Episode]:
+    """Map each call to the open episode with which it last got worse."""
+
+    def collect() -> dict[Call, Episode]:
+        episodes: dict[Call, list[Episode]] = defaultdict(list)
+        for edge, values in evidence.traffic.outbounds():
+            episodes[call_of(edge)] += (episode for episode in values.episodes if not episode.ended)
+        return {call: max(own, key=attrgetter("worse_by")) for call, own in episodes.items() if own}
+
+    return evidence.once("newest episodes", collect)
+
+
+def _passing_on(evidence: Evidence) -> dict[_Caller, bool]:
+    """Map each service with failing inbound requests to whether its failing upstream calls account for them."""
+    sent, verdicts = _failures_by_caller(evidence.traffic.outbounds()), {}
+    for caller, (failed, failed_at) in _received(evidence).items():
+        explaining, explaining_at = sent.get(caller, (0.0, 0.0))
+        # A request ends after the call that it made, so the last one may be in a later report.
+        in_flight = 1 / evidence.window_s if explaining_at < failed_at else 0.0
+        if failed:
+            is_recent = explaining_at > failed_at - evidence.lag_s
+            verdicts[caller] = is_recent and explaining + in_flight >= failed * EXPLAINED_SHARE
+    return verdicts
+
+
+def _failures_by_caller(edges: Iterable[tuple[Edge, Values]]) -> dict[_Caller, tuple[float, float]]:
+    """Map each reporting service to its failures per second, without cancellations, and the time of the last one."""
+    totals: dict[_Caller, tuple[float, float]] = {}
+    for (source, _), values in (each for each in edges if each[1].last_error):
+        failed, failed_at = totals.get((source.mesh, source.name), (0.0, 0.0))
+        failed += sum(rate for failure, rate in values.failures if failure.reason != Reason.CANCELLED)
+        totals[source.mesh, source.name] = failed, max(failed_at, values.last_error)
+    return totals

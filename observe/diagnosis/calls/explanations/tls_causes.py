@@ -1,0 +1,58 @@
+"""Find the causes of failed TLS handshakes at sidecars and external services. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from mesh.proxies.selection import is_redirected
+from mesh.resource import ResourceKey
+from observe.diagnosis.calls.evidence import (
+    ProbableCause,
+    Suspects,
+    any_of,
+    of_resources,
+)
+from observe.diagnosis.calls.symptom import Symptom
+from observe.diagnosis.incremental.change_log import of_kinds
+
+_IDENTITY_KINDS = ("MeshIdentity", "MeshTrust")
+
+
+def _of_tls(symptom: Symptom) -> Suspects:
+    mesh = symptom.target.mesh
+    return any_of(
+        of_resources(ResourceKey("Mesh", "", mesh)),
+        of_kinds(_IDENTITY_KINDS, lambda noted: noted.change.mesh == mesh),
+        symptom.evidence.of_policies(["MeshTLS"], [*symptom.callers[:1], *symptom.servers[:1]]),
+    )
+
+
+def tls_rule(code: str, message: str) -> Callable[[Symptom], ProbableCause]:
+    """Return a rule that reports a code, and suspects the changes to TLS at either end."""
+
+    def rule(symptom: Symptom) -> ProbableCause:
+        suspects = symptom.of_servers if symptom.is_external else _of_tls(symptom)
+        return ProbableCause(
+            symptom.problem(code, message, of_instance=True), suspects, code != "clients-turned-away"
+        )
+
+    return rule
+
+
+def without_mtls(symptom: Symptom) -> ProbableCause:
+    """Explain a rejected plaintext call: the client has no proxy, or dialled an address unknown to its proxy."""
+    evidence = symptom.evidence
+    # Another zone may use the same addresses.
+    zones = {server.zone for server in symptom.servers}
+    for caller in evidence.dataplanes_at(symptom.target.mesh, symptom.failure.peer):
+        if caller.zone not in zones or not is_redirected(evidence.view, caller):
+            continue
+        proxying = caller.spec.networking.transparent_proxying
+        if proxying is not None and {"*", symptom.name} & set(proxying.direct_access_services):
+            continue  # it has the setting, so this call has bypassed its proxy
+        detail = f"{symptom.failure.peer} is the address of Dataplane {caller.display_name}"
+        if symptom.host_name:
+            detail += f", which should call {symptom.host_name} instead of an address or an old host name"
+        problem = symptom.problem("called-by-address", "is called by IP address, and so without mTLS", detail)
+        return ProbableCause(problem, any_of(of_resources(caller.key), _of_tls(symptom)))
+    return tls_rule("clients-turned-away", "is rejecting clients without a mesh certificate")(symptom)

@@ -1,0 +1,192 @@
+"""The list of problems: one for each root cause, with the calls that it makes fail and the change that began it. Pure.
+
+failures and slow calls --causes.py--.
+dead ends (destinations.py) ----------+--> equal causes are merged --> effects are folded into their causes
+problems of the state (mesh/analysis) --'                                --> severity, time and change
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from mesh.analysis.diagnostic import Diagnostic, by_urgency
+from mesh.registry import KINDS
+from observe.diagnosis.calls import effects, state
+from observe.diagnosis.calls.blame import began_with
+from observe.diagnosis.calls.chains import fold_chains
+from observe.diagnosis.calls.comparisons.siblings import with_detail, with_version
+from observe.diagnosis.calls.continuity import has_subsided, possible_repair
+from observe.diagnosis.calls.evidence import (
+    Evidence,
+    ProbableCause,
+    any_of,
+    mildest,
+)
+from observe.diagnosis.calls.explanations.destinations import dead_ends
+from observe.diagnosis.calls.explanations.drains import drained_connections
+from observe.diagnosis.calls.explanations.lost_listeners import lost_listeners
+from observe.diagnosis.calls.rules.detection import detect
+from observe.diagnosis.calls.severity import severity_of
+from observe.traffic.coverage import format_names
+from observe.traffic.edges import timestamp
+from raftmesh_api.problems import FailingCall
+
+CALLS_MAX, INSTANCES_MAX, DETAILS_MAX = 20, 10, 3
+# Of the causes that are merged into one, this many different ones say which changes are suspected.
+SUSPECTS_MAX = 50
+
+
+def diagnose(
+    evidence: Evidence, of_state: Iterable[Diagnostic], detected: Sequence[ProbableCause] | None = None
+) -> list[Diagnostic]:
+    """Return one problem for each root cause, the most urgent first.
+
+    Args:
+        of_state: The diagnostics that the analyzers found in the stored state, without looking at traffic.
+        detected: The causes that the rules have found earlier, which are not changed. By default, the rules run now.
+    """
+    counted = merge_causes(detect(evidence) if detected is None else map(ProbableCause.copy, detected))
+    uncounted = [*state.probable_causes(evidence, of_state), *dead_ends(evidence), *lost_listeners(evidence)]
+    causes = merge_causes([*uncounted, *counted])
+    causes = fold_chains(evidence, effects.fold(evidence, causes))
+    causes.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
+    problems = [problem for each in causes if (problem := _problem(evidence, each))]
+    return by_urgency(
+        [
+            *_by_change(problems),
+            *drained_connections(evidence),
+            *state.silence(evidence),
+        ]
+    )
+
+
+# --- one problem for each cause --------------------------------------------------------------------
+
+
+def merge_causes(causes: Iterable[ProbableCause]) -> list[ProbableCause]:
+    """Merge the causes with the same code and subject; the first one provides the message."""
+    by_cause: dict[object, list[ProbableCause]] = defaultdict(list)
+    for cause in causes:
+        problem = cause.problem
+        is_of_calls = cause.calls or problem.code in (
+            "no-healthy-endpoint",
+            "traffic-denied",
+            "proxyless-closed",
+        )
+        key = (
+            (problem.code, problem.type, problem.mesh, problem.name, problem.zone) if is_of_calls else problem
+        )
+        by_cause[key].append(cause)
+    for group in (each for each in by_cause.values() if len(each) > 1):
+        first = group[0]
+        for cause in group[1:]:
+            first.absorb(cause)
+        suspects = [*dict.fromkeys(each.suspects for each in group)]
+        details = [*dict.fromkeys(each.problem.detail for each in group if each.problem.detail)]
+        instances = tuple(sorted({name for each in group for name in each.problem.instances}))
+        first.suspects = any_of(*suspects[:SUSPECTS_MAX])
+        first.crosses_zones = all(each.crosses_zones for each in group)
+        first.covers = {key for each in group for key in each.covers}
+        first.problem = replace(first.problem, instances=instances, detail="; ".join(details[:DETAILS_MAX]))
+    return [group[0] for group in by_cause.values()]
+
+
+def _by_change(problems: Sequence[Diagnostic]) -> Iterator[Diagnostic]:
+    """Merge problems with the same code that began with the same change to a policy or Mesh.
+
+    If they concern several services, the changed resource becomes the subject of the merged problem.
+    """
+    groups: dict[object, list[Diagnostic]] = defaultdict(list)
+    for number, problem in enumerate(problems):
+        change = problem.change
+        is_shared = change and problem.service and (KINDS[change.type].is_policy or change.type == "Mesh")
+        groups[(problem.code, change) if is_shared else number].append(problem)
+    for first, *others in map(by_urgency, groups.values()):
+        if not others or first.change is None:
+            yield first
+            continue
+        group, services = [first, *others], {each.service for each in (first, *others)}
+        merged = replace(
+            first,
+            instances=tuple(sorted({name for each in group for name in each.instances}))[:INSTANCES_MAX],
+            calls=_worst([call for each in group for call in each.calls]),
+        )
+        yield (
+            merged
+            if len(services) == 1
+            else replace(
+                merged,
+                type=first.change.type,
+                name=first.change.name,
+                message=f"breaks {format_names(services)}; for example, {first.name} {first.message}",
+                service="",
+            )
+        )
+
+
+# --- severity, time and change ---------------------------------------------------------------------
+
+
+def _problem(evidence: Evidence, cause: ProbableCause) -> Diagnostic | None:
+    """Return a cause's final diagnostic, with severity, start time and blamed change, or None if too few calls fail."""
+    problem, measured = cause.problem, severity_of(cause, evidence.window_s)
+    severity = problem.severity
+    if cause.is_counted:
+        if measured is None:
+            return None
+        severity = mildest(severity, measured)
+        if cause.is_inferred and _is_settling(evidence, cause):
+            severity = "unknown"
+    elif measured == "error":
+        severity = "error"
+    if cause.calls:
+        problem = with_version(evidence, problem)
+    if cause.is_counted and severity == "unknown":
+        problem = with_detail(problem, "inconclusive, because too few calls have been reported so far")
+    noted = began_with(evidence, cause)
+    if repair := possible_repair(evidence, cause):
+        severity = "unknown"
+        problem = with_detail(
+            problem, "a change may have repaired it, but too few calls have been made since"
+        )
+        if noted is repair:
+            # An undo could bring the outage back.
+            noted = None
+    elif has_subsided(evidence, cause):
+        severity = "unknown"
+        problem = with_detail(problem, "the latest calls have succeeded, but are too few to show a recovery")
+    calls = []
+    for call, rates in cause.calls.items():
+        factor = evidence.window_s / max(cause.periods_s.get(call, 0.0), evidence.window_s)
+        calls.append(
+            FailingCall(
+                *call, *(round(rate * factor, 4) for rate in (rates.total, rates.failed, rates.retried))
+            )
+        )
+    return replace(
+        problem,
+        severity=severity,
+        instances=problem.instances[:INSTANCES_MAX],
+        since=timestamp(cause.since or (noted.time_s if noted else 0.0)) or problem.since,
+        calls=_worst(calls),
+        change=noted.change if noted else None,
+    )
+
+
+def _is_settling(evidence: Evidence, cause: ProbableCause) -> bool:
+    """Return whether it is too early to trust a cause: a report may be missing, or a change may have just fixed it."""
+    now = cause.as_of or evidence.traffic.now
+    worse_by = cause.worsened.by if cause.worsened else cause.by
+    if cause.problem.code == "calls-failing" and now - worse_by < evidence.lag_s:
+        return True
+    after = max(worse_by, now - evidence.window_s)
+    return any(evidence.suspected(cause.suspects, after))
+
+
+def _worst(calls: list[FailingCall]) -> tuple[FailingCall, ...]:
+    return tuple(
+        sorted(calls, key=lambda each: (-each.error_rate, -each.retried_rate, each.caller))[:CALLS_MAX]
+    )

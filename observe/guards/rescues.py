@@ -1,0 +1,42 @@
+"""Recognize a rescue in the history: the commit in which a guard undid its change, or a canary went back."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from cp.runtime.view.history import Entry
+from mesh.records import GUARD
+from mesh.records.guards import Guard
+from mesh.resource import ResourceKey
+from mesh.view import View
+from observe.guards.changes import digest_resources, guard_of
+from raftmesh_api.history import GUARD_ACTOR, REVERTED_STATES
+
+
+def reverted_rescues(entries: Iterable[Entry], then: View, keys: Collection[ResourceKey]) -> Iterator[str]:
+    """Yield the ids of the guards whose rescue is lost if these resources return to their state in a view.
+
+    Args:
+        entries: The history after `then`.
+    """
+    before = then
+    for entry in entries:
+        for guard_id, guard in _rescuers(entry):
+            restored = [resource.key for resource in guard.resources if resource.key in keys]
+            contains_change = bool(restored) and then.index >= guard.index
+            # An older state can equal the harmful one, as when a resource was created and then deleted with a guard.
+            repeats_change = set(digest_resources(then, restored)) & set(digest_resources(before, restored))
+            if contains_change or repeats_change:
+                yield guard_id
+        before = entry.view
+
+
+def _rescuers(entry: Entry) -> Iterator[tuple[str, Guard]]:
+    """Yield the guards that went back in a commit, each with its id."""
+    for event in entry.commit.events:
+        if event.actor != GUARD_ACTOR or not GUARD.matches(event.key):
+            continue
+        guard_id = GUARD.suffix_of(ResourceKey(*event.key))
+        guard = guard_of(entry.view, guard_id)
+        if guard is not None and guard.state in REVERTED_STATES:
+            yield guard_id, guard

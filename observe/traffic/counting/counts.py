@@ -1,0 +1,238 @@
+"""The counts of the last hour: each report for the last minutes, and sums by minute before. Pure (times: Unix seconds).
+
+A count is one integer that consists of 64-bit lanes: the number of events, the sum of their latencies in microseconds
+(two lanes), and a lane for each bucket of latencies. So one addition merges two histograms.
+
+A report is spread evenly over the time that it covers. The time since a proxy's newest report is not reported yet;
+counted as idle, it would make every rate drop towards the present. So readers may assume that this report still holds.
+"""
+
+from __future__ import annotations
+
+import copy
+import zlib
+from array import array
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Callable, Container, Iterable, Sequence
+from functools import cache, lru_cache
+from typing import NamedTuple
+
+import msgspec
+
+from observe.traffic.counting.outcomes import ATTEMPTS, FAILURES, Outcome
+from observe.traffic.counting.series import Key
+from observe.traffic.edges import LATENCY_BOUNDS_MS
+from observe.traffic.failures import Reason, is_throttled
+from observe.traffic.history.episodes import Signal
+from observe.traffic.limits import RECENT_S, SLOW_MS, STEP_S, STEPS
+
+LANE = (1 << 64) - 1
+_TWO_LANES = (1 << 128) - 1
+COUNT_MAX = (1 << 32) - 1
+_BUCKETS = len(LATENCY_BOUNDS_MS) + 1
+_BEYOND = sum((LANE - COUNT_MAX) << 64 * lane for lane in range(_BUCKETS))
+_HALVES = sum(LANE >> 1 << 64 * lane for lane in range(3 + _BUCKETS))
+_SUM_US_MAX = float(1 << 60)
+_SLOW = 1 << 64 * (3 + bisect_right(LATENCY_BOUNDS_MS, SLOW_MS))  # one request in the first slow bucket
+_WHOLE = 1 << 26  # the weight of a report that is wholly within a window
+
+
+class Series:
+    """One object for each Key, so that it is hashed by its identity. It has what loops over all series need.
+
+    Attributes:
+        row: Of its edge in the table.
+        failing: FAILURES or ATTEMPTS if it counts these, else "".
+        total: As which outcome it counts in the totals of its edge; None if it does not.
+        usual: As which outcome it counts in the baseline of its edge; None if it does not.
+        signal: The symptom that it counts, if any.
+        notable: The least count that shows a problem, although nothing failed: a retry, a 429, a slow or no response.
+    """
+
+    __slots__ = ("__weakref__", "failing", "key", "notable", "row", "signal", "total", "usual")
+
+    def __init__(self, key: Key, row: int) -> None:
+        self.key = key
+        self.row = row
+        outcome = key.outcome
+        self.failing = outcome.shares if outcome.shares in (FAILURES, ATTEMPTS) else ""
+        failure = outcome.failure
+        is_unserved = failure is not None and (failure.reason == Reason.CANCELLED or is_throttled(failure))
+        self.notable = 1 if outcome.retried or is_unserved or outcome.is_empty else _SLOW
+        self.total = None
+        self.usual = None
+        self.signal = None
+        if key.part is None and outcome.shares != ATTEMPTS:
+            self.total, self.usual, self.signal = _generalized(outcome)
+
+
+@lru_cache(maxsize=1024)
+def _generalized(outcome: Outcome) -> tuple[Outcome, Outcome, Signal | None]:
+    """Return `total`, `usual` and `signal` of a Series. Dictionaries find shared objects without comparing fields."""
+    total = outcome if outcome.failure is None else outcome.without_facts()
+    return total, outcome.without_places(), outcome.signal()
+
+
+Sums = dict[Series, int]
+
+
+def pack_histogram(sum_us: float, counts: bytes) -> int:
+    """Return the count of a histogram as OTLP has it; 0 if it has other buckets, or impossible numbers."""
+    buckets = int.from_bytes(counts.rstrip(b"\0"), "little") if len(counts) == 8 * _BUCKETS else 0
+    if not buckets or buckets & _BEYOND or not 0 <= sum_us < _SUM_US_MAX:
+        return 0
+    return buckets % LANE | int(sum_us) << 64 | buckets << 192
+
+
+def unpack_latencies(count: int) -> tuple[int, Sequence[int]]:
+    """Return the sum of the latencies of a count, and its buckets without trailing zeros."""
+    buckets = count >> 192
+    return count >> 64 & _TWO_LANES, array(
+        "Q", buckets.to_bytes((buckets.bit_length() + 63) // 64 * 8, "little")
+    )
+
+
+@cache
+def lowest_count_in(bucket: int) -> int:
+    """Return the lowest count that has a request in a bucket of latencies, or in a later one."""
+    return 1 << 64 * (3 + bucket)
+
+
+def halve(count: int) -> int:
+    """Return a count with each of its lanes halved."""
+    return count >> 1 & _HALVES
+
+
+class Sample(NamedTuple):
+    """One report. A series may occur more than once."""
+
+    start: float
+    end: float
+    series: Sequence[Series]
+    counts: Sequence[int]
+
+    def add_to(self, sums: Sums, weight: int, rows: Container[int]) -> None:
+        """Add the counts of some rows."""
+        get = sums.get
+        for series, count in zip(self.series, self.counts, strict=True):
+            if series.row in rows:
+                sums[series] = get(series, 0) + count * weight
+
+
+class Means(NamedTuple):
+    """The fields of `TimeSeries` in one step, by row. Rows at the end may be missing."""
+
+    rate: Sequence[float] = ()
+    error_rate: Sequence[float] = ()
+    timed: Sequence[float] = ()
+    latency_us: Sequence[float] = ()
+
+
+class _Minute(NamedTuple):
+    """The reports that ended in one step. counts: compressed."""
+
+    series: Sequence[Series]
+    counts: bytes
+    means: Means
+
+
+class Counts:
+    """on_minute: gets the sums of each step when it is complete. open: those of the present one."""
+
+    def __init__(self, on_minute: Callable[[Sums], None]) -> None:
+        self.open: Sums = {}
+        self._on_minute = on_minute
+        self._step = 0
+        self._recent: deque[Sample] = deque()
+        self._minutes: dict[int, _Minute] = {}
+
+    def add(self, sample: Sample) -> None:
+        """Count a report."""
+        self.expire(sample.end)
+        sums, get = self.open, self.open.get
+        for series, count in zip(sample.series, sample.counts, strict=True):
+            sums[series] = get(series, 0) + count
+        self._recent.append(sample)
+
+    def expire(self, now: float) -> None:
+        """Drop what is older than an hour, and what a clock that was set back left in the future."""
+        if (step := int(now // STEP_S)) == self._step:
+            return
+        sums, self.open = self.open, {}
+        if sums:
+            counts = _compress(sums.values())
+            self._minutes[self._step] = _Minute(tuple(sums), counts, _by_row(sums, 1 / STEP_S))
+            self._on_minute(sums)
+        self._step = step
+        self._minutes = {
+            each: minute for each, minute in self._minutes.items() if step - STEPS <= each < step
+        }
+        recent_from = self._recent_from()
+        self._recent = deque(each for each in self._recent if recent_from <= each.end <= now)
+
+    def snapshot(self) -> Counts:
+        """Return a copy, only for reading, that later reports do not change."""
+        counts = copy.copy(self)
+        counts.open, counts._recent, counts._minutes = {}, self._recent.copy(), self._minutes.copy()
+        return counts
+
+    def between(
+        self, start: float, end: float, holding: Iterable[Sample], rows: Container[int]
+    ) -> tuple[Sums, float]:
+        """Return the counts of some rows between two times, and the factor that makes them rates.
+
+        holding: the reports that stand for the time after them, too.
+        """
+        sums: Sums = {}
+        recent_from = self._recent_from()
+        for step, minute in self._minutes.items():
+            inside_s = min(end, (step + 1) * STEP_S, recent_from) - max(start, step * STEP_S)
+            if inside_s > 0:
+                counts = list(map(int.from_bytes, msgspec.msgpack.decode(zlib.decompress(minute.counts))))
+                Sample(0, 0, minute.series, counts).add_to(sums, round(_WHOLE * inside_s / STEP_S), rows)
+        held = set(map(id, holding))
+        for sample in self._recent if end > recent_from else ():
+            inside_s = (end if id(sample) in held else min(end, sample.end)) - max(start, sample.start)
+            if inside_s > 0:
+                sample.add_to(sums, round(_WHOLE * inside_s / (sample.end - sample.start)), rows)
+        return sums, 1 / _WHOLE / (end - start)
+
+    def by_step(self, step: int, now: float, holding: Sequence[Sample], rows: Container[int]) -> Means:
+        """Return the means of one step; only `rows` are certain to be complete."""
+        start = step * STEP_S
+        if self._recent_from() <= start < now:
+            return _by_row(*self.between(start, min(start + STEP_S, now), holding, rows))
+        return self._minutes[step].means if step in self._minutes else Means()
+
+    def _recent_from(self) -> float:
+        return self._step * STEP_S - RECENT_S
+
+
+def newest_rates(samples: Iterable[Sample], rows: Container[int]) -> tuple[Sums, float]:
+    """Return the sum of the rates of some reports, as `Counts.between` does."""
+    sums: Sums = {}
+    for sample in samples:
+        sample.add_to(sums, round(_WHOLE / (sample.end - sample.start)), rows)
+    return sums, 1 / _WHOLE
+
+
+def _compress(counts: Iterable[int]) -> bytes:
+    return zlib.compress(
+        msgspec.msgpack.encode([each.to_bytes((each.bit_length() + 7) // 8) for each in counts]), 1
+    )
+
+
+def _by_row(sums: Sums, factor: float) -> Means:
+    size = max((series.row for series in sums), default=-1) + 1
+    rates, errors, timed, latency_us = (array("f", bytes(4 * size)) for _ in Means._fields)
+    for series, count in sums.items():
+        if series.total is not None and series.total.counts:
+            row, rate = series.row, (count & LANE) * factor
+            rates[row] += rate
+            if series.failing:
+                errors[row] += rate
+            if count > LANE:
+                timed[row] += rate
+                latency_us[row] += (count >> 64 & _TWO_LANES) * factor
+    return Means(rates, errors, timed, latency_us)

@@ -1,0 +1,66 @@
+"""How much of the traffic was observed: a call that was not seen is not a call that does not happen. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
+
+from mesh.proxies.identity import zone_of_proxy
+from mesh.view import View
+from observe.traffic.edges import timestamp
+from observe.traffic.names import source_of
+from observe.traffic.summary import Summary
+from raftmesh_api.traffic import Coverage
+
+# Of a period: restarts of proxies and replicas leave small gaps, which are not worth a warning.
+_ENOUGH = 0.99
+_NAMES_SHOWN = 10
+
+
+def coverage_document(summary: Summary) -> Coverage:
+    """For how many seconds of the period at least one proxy reported, and from when."""
+    spans = summary.spans()
+    return Coverage(
+        requested_seconds=round(summary.now - summary.since),
+        observed_seconds=round(summary.observed_s()),
+        since=timestamp(spans[0][0]) if spans else None,
+    )
+
+
+def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> Iterator[str]:
+    """Each known reason why calls in these meshes may be missing, as a sentence for users."""
+    yield from summary.warnings
+    period_s, observed_s = summary.now - summary.since, summary.observed_s()
+    if not observed_s:
+        yield f"no proxy has reported traffic in the last {period(period_s)}"
+        return
+    if observed_s < _ENOUGH * period_s:
+        yield f"traffic was observed for only {period(observed_s)} of the last {period(period_s)}"
+    sources = (source_of(each) for mesh in meshes for each in view.list("Dataplane", mesh))
+    proxies = Counter(each for each in sources if each is not None)
+    seconds = {each: summary.observed_s(each) for each in proxies}
+    if never := [each.name for each in proxies if not seconds[each]]:
+        yield f"the calls of {format_names(never)} are unknown: no proxy has reported them"
+    if briefly := [f"{each.name} ({period(s)})" for each, s in seconds.items() if 0 < s < observed_s / 2]:
+        yield f"some callers were observed for less than half of that time: {format_names(briefly)}"
+    if silent := [each.name for each in proxies if seconds[each] and summary.proxies[each] < proxies[each]]:
+        yield f"not all proxies of {format_names(silent)} are currently reporting"
+    zones = {zone_of_proxy(each) for each in view.list("ZoneIngress")}
+    zones |= {each.zone for mesh in meshes for each in view.list("MeshService", mesh)}
+    if not summary.zones and (others := zones - {"", zone}):
+        yield f"callers in other zones ({format_names(others)}) report to their own control plane, and are not included"
+
+
+def format_names(names: Iterable[str]) -> str:
+    """Return the first names in order, and the number of the others."""
+    distinct = sorted(set(names))
+    more = len(distinct) - _NAMES_SHOWN
+    return ", ".join(distinct[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+
+
+def period(seconds: float) -> str:
+    """Return a duration in one unit: "45s", "12.5m", "7d"."""
+    for unit_s, letter in ((86_400, "d"), (3_600, "h"), (60, "m")):
+        if seconds >= unit_s:
+            return f"{round(seconds / unit_s, 1):g}{letter}"
+    return f"{max(seconds, 0):.0f}s"

@@ -1,0 +1,177 @@
+"""A summary of traffic as the API shows it (docs/observability/traffic.md). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
+from typing import Any
+
+from mesh.documents.json_form import rfc3339
+from observe.traffic.edges import (
+    INBOUND,
+    ZONE_PROXIES,
+    Edge,
+    ProxyKey,
+    Shares,
+    TimeSeries,
+    Values,
+    edge_document,
+    is_gateway_listener,
+    timestamp,
+)
+from observe.traffic.failures import Failure, describe, grpc_name
+from observe.traffic.limits import PROXIES_LISTED_MAX, SHARES_MAX, SPAN_GAP_S, STEP_S, STEPS
+from observe.traffic.summary import Summary
+
+Json = dict[str, Any]
+_IDLE = (0,) * STEPS
+
+
+def by_importance(summary: Summary) -> list[Edge]:
+    """Return the edges: most errors first, then most requests."""
+    return sorted(
+        summary.edges, key=lambda edge: (-summary.edges[edge].error_rate, -summary.edges[edge].rate, edge)
+    )
+
+
+def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
+    """The rates of all edges and inbounds. at: the past time of the rates, at which open requests are unknown."""
+    edges, hops = [], []
+    inbounds: list[Json] = []
+    handshakes: list[Json] = []
+    for edge in by_importance(summary):
+        target, values = edge[1], summary.edges[edge]
+        if at is not None and values.first_seen > at:
+            continue
+        numbers = (
+            _numbers(values)
+            | _times(values)
+            | {"emptyRate": round(values.empty_rate, 4)}
+            | _parts(values, "versions")
+            | {"active": round(values.active) if at is None else None}
+        )
+        if edge in summary.series:
+            numbers["series"] = _series_document(summary.series[edge], values.first_seen, summary.now)
+        if target.kind == INBOUND:
+            where = {"mesh": target.mesh, "service": target.name, "zone": zone, "port": target.port}
+            listed = handshakes if is_gateway_listener(*edge) else inbounds
+            listed.append(
+                where | {"protocol": target.protocol} | numbers | _parts(values, "instances", "callers")
+            )
+        elif edge[0].kind in ZONE_PROXIES:
+            hops.append(edge_document(edge, zone) | numbers)
+        else:
+            requested = [
+                {"destination": edge_document((edge[0], each), zone)["destination"], "rate": round(rate, 4)}
+                for each, rate in values.requested
+            ]
+            edges.append(edge_document(edge, zone) | numbers | {"requested": requested})
+    return {
+        "time": timestamp(at or summary.now),
+        "since": timestamp(summary.started and max(summary.started, summary.now - STEPS * STEP_S)),
+        "proxies": summary.proxies.total(),
+        "warnings": summary.warnings,
+        "edges": edges,
+        "inbounds": inbounds,
+        "handshakes": handshakes,
+        "zoneProxies": hops,
+    }
+
+
+def gaps_document(summary: Summary, connected: Iterable[ProxyKey], window_s: float) -> Json:
+    """The proxies whose traffic is unknown, and those of which only a part is known."""
+    silent = [_proxy(key) for key in sorted(connected) if summary.is_silent(key)]
+    incomplete = list(_incomplete(summary, window_s))
+    return {
+        "silent": silent[:PROXIES_LISTED_MAX],
+        "silentTotal": len(silent),
+        "incomplete": incomplete[:PROXIES_LISTED_MAX],
+        "incompleteTotal": len(incomplete),
+    }
+
+
+def _incomplete(summary: Summary, window_s: float) -> Iterator[Json]:
+    for key, heard in sorted(summary.reporting.items()):
+        if heard.capped_at >= min(summary.now - window_s, heard.heard_at):
+            yield _proxy(key) | {"why": "capped"}
+        elif heard.lost_s > SPAN_GAP_S:
+            yield _proxy(key) | {"why": "lost"}
+        elif not heard.detailed and not summary.is_silent(key):
+            yield _proxy(key) | {"why": "load-reports"}
+
+
+def _proxy(key: ProxyKey) -> Json:
+    return dict(zip(("type", "mesh", "name"), key, strict=True))
+
+
+def _series_document(series: TimeSeries, first_seen: float, now: float) -> Json:
+    return {
+        "rate": _series(series.rate, first_seen, now),
+        "errorRate": _series(series.error_rate, first_seen, now),
+        "latencyMs": [*map(_mean_ms, series.latency_us or _IDLE, series.timed or _IDLE)],
+    }
+
+
+def _mean_ms(latency_us: float, timed: float) -> float | None:
+    return round(latency_us / timed / 1000, 3) if timed else None
+
+
+def _series(means: list[float], first_seen: float, now: float) -> Sequence[float]:
+    """The means of the last steps. In the step in which an edge was first seen, the time before does not count."""
+    start = first_seen // STEP_S * STEP_S
+    position, end = STEPS - 1 - int((now - start) // STEP_S), min(start + STEP_S, now)
+    factors = {position: (end - start) / (end - first_seen)} if first_seen < end else {}
+    return [round(mean * factors.get(step, 1.0), 4) for step, mean in enumerate(means)] or _IDLE
+
+
+def _numbers(values: Values) -> Json:
+    return {
+        "rate": round(values.rate, 4),
+        "errorRate": round(values.error_rate, 4),
+        "retriedRate": round(values.retried_rate, 4),
+        "statuses": {name: round(rate, 4) for name, rate in sorted(values.statuses.items())},
+        "grpcStatuses": {name: round(rate, 4) for name, rate in sorted(values.grpc.items())},
+        "latencyMs": _mean_ms(values.latency_us, values.timed),
+        **{f"p{each}Ms": round(values.percentile_ms(each / 100) or 0, 3) or None for each in (50, 95, 99)},
+        "failures": failure_documents(values.failures),
+        "retried": failure_documents(values.retried),
+    }
+
+
+def _parts(values: Values, *fields: str) -> Json:
+    return {
+        field: {name: _numbers(each) for name, each in sorted(getattr(values, field).items())}
+        for field in fields
+    }
+
+
+def failure_documents(shares: Shares) -> list[Json]:
+    """The most frequent failures, each with the facts that are known."""
+    return [_facts(failure) | {"rate": round(rate, 4)} for failure, rate in shares[:SHARES_MAX]]
+
+
+@lru_cache(maxsize=10_000)  # many callers have the same failures
+def _facts(failure: Failure) -> Json:
+    facts = failure._asdict()
+    facts["grpcStatus"] = (status := facts.pop("grpc_status")) and grpc_name(status)
+    facts["seenBy"] = facts.pop("seen_by")
+    return {name: value for name, value in facts.items() if value} | {"message": describe(failure)}
+
+
+def _times(values: Values) -> Json:
+    return {
+        "lastError": timestamp(values.last_error),
+        "firstSeen": timestamp(values.first_seen),
+        "lastSeen": timestamp(values.last_seen),
+        "errorsSince": timestamp(values.errors_since),
+        "errorsBy": rfc3339(int(values.errors_by * 1000)) if values.errors_by else None,
+    }
+
+
+def call_documents(summary: Summary, zone: str) -> list[Json]:
+    """Who called whom, and when first and last."""
+    return [
+        edge_document(edge, zone)
+        | {"firstSeen": timestamp(values.first_seen), "lastSeen": timestamp(values.last_seen)}
+        for edge, values in summary.calls()
+    ]

@@ -1,0 +1,167 @@
+"""Which of the calls that were seen a change would end: they arrive before it, and not after it. Pure (ADR 48)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import chain, islice
+from typing import Any
+
+import msgspec
+
+from mesh.analysis.status.population import shape_of
+from mesh.documents.json_form import plain
+from mesh.indexes import target_term
+from mesh.kinds.proxies.pods import workload_of_service
+from mesh.kinds.services.service_key import ServiceKey
+from mesh.proxies.identity import caller_name
+from mesh.proxies.selection import dataplanes_of
+from mesh.registry import POLICY_KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import Change, View
+from observe.drains.proxies import is_online, online_dataplanes
+from observe.traffic.coverage import period
+from observe.traffic.edges import Edge, Source, Target, Values, edge_document, timestamp
+from observe.traffic.reachability import Reachability
+from observe.traffic.summary import Summary
+from xds.envoy.explain.paths import DENIED, GATEWAY, NO_ENDPOINTS, Caller, Upstream
+
+UNREACHABLE = "unreachable"
+_WORDS_MAX = 1_000
+# So many proxies are examined for drains if neither the change nor a call names one.
+_SAMPLE_MAX = 10
+_CONSEQUENCES = {
+    DENIED: "would be denied",
+    NO_ENDPOINTS: "would find no endpoint",
+    UNREACHABLE: "would have no outbound or route",
+}
+
+
+def ended_calls(
+    summary: Summary, before: Reachability, after: Reachability, zone: str
+) -> list[dict[str, Any]]:
+    """The calls that would fail for at least one proxy of the caller, as the API shows them; the busiest first."""
+    return [call_document(*each, summary.now, zone) for each in ending_calls(summary, before, after)]
+
+
+def ending_calls(
+    summary: Summary, before: Reachability, after: Reachability
+) -> Iterator[tuple[Edge, Values, str]]:
+    """Yield the same calls, each with its reason."""
+    pairs = {source: _pairs(before, after, source) for source in before.callers}
+    for edge, values in sorted(summary.calls(), key=lambda call: (-call[1].rate, -call[1].last_seen)):
+        source, target = edge
+        reasons = _reasons(before, after, source.mesh, pairs.get(source, ()), target.addressed())
+        if reason := next(filter(None, reasons), ""):
+            yield edge, values, reason
+
+
+def call_document(
+    edge: Edge, values: Values, reason: str, now: float, zone: str, *, names_zone: bool = False
+) -> dict[str, Any]:
+    """Return an ended call as the API shows it. zone: of the caller. names_zone: also in the message."""
+    message = _message(edge, values, reason, now, f" in zone {zone}" if names_zone else "")
+    details = {"rate": round(values.rate, 4), "lastSeen": timestamp(values.last_seen), "reason": reason}
+    return edge_document(edge, zone) | details | {"message": message}
+
+
+def proxies_to_examine(
+    view: View, meshes: Collection[str], changes: Sequence[Change], summary: Summary, count_max: int
+) -> list[ResourceKey]:
+    """Return the Dataplanes of some meshes. If there are too many: those at both ends of the calls that the changes
+    name, then of the busiest calls; of equal instances, only one."""
+    if sum(view.count("Dataplane", mesh) for mesh in meshes) <= count_max:
+        return [each.key for mesh in sorted(meshes) for each in view.list("Dataplane", mesh)]
+    changed = [each for key, new in changes[:count_max] for each in (view.get(*key), new) if each is not None]
+    named = {(each.mesh, name) for each in changed for name in _names_in(view, each)}
+    ends = [
+        ([(source.mesh, source.name), (source.mesh, target.service.qualified_name)], values.rate)
+        for (source, target), values in summary.calls()
+    ]
+    ends.sort(key=lambda call: (-len(named.intersection(call[0])), -call[1]))
+    first = sorted(named) if len(named) <= count_max // 2 else []
+    chosen: dict[tuple[str, bytes], ResourceKey] = {}
+    for mesh, name in dict.fromkeys(chain(first, (end for pair, _ in ends for end in pair))):
+        for dataplane in islice(_instances(view, mesh, name), count_max):
+            shape = mesh, shape_of(view, dataplane)
+            # Only a connected instance shows whether connections are closed.
+            if shape not in chosen or not is_online(view, chosen[shape]):
+                chosen[shape] = dataplane.key
+        if len(chosen) >= count_max:
+            break
+    sample = (dataplane.key for dataplane in islice(online_dataplanes(view, meshes), _SAMPLE_MAX))
+    return list(chosen.values() or sample)[:count_max]
+
+
+def _names_in(view: View, resource: Resource) -> Iterator[str]:
+    """The names of the services that a resource may be about: all words of its spec, and those that it selects."""
+    yield resource.display_name
+    yield ServiceKey.from_resource(resource).qualified_name
+    for entry in getattr(resource.spec, "to", None) or ():
+        yield ServiceKey.from_reference(
+            resource.mesh, plain(entry.target_ref), resource.namespace
+        ).qualified_name
+    yield from re.findall(r"[\w.-]+", msgspec.json.encode(resource.spec).decode())[:_WORDS_MAX]
+    if resource.kind in POLICY_KINDS and (term := target_term(resource)):
+        keys = view.lookup("by_label", "Dataplane", resource.mesh, *term)
+        keys += view.lookup("dataplane_by_tag", resource.mesh, *term)
+        yield from (caller_name(each) for key in keys[:_WORDS_MAX] if (each := view.get(*key)))
+
+
+def _instances(view: View, mesh: str, name: str) -> Iterator[Resource]:
+    """The Dataplanes that have a name as callers, or serve a MeshService of that name."""
+    keys = view.lookup("dataplane_by_service", mesh, name) or view.lookup(
+        "dataplane_by_workload", mesh, workload_of_service(name)
+    )
+    yield from filter(None, (view.get(*key) for key in (*keys, ("Dataplane", mesh, name))))
+    if not keys and (service := view.get("MeshService", mesh, name)) is not None:
+        yield from dataplanes_of(view, service)
+
+
+def _pairs(before: Reachability, after: Reachability, source: Source) -> list[tuple[Caller, Caller]]:
+    """The proxies of a service before and after, equal ones once. A proxy that is deleted makes no calls."""
+    pairs = {}
+    for name, old in before.callers[source].items():
+        if (new := after.paths.callers.get(("Dataplane", source.mesh, name))) is not None:
+            pairs[id(old.paths), old.uris, id(new.paths), new.uris] = old, new
+    return list(pairs.values())
+
+
+def _reasons(
+    before: Reachability,
+    after: Reachability,
+    mesh: str,
+    pairs: Iterable[tuple[Caller, Caller]],
+    target: Target,
+) -> Iterator[str]:
+    """For each way by which the call arrives now, why it would not; "" if it would."""
+    for old, new in pairs:
+        for socket, path, upstream in before.paths_to(mesh, old, target):
+            if not before.paths.arrives(old, upstream):
+                continue
+            upstreams = new.paths[socket].upstreams if socket in new.paths else ()
+            known = {each.cluster for each in path.upstreams}
+            # The call goes where it went, or to what the routes have gained.
+            added = [each for each in upstreams if each.cluster not in known]
+            kept = [each for each in upstreams if each.cluster == upstream.cluster]
+            successors: Iterable[Upstream] = (kept or added) if socket == GATEWAY else kept + added
+            if not successors and socket != GATEWAY and after.target(mesh, upstream.cluster) is not None:
+                successors = upstreams  # its share of a split went to the others
+            if not successors:
+                yield UNREACHABLE
+            for successor in successors:
+                if not after.paths.has_endpoints(successor):
+                    yield NO_ENDPOINTS
+                elif after.paths.denying(new, successor) - before.paths.denying(old, upstream):
+                    yield DENIED
+
+
+def _message(edge: Edge, values: Values, reason: str, now: float, where: str) -> str:
+    source, target = edge
+    unit = "connections" if target.protocol == "tcp" else "requests"
+    seen = (
+        f"{values.rate:.1f} {unit}/s"
+        if values.rate >= 0.1
+        else f"last seen {period(now - values.last_seen)} ago"
+    )
+    return f"calls from {source.name}{where} to {target} {_CONSEQUENCES[reason]} ({seen})"

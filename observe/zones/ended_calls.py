@@ -1,0 +1,284 @@
+"""Which calls a change at Global would end. Only zones derive configuration, so each checks its copies (ADR 103).
+
+A zone checks the calls that it makes, as for a change of its own. Global adds the calls that it receives from other
+zones, with the names in their certificates, which the zone checks against the permissions of its inbounds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Annotated, Any, Literal
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from cp.limits import CHECK_DERIVATIONS_MAX, CHECK_PROXIES_MAX
+from cp.runtime import queries
+from cp.runtime.settings.federation import zone_name
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
+from cp.write.impact import Impact, Impacts
+from cp.zones.queries.sending import ZoneQueries
+from kds.kuma.proxy_requests import CannotInspect
+from kds.kuma.zone.proxy_responses import TIMEOUT_S
+from kds.rules.incoming import FromGlobal
+from kds.rules.outgoing import ToZone
+from kds.rules.receiver import Receiver
+from kds.rules.sent import changed_copies
+from mesh.analysis.analyzers.service_modes import doomed_services
+from mesh.documents.codec import decode_value, encode_value
+from mesh.errors import BadRequest
+from mesh.kinds.base import required
+from mesh.proxies.identity import identities_selecting, valid_id
+from mesh.redaction import redact_resource
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import Change, Changes, View
+from observe.drains.announcements import ANNOUNCEMENTS_MAX, Announcement, announce_drains
+from observe.drains.proxies import online_dataplanes, online_zone_proxies
+from observe.traffic.edges import Edge, Query, Source, Target
+from observe.traffic.ended_calls import call_document, ending_calls, proxies_to_examine
+from observe.traffic.limits import CALLS_DEFAULT_S
+from observe.traffic.names import Names, source_of
+from observe.traffic.reachability import Reachability
+from observe.traffic.service import Traffic
+from observe.traffic.summary import Summary
+from observe.zones.traffic_reports import ROWS_MAX
+from xds.envoy.explain.paths import DENIED, Caller, Paths, Upstream
+from xds.model.identity.provider import Identity
+from xds.model.inputs.dataplanes import dataplane_facts
+
+_CERTIFICATES_MAX = 10  # of one caller
+
+_Copies = list[tuple[ResourceKey, bytes | None]]
+_Call = tuple[Source, Target, Literal["denied", "no-endpoints", "unreachable"]]
+
+
+class _Check(Struct):
+    """forward, back: the copies after and before the change; None for one that is absent.
+
+    received: the calls from other zones, each with the URIs in the certificates of its caller.
+    is_quick: for a write, which only has time for some proxies.
+    """
+
+    meshes: list[str]
+    forward: _Copies
+    back: _Copies
+    received: list[tuple[Target, list[tuple[str, ...]]]]
+    is_quick: bool
+
+
+class _Result(Struct):
+    """denied: positions in `received`. left_out: the number of proxies that were not examined."""
+
+    ended: Annotated[list[_Call], Meta(max_length=ROWS_MAX)] = []
+    denied: Annotated[set[int], Meta(max_length=ROWS_MAX)] = set()
+    left_out: int = 0
+    drains: Annotated[list[Announcement], Meta(max_length=ANNOUNCEMENTS_MAX)] = []
+
+
+ENDED_CALLS = queries.Query("ended-calls", _Check, _Result)
+
+
+# --- Global --------------------------------------------------------------------------------------
+
+
+async def ended_in_zones(
+    zones: ZoneQueries,
+    seen: Summary,
+    view: View,
+    changes: Sequence[Change],
+    meshes: Collection[str],
+    within_s: float | None = None,
+) -> tuple[list[dict[str, Any]], list[Announcement], list[str]]:
+    """Return the calls that would fail, as the API shows them, the drains, and why more may. seen: Global's Summary."""
+    calls = [(zone, edge, values) for zone, each in seen.zones.items() for edge, values in each.calls()]
+    received = {zone: [call for call in calls if call[0] != zone == call[1][1].zone] for zone in seen.zones}
+
+    def checks() -> Iterator[tuple[str, _Check]]:
+        (after, differing), certificates = view.with_changes(view.index, changes), _certificates(view, meshes)
+        running = {(dataplane.zone, dataplane.mesh) for dataplane in online_dataplanes(view, meshes)}
+        for zone, summary in seen.zones.items():
+            with_calls = {source.mesh for source, _ in summary.edges}
+            own = sorted(mesh for mesh in meshes if mesh in with_calls or (zone, mesh) in running)
+            rules = ToZone(Receiver(name=zone, is_kuma=False))
+            if own and (forward := _copies(rules, view, after, differing)):
+                back = _copies(rules, after, view, differing)
+                callers = [
+                    (
+                        target.addressed(),
+                        list(islice(certificates.get((origin, source), ()), _CERTIFICATES_MAX)),
+                    )
+                    for origin, (source, target), _ in received[zone]
+                ]
+                yield zone, _Check(own, forward, back, callers, within_s is not None)
+
+    requests = dict(await asyncio.to_thread(list, checks()))
+    known, unknown = await zones.ask_all(
+        ENDED_CALLS, requests, lambda _, result: result, within_s or TIMEOUT_S + 1
+    )
+    reasons: dict[tuple[str, Edge], str] = {
+        (zone, (source, target)): why for zone, each in known.items() for source, target, why in each.ended
+    }
+    for zone, result in known.items():
+        reasons |= {
+            call[:2]: DENIED for position, call in enumerate(received[zone]) if position in result.denied
+        }
+    ended = [
+        call_document(edge, values, reasons[zone, edge], seen.now, zone, names_zone=True)
+        for zone, edge, values in sorted(calls, key=lambda call: (-call[2].rate, -call[2].last_seen))
+        if (zone, edge) in reasons
+    ]
+    unchecked = [f"zone {zone} has not checked its calls: {reason}" for zone, reason in unknown.items()]
+    unchecked += [
+        f"zone {zone} has not examined {each.left_out} of its proxies"
+        for zone, each in known.items()
+        if each.left_out > 0
+    ]
+    return ended, list(_drains_of(known, meshes)), unchecked
+
+
+def _drains_of(results: Mapping[str, _Result], meshes: Collection[str]) -> Iterator[Announcement]:
+    for zone, result in results.items():
+        for drain in result.drains:
+            if not drain.mesh or drain.mesh in meshes:
+                yield replace(drain, message=f"in zone {zone}, {drain.message}")
+
+
+def _copies(rules: ToZone, before: View, after: View, differing: Changes) -> _Copies:
+    """A zone gets no secret of a change that may never be written."""
+    sent = changed_copies(rules, before, after, differing)
+    copies: _Copies = [
+        (each.key, encode_value(redact_resource(each, stays_valid=True))) for each in sent.copies
+    ]
+    return [
+        each
+        for each in (*copies, *((key, None) for key in sent.removed))
+        if not KINDS[each[0].kind].admin_only
+    ]
+
+
+def _certificates(view: View, meshes: Collection[str]) -> dict[tuple[str, Source], set[tuple[str, ...]]]:
+    """By zone and caller, the URIs in the certificates of its proxies. Global does not know which identity is ready."""
+    found: dict[tuple[str, Source], set[tuple[str, ...]]] = {}
+    for proxy in (each for mesh in meshes for each in view.list("Dataplane", mesh)):
+        source, facts = source_of(proxy), dataplane_facts.fn(Names(view, proxy.zone), proxy.mesh, proxy.name)
+        if source is not None and facts is not None:
+            identities = (each for each in identities_selecting(view, proxy) if each.zone in ("", proxy.zone))
+            spiffe_id = next(
+                (valid_id(each, proxy, proxy.zone) for each in identities if each.spec.provider), ""
+            )
+            identity = Identity(
+                proxy.mesh, proxy.name, "", "", facts.services, facts.certificate_tags, spiffe_id=spiffe_id
+            )
+            found.setdefault((proxy.zone, source), set()).add(tuple(identity.uris))
+    return found
+
+
+# --- a zone --------------------------------------------------------------------------------------
+
+
+class ZoneChecks:
+    """Answers Global's checks. A derivation goes on when Global gives up, so that the next check is quick."""
+
+    def __init__(self, config: Config, live: LiveView, traffic: Traffic) -> None:
+        self._config = config
+        self._live = live
+        self._traffic = traffic
+        self._impacts = Impacts(live, config)
+        self._running = 0
+
+    @property
+    def _zone(self) -> str:
+        return zone_name(self._config, self._live.view)
+
+    async def respond(self, check: _Check) -> _Result:
+        """Return this zone's response to ENDED_CALLS. Raises CannotInspect."""
+        view = self._live.view
+        # The copies of a write may have arrived before its check.
+        is_applied = not (changes := _changes(view, check.forward))
+        if is_applied and not (changes := _changes(view, check.back)):
+            return _Result()
+        seen = await self._traffic.summary(Query(self._traffic.clock() - CALLS_DEFAULT_S, window_s=0))
+        seen.keep_meshes(check.meshes.__contains__)
+        only = None
+        if check.is_quick:
+            only = await asyncio.to_thread(
+                proxies_to_examine, view, check.meshes, changes, seen, CHECK_PROXIES_MAX
+            )
+        if self._running >= CHECK_DERIVATIONS_MAX:
+            raise CannotInspect("it is busy with other checks")
+        examined = None if only is None else [*only, *online_zone_proxies(view)]
+        impact = await asyncio.shield(self._impact(view, changes, examined))
+        result = _Result(left_out=impact.left_out)
+        if only is not None:
+            result.left_out = sum(view.count("Dataplane", mesh) for mesh in check.meshes) - len(only)
+        if impact.paths is not None:
+            views = view, view.with_changes(view.index, changes)[0]
+            states = [Reachability(*each, self._zone) for each in zip(views, impact.paths, strict=True)]
+            before, after = reversed(states) if is_applied else states
+            result.ended, result.denied = await asyncio.to_thread(self._compare, check, seen, before, after)
+            old, new = reversed(impact.resources) if is_applied else impact.resources
+            result.drains = await asyncio.to_thread(
+                announce_drains, before, old, new, seen, check.meshes, self._zone
+            )
+        return result
+
+    async def _impact(
+        self, view: View, changes: Sequence[Change], only: Sequence[ResourceKey] | None
+    ) -> Impact:
+        self._running += 1
+        try:
+            return await self._impacts.of(view, changes, with_paths=True, only=only)
+        finally:
+            self._running -= 1
+
+    def _compare(
+        self, check: _Check, seen: Summary, before: Reachability, after: Reachability
+    ) -> tuple[list[Any], set[int]]:
+        ended = [(*edge, reason) for edge, _, reason in islice(ending_calls(seen, before, after), ROWS_MAX)]
+        names, servers = Names(before.view, self._zone), dict[Target, list[tuple[str, int]]]()
+        for socket, server in before.paths.inbounds.items() if check.received else ():
+            for target in names.served_by(required(before.view.get(*server.key)), socket[1]):
+                servers.setdefault(target, []).append(socket)
+        denied = {
+            position
+            for position, (target, certificates) in enumerate(check.received)
+            if any(
+                _admits(before.paths, socket, uris) and not _admits(after.paths, socket, uris)
+                for socket in servers.get(target, ())
+                for uris in certificates
+            )
+        }
+        return ended, denied
+
+
+def _admits(paths: Paths, socket: tuple[str, int], uris: tuple[str, ...]) -> bool:
+    server = paths.inbounds.get(socket)
+    return server is None or paths.admits(server.inbound, Caller(uris, False, {}), Upstream("", "", None))
+
+
+def _changes(view: View, copies: _Copies) -> list[Change]:
+    """What storing these copies would change. Raises CannotInspect."""
+    rules, changes = FromGlobal(), list[Change]()
+    for key, value in copies:
+        if key.kind not in KINDS:
+            raise CannotInspect(f"its release does not know the kind {key.kind[:80]}")
+        stored = view.get(*key)
+        if value is None:
+            changes += [(key, None)] if stored is not None and rules.owns(stored) else []
+            continue
+        try:
+            copy = decode_value(key, value, view.index, 0, 0)
+        except BadRequest as error:
+            raise CannotInspect(f"it cannot read {key.kind} {key.name[:253]}: {error.detail}") from None
+        known = stored and redact_resource(stored, stays_valid=True)
+        if isinstance(new := rules.stored_as(copy, known), Resource):
+            changes.append((key, new))
+    after, meshes = (
+        view.with_changes(view.index, changes)[0],
+        (new for key, new in changes if key.kind == "Mesh"),
+    )
+    return changes + [(each.key, None) for mesh in meshes if mesh for each in doomed_services(after, mesh)]

@@ -1,0 +1,125 @@
+"""All meshes, services and proxies, with their state."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from msgspec import Struct, field
+
+from raftmesh_api.endpoint import NO_BODY, Endpoint, Model
+from raftmesh_api.zones import LinkState
+
+ProxyStatus = Literal["online", "degraded", "unready", "rejecting", "offline"]
+
+
+class ProxyState(Model, frozen=True, kw_only=True):
+    """A Dataplane, ZoneIngress or ZoneEgress. Times are in RFC 3339, and unknown strings are empty.
+
+    Attributes:
+        role: "sidecar", "gateway", "ingress" or "egress".
+        status: "degraded" if some inbounds are not ready, "unready" if none is.
+        since: When it connected or, if it is offline, disconnected.
+        rejections: The Envoy resources that it rejects, as in its insight.
+        tags: Its labels and tags, each as `name=value`.
+        caller: Its name as a source of traffic.
+        calls: The destinations that its resource names.
+        unready_services: The services in its tags that have no ready inbound.
+        cache_error: Why its runner cannot write its cache.
+        redirection_error: Why the redirected traffic of its host fails.
+        unknown_name: A mesh hostname that its application keeps failing to resolve.
+        opa_error: Why its OPA does not decide as the policies say.
+        omitted_sni: By zone, a server name that its gRPC library does not send to endpoints there.
+        duplicate: Another machine that has claimed its name, as in its insight.
+    """
+
+    type: str
+    mesh: str
+    name: str
+    zone: str
+    role: str
+    address: str
+    status: ProxyStatus
+    since: str
+    version: str
+    envoy_version: str
+    certificate_issued: str
+    certificate_expires: str
+    rejections: tuple[Any, ...]
+    tags: tuple[str, ...]
+    caller: str = ""
+    calls: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()
+    unready_services: tuple[str, ...] = ()
+    ports: tuple[int, ...] = ()
+    unready_ports: tuple[int, ...] = ()
+    cache_error: str = ""
+    redirection_error: str = ""
+    unknown_name: str = ""
+    opa_error: str = ""
+    omitted_sni: dict[str, str] | None = None
+    duplicate: Any = None
+
+
+class ServiceSummary(Struct, rename="camel"):
+    """A service. It is mutable, because the server adds its proxies one by one.
+
+    Attributes:
+        name: The name as users wrote it, followed by `.NAMESPACE` if it has one.
+        role: "service", "gateway", "ingress", "egress", "external" or "multizone".
+        type: The kind of the resource that declares it; empty if only tags do.
+        resource: The stored name of that resource.
+        status: "online", "degraded" or "offline"; "empty" without proxies; "unknown" if no zone reports it.
+        serving: How many of its proxies are connected and ready.
+        proxies: The names of its Dataplanes in this cluster.
+        callers: The names of these proxies as sources of traffic.
+        calls: The destinations that they name.
+        unmeshed: How many ready pods without a sidecar get its calls.
+        left_out: How many more are ready, but get none, because mTLS is strict for them.
+    """
+
+    mesh: str
+    name: str
+    zone: str
+    role: str
+    namespace: str = ""
+    type: str = ""
+    resource: str = ""
+    status: str = "unknown"
+    serving: int = 0
+    proxies: list[str] = field(default_factory=list)
+    callers: list[str] = field(default_factory=list)
+    calls: list[str] = field(default_factory=list)
+    unmeshed: int = 0
+    left_out: int = 0
+
+
+class MeshSummary(Model, frozen=True):
+    """A mesh. `mtls` is its enabled CA backend, and `resources` counts its resources by kind."""
+
+    name: str
+    mtls: str
+    mesh_services: str
+    resources: dict[str, int]
+
+
+class MeshTopology(Model, frozen=True):
+    """All meshes, services, proxies and zone links at a log index.
+
+    Attributes:
+        zone: The responding zone; "" on Global.
+        since: If set, `proxies` lists only those that changed after this log index.
+        removed: The kind, mesh and name of the proxies that were removed after `since`.
+    """
+
+    index: int
+    time: str
+    zone: str
+    since: int | None
+    meshes: list[MeshSummary]
+    links: list[LinkState]
+    services: list[ServiceSummary]
+    proxies: list[ProxyState]
+    removed: list[list[str]]
+
+
+GET_TOPOLOGY = Endpoint("GET /topology", NO_BODY, MeshTopology)

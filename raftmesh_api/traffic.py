@@ -1,0 +1,237 @@
+"""The observed traffic between services. Rates are per second, and times are in RFC 3339."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raftmesh_api.endpoint import NO_BODY, Document, Endpoint, Model
+
+
+class Caller(Model, frozen=True):
+    """A calling service. `kind` is "Service", "Gateway", or the kind of a zone proxy."""
+
+    name: str
+    zone: str
+    kind: str
+
+
+class Destination(Model, frozen=True):
+    """One port of a called service. `zone` is the zone that responded."""
+
+    kind: str
+    mesh: str
+    name: str
+    namespace: str
+    port: int
+    zone: str
+
+
+class ServiceCall(Model, frozen=True):
+    """The two ends of the calls from one service to another. `protocol` is "http" or "tcp"."""
+
+    mesh: str
+    source: Caller
+    destination: Destination
+    protocol: str
+
+
+class FailureRate(Model, frozen=True):
+    """The calls that fail for one reason. A fact that is unknown, or does not apply, is empty.
+
+    Attributes:
+        instance: The destination's Dataplane, or the zone proxy in front of it.
+        policy: The MeshTrafficPermission that denied the calls.
+        peer: The caller as the destination saw it: its SPIFFE ID, or its IP address.
+        seen_by: Whose proxy reported the reason.
+        via: "ZoneIngress" or "ZoneEgress" if `instance` and `address` belong to a zone proxy.
+    """
+
+    reason: str
+    message: str
+    rate: float
+    status: int = 0
+    grpc_status: str = ""
+    instance: str = ""
+    address: str = ""
+    version: str = ""
+    policy: str = ""
+    peer: str = ""
+    seen_by: str = ""
+    via: str = ""
+
+
+class Rates(Model, frozen=True):
+    """The rates and latencies of requests, or of TCP connections.
+
+    Attributes:
+        retried_rate: The rate of failed attempts that were retried.
+        latency_ms: The mean latency; None if it is unknown.
+        failures: The most frequent reasons of errors.
+        retried: The most frequent reasons of retries.
+    """
+
+    rate: float
+    error_rate: float
+    retried_rate: float
+    statuses: dict[str, float]
+    grpc_statuses: dict[str, float]
+    latency_ms: float | None
+    p50_ms: float | None
+    p95_ms: float | None
+    p99_ms: float | None
+    failures: tuple[FailureRate, ...]
+    retried: tuple[FailureRate, ...]
+
+
+class RateSeries(Model, frozen=True):
+    """The calls and errors per second, and the mean latency, in each interval of the time axis `Traffic.series`."""
+
+    rate: tuple[float, ...]
+    error_rate: tuple[float, ...]
+    latency_ms: tuple[float | None, ...] = ()
+
+
+class Flow(Rates, frozen=True, kw_only=True):
+    """The statistics common to the traffic between two services and to the traffic that one port receives.
+
+    Attributes:
+        versions: The rates by the `version` of the responding instance.
+        active: The number of open requests or connections; None for a past time.
+        empty_rate: The rate of connections that carried nothing. For HTTP, they are not part of `rate`.
+    """
+
+    mesh: str
+    protocol: str
+    first_seen: str | None
+    last_seen: str | None
+    last_error: str | None
+    errors_since: str | None
+    errors_by: str | None
+    versions: dict[str, Rates]
+    active: int | None
+    series: RateSeries | None = None
+    empty_rate: float = 0.0
+
+
+class RequestedDestination(Model, frozen=True):
+    """The destination that callers asked for, before a route sent the requests elsewhere."""
+
+    destination: Destination
+    rate: float
+
+
+class TrafficEdge(Flow, frozen=True, kw_only=True):
+    """The traffic from one service to another.
+
+    Attributes:
+        seen_by: "destination" if the caller's zone has not reported, so that the numbers are the server's.
+    """
+
+    source: Caller
+    destination: Destination
+    requested: tuple[RequestedDestination, ...] = ()
+    seen_by: str = ""
+    estimated: bool = False
+
+
+class InboundTraffic(Flow, frozen=True, kw_only=True):
+    """The traffic that one port of a service receives, also by instance and by caller."""
+
+    service: str
+    zone: str
+    port: int
+    instances: dict[str, Rates]
+    callers: dict[str, Rates]
+
+
+class ReportingGap(Model, frozen=True):
+    """A proxy whose traffic reports are missing or incomplete.
+
+    Attributes:
+        why: For incomplete reports, the reason: "capped", "lost" or "load-reports". It is empty for missing ones.
+    """
+
+    type: str
+    mesh: str
+    name: str
+    why: str = ""
+
+
+class UnknownZone(Model, frozen=True):
+    """A zone whose traffic Global could not get."""
+
+    zone: str
+    reason: str
+
+
+class SeriesRange(Model, frozen=True):
+    """The time axis of all rate series."""
+
+    start: str
+    step_seconds: float
+    length: int
+
+
+class Traffic(Model, frozen=True):
+    """The traffic in a time window, with the most errors first.
+
+    Attributes:
+        window_seconds: The period of the means; 0 for the latest reports.
+        proxies: The number of proxies that report.
+        handshakes: The connections that gateways receive at their TLS ports.
+        silent: Connected proxies that do not report.
+        unknown_zones: None unless Global responds.
+    """
+
+    time: str
+    since: str | None
+    window_seconds: float
+    proxies: int
+    warnings: tuple[str, ...]
+    edges: tuple[TrafficEdge, ...]
+    inbounds: tuple[InboundTraffic, ...]
+    zone_proxies: tuple[TrafficEdge, ...]
+    silent: tuple[ReportingGap, ...]
+    silent_total: int
+    incomplete: tuple[ReportingGap, ...]
+    incomplete_total: int
+    handshakes: tuple[InboundTraffic, ...] = ()
+    series: SeriesRange | None = None
+    unknown_zones: tuple[UnknownZone, ...] | None = None
+
+
+class Coverage(Model, frozen=True):
+    """The part of a requested period for which traffic reports exist. `since` is the time of the first, or None."""
+
+    requested_seconds: int
+    observed_seconds: int
+    since: str | None
+
+
+class ObservedCall(ServiceCall, frozen=True):
+    """A pair of caller and destination, with the times at which traffic between them was first and last seen."""
+
+    first_seen: str | None
+    last_seen: str | None
+
+
+class ObservedCalls(Model, frozen=True):
+    """The pairs of caller and destination seen during a period. `warnings` says why some may be missing."""
+
+    calls: list[ObservedCall]
+    coverage: Coverage
+    warnings: list[str]
+
+
+class Suggestions(Model, frozen=True):
+    """Resources that allow the observed calls, and no others."""
+
+    items: Sequence[Document]
+    notes: Sequence[str]
+    coverage: Coverage
+    warnings: list[str]
+
+
+GET_TRAFFIC = Endpoint("GET /traffic", NO_BODY, Traffic)
+LIST_CALLS = Endpoint("GET /traffic/calls", NO_BODY, ObservedCalls)
+LIST_SUGGESTIONS = Endpoint("GET /traffic/suggestions", NO_BODY, Suggestions)

@@ -1,0 +1,96 @@
+"""Silences and profiles in one worker: rights, limits, validation and the cluster version."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from chaos.builders import dataplane
+from cp.auth.users import ONLY_MESH
+from observe.api import silences
+from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
+from tests.support.cp.worker import Answer, Api, ApiFactory
+from tests.support.next_version import support_next_version
+
+ROLE = "mesh-system:role:"
+
+
+def profile(name: str, **spec: Any) -> dict[str, Any]:
+    return {"type": "MeshServiceProfile", "mesh": "default", "name": name, "spec": spec}
+
+
+async def offline_backend(api: Api) -> str:
+    await api.mesh()
+    await apply(api, dataplane("backend"))
+    problems = (await api.get("/problems")).json["items"]
+    return next(str(problem["id"]) for problem in problems if problem.get("service") == "backend")
+
+
+async def silence(api: Api, problem: str, headers: dict[str, str] | None = None, **fields: Any) -> Answer:
+    body = {"problem": problem, "durationSeconds": 3600, "comment": "known", **fields}
+    return await api.call("POST", "/silences", body, headers=headers or {})
+
+
+@pytest.mark.slow
+async def test_only_owners_mute_a_service(make_api: ApiFactory) -> None:
+    api = await make_api(**SETTINGS)
+    await until_there(api, "GlobalSecret", "admin-user-token")
+    problem = await offline_backend(api)
+    owner = await user(api, "ann", ROLE + "service-owner:default:backend")
+    created = (await silence(api, problem, owner)).json
+    assert created["createdBy"] == "ann"
+    path = f"/silences/{created['id']}"
+    for role in ("read-only", "service-owner:default:web", "mesh-owner:other"):
+        headers = await user(api, "bob", ROLE + role)
+        assert (await silence(api, problem, headers)).status == 403
+        assert (await api.call("DELETE", path, headers=headers)).status == 403
+        assert (await apply(api, profile("backend"), headers=headers)).status == 403
+    tenant = await user(api, "eve", ROLE + "mesh-owner:other", ONLY_MESH + "other")
+    assert (await api.call("GET", "/silences", headers=tenant)).json["items"] == []
+    assert (await silence(api, problem, tenant)).status == 404
+    assert (await api.call("DELETE", path, headers=owner)).status == 200
+
+    assert (await apply(api, profile("backend"), headers=owner)).status == 200
+    for labels in ({"k8s.kuma.io/namespace": "bank"}, {"kuma.io/display-name": "web"}):
+        await apply(api, profile("backend") | {"labels": labels}, headers=owner)
+        (stored,) = api.worker.live.view.list("MeshServiceProfile")
+        assert (stored.display_name, stored.namespace) == ("backend", "")
+
+
+async def test_only_a_profile_without_a_service_gets_a_warning(api: Api) -> None:
+    await offline_backend(api)
+    assert "has no effect" not in str((await apply(api, profile("backend"))).json)
+    assert "has no effect" in str((await apply(api, profile("bakend"))).json)
+
+
+async def test_inputs_are_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    problem = await offline_backend(api)
+    invalid: list[dict[str, Any]] = [
+        {"durationSeconds": 0},
+        {"durationSeconds": 1e9},
+        {"comment": " "},
+        {"x": 1},
+    ]
+    for fields in invalid:
+        assert (await silence(api, problem, **fields)).status == 400
+    invalid = [{"errorPercentage": 90}, {"expectedStatuses": [200]}, {"latencyP95": "0s"}, {"latency": "1s"}]
+    for fields in invalid:
+        assert (await apply(api, profile("backend", **fields))).status == 400
+    assert (await apply(api, profile("forged") | {"type": "MeshSilence"})).status == 400
+
+    monkeypatch.setattr(silences, "PER_AUTHOR_MAX", 1)
+    assert [(await silence(api, problem)).status for _ in range(2)] == [200, 409]
+    later_s = api.worker.live.clock.now() + 3601
+    monkeypatch.setattr(api.worker.live.clock, "now", lambda: later_s)
+    assert (await silence(api, problem)).status == 200
+    assert api.worker.live.view.count("MeshSilence") == 1
+
+
+async def test_a_new_kind_is_not_stored_during_an_upgrade(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    await api.mesh()
+    support_next_version(monkeypatch)
+    path = "/meshes/default/meshserviceprofiles/backend"
+    assert "finish-upgrade" in (await api.call("PUT", path, profile("backend"))).text
+    await api.call("POST", "/cluster/finish-upgrade")
+    assert (await api.call("PUT", path, profile("backend"))).status == 201

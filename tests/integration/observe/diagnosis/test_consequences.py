@@ -1,0 +1,112 @@
+"""The warnings of writes: the same as those of a dry run, and within limits whatever is slow."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from chaos.builders import MTLS, dataplane, mesh, mesh_service
+from observe.diagnosis import consequences
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.observe.traffic.zone import API, DOCUMENTS, Zone, allowing, load, routed
+from tests.support.xds.envoy.worlds import Json
+
+PERMISSION = "/meshes/default/meshtrafficpermissions/all"
+DENIED = "calls from web to api:80 would be denied"
+OUTBOUND = {"outbound": [{"port": 1, "backendRef": {"kind": "MeshService", "name": "api", "port": 80}}]}
+WEB = dataplane("web", address="10.0.0.1", networking=OUTBOUND)
+
+
+@pytest.fixture
+async def calling(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
+    """A zone in which `web` has reported calls to `api`."""
+    api, zone = await make_api(), Zone()
+    documents = [each for each in DOCUMENTS if each["name"] != "web"]
+    assert (await api.call("POST", "/transactions", [*documents, WEB])).status == 200
+    zone.report(web=[load(API)])
+    monkeypatch.setattr(api.worker.context.traffic, "collector", zone.collector)
+    monkeypatch.setattr(api.worker.context.traffic, "clock", lambda: zone.now)
+    monkeypatch.setattr(consequences, "CHECK_S", 30.0)  # for slow machines
+    return api
+
+
+def texts(body: Json) -> list[str]:
+    warnings = [text for each in body["results"] for text in each.get("warnings", ())]
+    return warnings + [each["message"] for each in body.get("endedCalls", ())]
+
+
+@pytest.mark.parametrize(
+    ("document", "path"),
+    [(allowing("wbe"), PERMISSION), (routed("empty"), "/meshes/default/meshhttproutes/api")],
+)
+async def test_every_way_of_writing_has_the_warnings_of_the_plan(
+    calling: Api, document: Json, path: str
+) -> None:
+    planned = texts((await calling.call("POST", "/transactions?dryRun=true", [document])).json)
+    assert len(planned) == 2
+    assert (await calling.put(path, document)).json == {"warnings": planned}
+    await calling.delete(path)
+    await calling.put(PERMISSION, allowing("web"))
+    assert texts((await calling.call("POST", "/transactions", [document])).json) == planned
+
+
+async def test_dataplanes_are_checked_only_on_request(calling: Api) -> None:
+    path = "/meshes/default/dataplanes/api"
+    stored = (await calling.get(path)).json
+    assert "would find no endpoint" in (await calling.delete(f"{path}?check=30s")).text
+    await calling.put(path, stored)
+    assert (await calling.delete(path)).json == {}
+
+
+async def test_in_a_large_mesh_the_proxies_that_a_change_names_are_examined(
+    calling: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(consequences, "CHECK_PROXIES_MAX", 3)
+    ended, unchecked = (await calling.put(PERMISSION, allowing("job"))).json["warnings"]
+    assert DENIED in ended and "of 5 proxies were examined" in unchecked
+
+
+async def test_a_replica_that_does_not_respond_neither_holds_up_a_write_nor_hides_known_calls(
+    calling: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Silent:
+        async def query_workers(self, query: bytes) -> Any:
+            await asyncio.Event().wait()
+
+    monkeypatch.setattr(calling.worker.context.traffic, "_workers", Silent())
+    monkeypatch.setattr(consequences, "CHECK_S", 0.02)
+    ended, unchecked = (await calling.put(f"{PERMISSION}?check=30s", allowing("job"))).json["warnings"]
+    assert DENIED in ended and "not all replicas responded" in unchecked
+
+
+async def test_a_write_succeeds_without_time_for_its_check(
+    calling: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    late = await calling.put(f"{PERMISSION}?check=1ns", allowing("job"))
+    assert late.status == 200 and "did not finish" in late.text
+    monkeypatch.setattr(consequences, "CHECK_BURST", 0)
+    assert "busy with other writes" in (await calling.put(PERMISSION, allowing("web"))).text
+    assert (await calling.put(f"{PERMISSION}?check=1h", allowing("job"))).status == 400
+    assert "spiffe://default/web" in (await calling.get(PERMISSION)).text
+
+
+async def test_statuses_are_served_beside_the_resources(calling: Api) -> None:
+    await calling.put(PERMISSION, allowing("wbe"))
+    (status,) = (await calling.get("/statuses?type=MeshTrafficPermission")).json["items"]
+    assert (status["state"], status["affected"], status["findings"][0]["missing"]) == ("Unresolved", 5, "wbe")
+    assert "unresolved-reference" in (await calling.get("/problems")).text
+    assert "status" not in (await calling.get(PERMISSION)).json
+    assert (await calling.get("/statuses?type=Secret")).status == 400
+
+
+async def test_mesh_services_in_use_are_not_disabled_by_omission(calling: Api) -> None:
+    generated = mesh_service("api") | {"labels": {"kuma.io/managed-by": "meshservice-generator"}}
+    assert (await calling.put("/meshes/default/meshservices/api", generated)).status == 200
+    refused = await calling.put("/meshes/default", mesh(mtls=MTLS))
+    assert (refused.status, refused.json["causes"][0]["field"]) == (400, "meshServices.mode")
+    restoring = {"operations": [{"op": "put", "resource": mesh(mtls=MTLS), "initialPolicies": False}]}
+    assert (
+        "would have no outbound" in (await calling.call("POST", "/transactions?dryRun=true", restoring)).text
+    )

@@ -1,0 +1,47 @@
+"""The status of a CertificateRequest, and the settings. tests/kubernetes has the real controller."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from cp.runtime.settings.external_services import check_external_services, why_unusable
+from cp.runtime.settings.schema import Config
+from kube.api.objects import Json
+from kube.cert_manager import Status
+
+APPROVED = {"type": "Approved", "status": "True"}
+
+
+def status(*conditions: Json) -> Status:
+    return msgspec.convert({"conditions": conditions}, Status)
+
+
+def config(issuer: str) -> Config:
+    authority = {"name": "corp", "meshes": ["shop"], "certmanager": {"issuerRef": {"name": issuer}}}
+    return msgspec.convert({"externalAuthorities": [authority]}, Config)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "reason"),
+    [("Denied", "True", "policy"), ("InvalidRequest", "True", "BadRequest"), ("Ready", "False", "Failed")],
+)
+def test_a_final_condition_is_a_refusal(kind: str, value: str, reason: str) -> None:
+    condition = {"type": kind, "status": value, "reason": reason, "message": "no"}
+    assert status(condition).refusal() == f"{reason}: no"
+
+
+def test_a_pending_request_says_what_it_waits_for() -> None:
+    pending = status(
+        APPROVED, {"type": "Ready", "status": "False", "reason": "Pending", "message": "not ready"}
+    )
+    assert (pending.refusal(), pending.delay()) == ("", "not ready")
+    assert "not approved" in status().delay()
+    assert "no issuer" in status(APPROVED).delay()
+
+
+def test_the_settings_name_the_issuer_and_the_meshes_that_may_use_it() -> None:
+    (error,) = check_external_services(config(""))
+    assert error.startswith("externalAuthorities[0].certmanager.issuerRef.name: must name")
+    assert not why_unusable(config("mesh"), "certmanager", "corp", "shop")
+    assert "may not use" in why_unusable(config("mesh"), "certmanager", "corp", "other")

@@ -1,0 +1,32 @@
+"""Unit tests of observe/diagnosis/expirations.py."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.stored_resources import view_of
+from observe.diagnosis.expirations import _of_proxies, _recorded_tokens, diagnose_expirations, expiring_tokens
+
+
+@pytest.mark.parametrize(
+    ("expires", "renewed_for", "online", "codes"),
+    [
+        (31, 60, True, []),
+        (14, 60, True, ["token-expiring"]),
+        (31, 0, True, ["token-expiring"]),
+        (0, 0, True, ["token-expired"]),
+        (0, 0, False, ["token-expired"]),
+        (31, 60, False, []),
+        (14, 60, False, ["token-expiring"]),
+        (1e300, 0, True, []),
+        (-1e300, 0, True, ["token-expired"]),
+    ],
+)
+def test_when_a_token_is_announced(expires: float, renewed_for: int, online: bool, codes: list[str]) -> None:
+    stream = {"connectTime": "2026-01-01T00:00:00Z"} if online else {}
+    metadata = {"credential": {"expires": expires, "renewedFor": renewed_for}}
+    insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web", "subscriptions": [stream]}
+    view = view_of([{"type": "Mesh", "name": "default"}, insight | {"metadata": metadata}])
+    tokens = dict(_recorded_tokens(view))
+    for checked in (tokens.items(), expiring_tokens(tokens, 0)):
+        assert [each.code for each in diagnose_expirations(_of_proxies(view, checked), 0)] == codes

@@ -1,0 +1,127 @@
+"""The drains that a change is predicted to cause. tests/applications compares such predictions with real Envoys."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+import pytest
+
+from chaos.builders import dataplane, policy
+from cp.runtime.settings.schema import Config
+from cp.write.impact import Derivation, Impact
+from mesh.resource import ResourceKey
+from observe.drains.announcements import Announcement, announce_drains
+from observe.drains.proxies import is_likely_to_drain, online_zone_proxies
+from observe.guards.scope import longest_drain_s
+from tests.support.observe.traffic.zone import DB, HTTP, Zone, allowing, load, routed
+from tests.support.xds.envoy.worlds import Json, view_of
+from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
+
+TIMEOUT = policy(
+    "MeshTimeout", "idle", to=[{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "8h"}}]
+)
+NO_PASSTHROUGH = policy("MeshPassthrough", "none", default={"passthroughMode": "None"})
+
+
+def connected(name: str, features: Sequence[str] = (TCP_FEATURE, HTTP_FEATURE), **metadata: str) -> Json:
+    return {
+        "type": "DataplaneInsight",
+        "mesh": "default",
+        "name": name,
+        "subscriptions": [{"id": "1", "connectTime": "2026-01-01T00:00:00Z"}],
+        "metadata": {"features": list(features), **metadata},
+    }
+
+
+def impact_of(zone: Zone, change: Json | ResourceKey) -> Impact:
+    """Return the impact of writing a document, or of deleting a key."""
+    derivation = Derivation(zone.view, Config())
+    if isinstance(change, ResourceKey):
+        return derivation.impact([(change, None)], ["default"])
+    return derivation.impact([(resource.key, resource) for resource in view_of([change])], ["default"])
+
+
+def announced(zone: Zone, change: Json | ResourceKey, visible_mesh: str = "default") -> list[str]:
+    resources = impact_of(zone, change).resources
+    drains = announce_drains(zone.reachability(), *resources, zone.summary(), [visible_mesh], "default")
+    return [f"{drain.reason}: {drain.message.partition(' would be closed')[0]}" for drain in drains]
+
+
+@pytest.mark.parametrize("change", [allowing("web", "job", "another"), TIMEOUT, routed("next")])
+def test_a_change_that_closes_nothing_is_not_announced(change: Json) -> None:
+    assert announced(Zone(*map(connected, ("web", "api", "db"))), change) == []
+
+
+@pytest.mark.parametrize(
+    ("proxy", "change", "expected"),
+    [
+        ("db", allowing("web"), "access: open connections to db:80"),
+        (
+            "db",
+            policy("MeshTLS", "tls", rules=[{"default": {"tlsVersion": {"min": "TLS13"}}}]),
+            "transport: open connections to db:80",
+        ),
+        (
+            "db",
+            dataplane("db", address="10.0.0.5", tags={"version": "v2"}),
+            "listener: open connections to db:80",
+        ),
+        ("db", dataplane("db", address="10.0.0.5", tags=HTTP), "filters: open connections to db:80"),
+        ("web", ResourceKey("MeshService", "default", "db"), "removed: open connections from web to db:80"),
+        ("web", NO_PASSTHROUGH, "access: some open connections from web to addresses outside the mesh"),
+    ],
+)
+def test_a_drain_is_announced_with_its_reason(proxy: str, change: Json | ResourceKey, expected: str) -> None:
+    assert announced(Zone(connected(proxy)), change) == [expected]
+
+
+def test_instances_and_services_share_one_sentence_with_the_known_callers() -> None:
+    zone = Zone(dataplane("db-2", service="db", address="10.0.0.6"), *map(connected, ("api", "db", "db-2")))
+    zone.report(web=[load(DB)])
+    assert announced(zone, allowing("web")) == [
+        "access: open connections to api:80, db:80 (known callers: web)"
+    ]
+
+
+def test_only_a_proxy_without_filter_discovery_drains_for_a_timeout() -> None:
+    (warning,) = announced(Zone(connected("web"), connected("job", features=())), TIMEOUT)
+    assert warning.startswith("filters: open connections from job to ") and "db:80" in warning
+
+
+def test_offline_and_hidden_proxies_are_not_announced() -> None:
+    offline = connected("db")
+    offline["subscriptions"][0]["disconnectTime"] = "2026-01-02T00:00:00Z"
+    assert announced(Zone(offline), allowing("web")) == []
+    assert announced(Zone(connected("db")), allowing("web"), visible_mesh="another") == []
+
+
+def test_an_ordinary_policy_is_only_checked_unasked_in_a_mesh_with_inline_filters() -> None:
+    timeout = ResourceKey("MeshTimeout", "default", "idle")
+    assert not is_likely_to_drain(Zone().view, timeout)
+    assert is_likely_to_drain(Zone(NO_PASSTHROUGH).view, timeout)
+    assert is_likely_to_drain(Zone().view, timeout._replace(kind="MeshJWT"))
+
+
+def test_a_route_is_checked_unasked_at_one_connected_ingress() -> None:
+    ingresses = [
+        {"type": "ZoneIngress", "name": name, "networking": {"address": "10.0.0.9", "port": 10001}}
+        for name in "abc"
+    ]
+    subscriptions = connected("")["subscriptions"]
+    insights = [{"type": "ZoneIngressInsight", "name": name, "subscriptions": subscriptions} for name in "bc"]
+    view = Zone(*ingresses, *insights).view
+    assert is_likely_to_drain(view, ResourceKey("MeshTCPRoute", "default", "split"))
+    assert [proxy.name for proxy in online_zone_proxies(view)] == ["b"]
+
+
+@pytest.mark.parametrize(("reported", "expected"), [("5", 5), ("soon", 30), ("86400", 600)])
+def test_a_guard_waits_for_the_drain_time_that_the_proxy_reports(reported: str, expected: int) -> None:
+    zone = Zone(connected("db", drainTimeSeconds=reported))
+    assert longest_drain_s(zone.view, [], impact_of(zone, allowing("web"))) == expected
+    assert longest_drain_s(zone.view, [], impact_of(zone, TIMEOUT)) is None
+
+
+def test_the_message_of_a_zone_is_one_printable_line() -> None:
+    with pytest.raises(msgspec.ValidationError):
+        msgspec.convert({"mesh": "", "reason": "access", "message": "one\n"}, Announcement)

@@ -1,0 +1,76 @@
+"""Which observed calls a change ends."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from chaos.builders import TRANSPARENT, dataplane, mesh, policy
+from tests.support.observe.traffic.zone import (
+    API,
+    DB,
+    DOCUMENTS,
+    Zone,
+    allowing,
+    identities,
+    load,
+    routed,
+)
+from tests.support.xds.envoy.worlds import Json
+
+PERMISSION = "MeshTrafficPermission"
+ALL_DENIED = {"web api denied", "web db denied", "job db denied"}
+ONLY_DB = TRANSPARENT["transparentProxying"] | {
+    "reachableBackends": {"refs": [{"kind": "MeshService", "name": "db"}]}
+}
+NOT_V1 = [
+    {"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}},
+    {"targetRef": {"kind": "MeshSubset", "tags": {"version": "v1"}}, "default": {"action": "Deny"}},
+]
+CLOSED = policy(
+    PERMISSION,
+    "next",
+    targetRef={"kind": "Dataplane", "name": "next"},
+    rules=[{"default": {"deny": identities("web")}}],
+)
+CASES: dict[str, tuple[list[Any], set[str]]] = {
+    "a caller is no longer allowed": ([allowing("web")], {"job db denied"}),
+    "a denial wins": ([allowing("web", "job", deny=identities("job"))], {"job db denied"}),
+    "a shadow denial allows": ([allowing("web", allowWithShadowDeny=identities("job"))], set()),
+    "a tag is denied": ([policy(PERMISSION, "all", from_=NOT_V1)], {"web api denied", "web db denied"}),
+    "no permission is left": ([(PERMISSION, "all")], ALL_DENIED),
+    "an unused service is closed": ([CLOSED], set()),
+    "the service is deleted": ([("MeshService", "api")], {"web api unreachable"}),
+    "its last proxy is deleted": ([("Dataplane", "api")], {"web api no-endpoints"}),
+    "the caller is deleted, too": ([("Dataplane", "web"), ("MeshService", "api")], set()),
+    "reachable backends": (
+        [dataplane("web", address="10.0.0.1", networking={"transparentProxying": ONLY_DB})],
+        {"web api unreachable"},
+    ),
+    "a route to another service": ([routed("next")], set()),
+    "a route to a closed service": ([routed("next"), CLOSED], {"web api denied"}),
+    "a route to a service without proxies": ([routed("empty")], {"web api no-endpoints"}),
+}
+
+
+def busy(*more: Json) -> Zone:
+    zone = Zone(*more)
+    zone.report(web=[load(API), load(DB)], job=[load(DB)])
+    return zone
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", CASES)
+def test_changes(case: str) -> None:
+    written, ended = CASES[case]
+    assert busy().ended_by(*written) == ended
+
+
+def test_a_call_that_is_denied_already_does_not_end() -> None:
+    assert busy(allowing("web")).ended_by(("MeshService", "db")) == {"web db unreachable"}
+
+
+def test_enabling_mtls_ends_the_calls_without_a_permission() -> None:
+    zone = busy(mesh(meshServices={"mode": "Exclusive"}), allowing("web"))
+    assert zone.ended_by(DOCUMENTS[0]) == {"job db denied"}

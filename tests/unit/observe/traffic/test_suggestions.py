@@ -1,0 +1,88 @@
+"""Suggested documents keep the calls that were seen, and end the others."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.builders import TRANSPARENT, dataplane, mesh_service
+from observe.traffic.suggestions import permissions, reachable_backends
+from tests.support.observe.traffic.zone import API, DB, Zone, allowing, identities, load, routed
+from tests.support.xds.envoy.worlds import Json
+
+LABELS = {"kuma.io/workload": "api"}
+UNTAGGED = [
+    dataplane("api")
+    | {
+        "labels": LABELS,
+        "networking": {"address": "10.0.0.3", "inbound": [{"port": 80, "protocol": "http"}]},
+    },
+    mesh_service("api", vip="241.0.0.1", selector={"dataplaneLabels": {"matchLabels": LABELS}}),
+]
+
+
+@pytest.mark.parametrize("more", [[], UNTAGGED], ids=["tags", "labels"])
+def test_permissions_allow_exactly_what_was_seen(more: list[Json]) -> None:
+    zone = Zone(*more)
+    zone.report(web=[load(API), load(DB)], job=[load(DB)])
+    found = permissions(zone.summary(), zone.reachability(), "default")
+    assert found.notes == ["these permissions continue to allow traffic until they are deleted: all"]
+    zone.report(job=[load(API)])
+    assert zone.ended_by(*found.items, ("MeshTrafficPermission", "all")) == {"job api denied"}
+
+
+def test_denied_attempts_earn_no_permission() -> None:
+    zone = Zone(allowing("web"))
+    zone.report(web=[load(API)], job=[load(API)])
+    (item,), notes = permissions(zone.summary(), zone.reachability(), "default")
+    assert item["spec"]["rules"] == [{"default": {"allow": identities("web")}}]
+    assert "calls from job to api:80" in notes[0]
+
+
+def test_if_all_calls_are_denied_the_attempted_ones_are_suggested() -> None:
+    zone = Zone(allowing("wbe"))
+    zone.report(web=[load(API)])
+    (item,), notes = permissions(zone.summary(), zone.reachability(), "default")
+    assert item["spec"]["rules"] == [{"default": {"allow": identities("web")}}]
+    assert notes[0].startswith("all calls are denied now")
+
+
+def test_a_service_that_never_reported_is_not_limited() -> None:
+    zone = Zone()
+    zone.report(web=[load(API)])
+    found = reachable_backends(zone.summary(), zone.reachability(), "default")
+    zone.report(web=[load(DB)], job=[load(DB)])
+    assert zone.ended_by(*found.items) == {"web db unreachable"}
+
+
+def test_the_destination_before_a_route_stays_reachable() -> None:
+    zone = Zone(routed("next"))
+    zone.report(web=[load("default_next___msvc_80")])
+    (item,), _ = reachable_backends(zone.summary(), zone.reachability(), "default")
+    refs = item["networking"]["transparentProxying"]["reachableBackends"]["refs"]
+    assert [each["name"] for each in refs] == ["api", "next"]
+
+
+def test_a_mesh_of_meshservices_gets_permissions_that_select_by_label() -> None:
+    zone = Zone(
+        dataplane("api", address="10.0.0.3", tags={"kuma.io/protocol": "http"}) | {"labels": {"app": "api"}}
+    )
+    zone.report(web=[load(API)])
+    (item,), _ = permissions(zone.summary(), zone.reachability(), "default")
+    assert item["spec"]["targetRef"] == {"kind": "Dataplane", "labels": {"app": "api"}}
+    assert zone.ended_by(item, ("MeshTrafficPermission", "all")) == set()
+
+
+def test_a_pod_gets_an_annotation_and_a_permission_names_its_namespace() -> None:
+    labels = {"k8s.kuma.io/namespace": "shop", "raftmesh.io/pod-uid": "1"}
+    zone = Zone(
+        dataplane("web", address="10.0.0.1", networking=TRANSPARENT) | {"labels": labels},
+        dataplane("db", address="10.0.0.5") | {"labels": labels | {"app": "db"}},
+    )
+    zone.report(web=[load(DB)])
+    items, (note,) = reachable_backends(zone.summary(), zone.reachability(), "default")
+    assert (
+        not items
+        and """kuma.io/reachable-backends: '{"refs": [{"kind": "MeshService", "name": "db",""" in note
+    )
+    (item,), _ = permissions(zone.summary(), zone.reachability(), "default")
+    assert item["spec"]["targetRef"]["labels"] == {"app": "db", "k8s.kuma.io/namespace": "shop"}
