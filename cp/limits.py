@@ -27,7 +27,7 @@ DOCUMENT_NODES_MAX = 200_000
 # Parsing a value takes some 4 us in YAML, less than 1 us in JSON. YAML that is longer than a few resources (3 ms)
 # is parsed in a thread, to keep the event loop free.
 YAML_INLINE_BYTES_MAX = 8 << 10
-# Units of work (mesh/work) that a request may use on the event loop, some 50 ms; beyond that it runs in a thread.
+# Units of work (mesh/work.py) that a request may use on the event loop, some 50 ms; beyond that it runs in a thread.
 INLINE_WORK_MAX = 50_000
 # The limits of raftstore for request ids and short strings.
 REQUEST_ID_BYTES_MAX = 128
@@ -104,8 +104,13 @@ CHECK_PAUSE_S = 1.0
 CHECK_PROXIES_MAX = 100
 # Derivations that run or wait, including those whose writes have given up.
 CHECK_DERIVATIONS_MAX = 4
-# Units of work (mesh/work) for the statuses of the written policies.
+# Units of work (mesh/work.py) for the statuses of the written policies.
 CHECK_WORK_MAX = 200_000
+# The calls that a response lists as failing after the write.
+ENDED_CALLS_MAX = 100
+# Replicas keep counts for an hour, and a guard may be extended to twice its duration.
+GUARD_DURATION_S_MAX = 1_800.0
+GUARD_DURATION_S_DEFAULT = 120.0
 
 # --- processes ----------------------------------------------------------------------------
 RESTART_BACKOFF_S_MIN = 0.2

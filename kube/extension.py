@@ -1,33 +1,26 @@
-"""What a control plane runs on Kubernetes. The worker loads this module by name, and only there.
+"""The extension for Kubernetes. A worker loads this module by name, and only there (cp/process/extensions.py).
 
-COMPONENTS start on every replica, once the view is loaded: before a quorum is awaited, and before proxies are served.
+Its components start on every replica, once the view is loaded: before a quorum is awaited, and proxies are served.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from cp.process.worker import Component, Worker
+from cp.process.extensions import Component, Extension, Stage
+from cp.process.worker import Worker
 from cp.runtime.settings.ports import Unusable
 from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
 from kube.gateway_api import gateways, routes
 from kube.injection import namespaces
 from kube.injection.missing import offer_pods
-from kube.pods import called_by_address, manual_endpoints, tokens, translators
+from kube.pods import manual_endpoints, tokens, translators
 from kube.source import custom_resources
 from kube.source.controller import Translators
 from kube.source.health import WatchMetrics
 from kube.source.translation import Translator
 from kube.webhooks.server import serve_webhooks
-
-# Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
-CONTROLLER_PACKAGES: tuple[str, ...] = (
-    "kube.gateway_api",
-    "kube.injection",
-    "kube.source",
-    "kube.pods",
-)  # fmt: skip
 
 # At most one for each mode and kind of the API server (kube/source/translation.py).
 TRANSLATORS: tuple[Translator[Any], ...] = (
@@ -49,16 +42,20 @@ def _connect(worker: Worker) -> None:
     cluster = Cluster(api, config.system_namespace, settings.namespaces)
     # The settings decide which kinds of the Gateway API the control plane may read.
     of_gateway_api = (*routes.translators(config), *gateways.translators(config))
-    worker.environment.services.extend((cluster, Translators((*TRANSLATORS, *of_gateway_api))))
+    worker.services.add(cluster, Translators((*TRANSLATORS, *of_gateway_api)))
     worker.metrics.registry.register(WatchMetrics(cluster))
     worker.background.keep("Kubernetes", cluster.run)
 
 
-COMPONENTS: tuple[Component, ...] = (
-    Component(_connect),
-    Component(tokens.offer_reviews, "zone"),
-    Component(offer_pods, "zone"),
-    Component(namespaces.offer_reviews, "zone"),
-    Component(called_by_address.offer_diagnosis, "zone"),
-    Component(serve_webhooks),
-)  # fmt: skip
+EXTENSION: Extension[Worker] = Extension(
+    components={
+        Stage.API_SERVED: (
+            Component(_connect),
+            Component(tokens.offer_reviews, "zone"),
+            Component(offer_pods, "zone"),
+            Component(namespaces.offer_reviews, "zone"),
+            Component(serve_webhooks),
+        )
+    },
+    controllers=("kube.gateway_api", "kube.injection", "kube.source", "kube.pods"),
+)

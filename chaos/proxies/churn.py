@@ -30,6 +30,7 @@ from chaos.trials import Patches, RigFailed, apply, returns
 from chaos.workloads.dimensions import Case, Credential, Workload
 from cp.limits import HISTORY_BYTES_MAX, HISTORY_COMMITS_MAX
 from cp.runtime.settings.loader import load_tree
+from observe.traffic.service import Traffic
 from raftstore import limits
 from xds.config_source import NodeInfo
 from xds.types import CLUSTER
@@ -141,7 +142,9 @@ class Churn:
         (worker,) = self._world.cluster.workers
         for proxy, statistic in ((caller, sent(cluster, 1)), (server, inbound)):
             node = NodeInfo(proxy.client.node_id)
-            worker.process.call(worker.traffic.collector.receive, node, INTERVAL_S, report_of(statistic))
+            worker.process.call(
+                worker.services.get(Traffic).collector.receive, node, INTERVAL_S, report_of(statistic)
+            )
 
     async def _remove(self, proxy: Proxy) -> None:
         """Stop a proxy, and free the simulation's own records of it, which are not the replica's memory."""

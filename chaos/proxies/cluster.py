@@ -21,7 +21,8 @@ from chaos.memory.store import MemoryStore
 from chaos.proxies.processes import BEGIN_S, Machine, Process, now, true_time
 from chaos.trials import Patches, returns
 from cp.pki.certificates.x509 import self_signed
-from cp.process.worker import Component, Worker
+from cp.process.extensions import Component
+from cp.process.worker import Worker
 from cp.runtime.settings.loader import load_tree
 from cp.runtime.settings.schema import Config
 from mesh.view import View
@@ -108,7 +109,7 @@ class SimWorker(Worker):
     def open_port(self, host: str, port: int, setting: str) -> socket.socket:
         return cast("socket.socket", self.port)
 
-    def components(self) -> list[Component]:
+    def components(self) -> list[Component[Worker]]:
         """Operators write through `resources`, and nobody asks for metrics."""
         left_out = Worker._serve_api, Worker._serve_diagnostics
         return [component for component in super().components() if component.start not in left_out]

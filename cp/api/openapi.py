@@ -52,7 +52,9 @@ _ABOUT = (
 )
 async def get_description(context: Context) -> web.Response:
     """This description."""
-    return web.Response(body=context.state(_encode_description, context), content_type="application/json")
+    return web.Response(
+        body=context.services.get_or_create(_encode_description, context), content_type="application/json"
+    )
 
 
 def _encode_description(context: Context) -> bytes:

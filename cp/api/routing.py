@@ -5,7 +5,7 @@
         '''Show the state of the encryption at rest.'''
 
 The router, authorization, `/openapi.json` and docs/reference/rights.md are all derived from these declarations.
-Every module below `cp.api` is searched for them, so there is no list to extend.
+Every module below `cp.api`, or below the `routes` of an extension, is searched for them, so there is no list to extend.
 """
 
 from __future__ import annotations
@@ -25,7 +25,6 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-import cp.api
 from cp.api.context import Context
 from cp.api.schemas import Spec
 from cp.auth.rights import Right, Scope
@@ -208,16 +207,20 @@ def _check_parameters(function: Function, path: str) -> None:
 
 
 @cache
-def all_routes() -> tuple[Route, ...]:
-    """Return the routes of all modules of the API, in the order in which the router tries them."""
-    names = [module.name for module in pkgutil.walk_packages(cp.api.__path__, "cp.api.")]
+def routes_in(packages: tuple[str, ...]) -> tuple[Route, ...]:
+    """Return the routes of all modules below these packages, in the order in which the router tries them."""
+    names = [
+        module.name
+        for package in packages
+        for module in pkgutil.walk_packages(importlib.import_module(package).__path__, f"{package}.")
+    ]
     return routes_of(map(importlib.import_module, names))
 
 
 def served_routes(context: Context) -> list[Route]:
     """Return all routes, with those of the GUI at the path that the settings give it."""
     routes: dict[tuple[str, str], Route] = {}
-    for declared in all_routes():
+    for declared in routes_in(context.route_packages):
         if declared.template in (GUI_PATH, GUI_PATH + "/{path}"):
             moved = replace(declared, path=gui_path(context) + declared.path.removeprefix(GUI_PATH))
             routes.setdefault((moved.method, moved.path), moved)  # it must not hide a route of the API

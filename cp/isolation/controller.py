@@ -66,8 +66,8 @@ class FailureController(Collector):
     def __init__(self, context: Context) -> None:
         self._context = context
         self._live = context.live
-        self._breakers = context.get(Breakers)
-        self._connections = context.get(Connections)
+        self._breakers = context.services.get(Breakers)
+        self._connections = context.services.get(Connections)
         self._reporter = f"{context.config.raft.node_id}/{context.worker_number}"
         self._sandbox = partial(run_sandboxed, context.config)
         self._causes: dict[tuple[str, str], Failure] = {}  # by mesh and error
@@ -77,7 +77,7 @@ class FailureController(Collector):
         self._halted_with: dict[str, dict[ResourceKey, Failure]] = {}
         halt_quarantined_meshes(self._live.view, self._breakers)
         context.on_stop(self._breakers.subscribe(context.enqueue))
-        registry = context.get(Metrics).registry
+        registry = context.services.get(Metrics).registry
         registry.register(self)
         context.on_stop(partial(registry.unregister, self))
 

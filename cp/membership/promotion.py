@@ -102,7 +102,7 @@ class Promoter:
             raise RetryLater(str(error)) from error
 
     async def _advance(self, joining: Mapping[str, JoiningReplica], view: View, now: float) -> Result:
-        store = self.context.get(EncryptedStore)
+        store = self.context.services.get(EncryptedStore)
         status = await store.status()
         members = {member.id: member for member in status.members}
         for node_id, replica in joining.items():

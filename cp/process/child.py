@@ -82,7 +82,7 @@ async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Even
             store,
             number=number,
             shared_ports=settings.config.workers > 1,
-            saves_calls=True,
+            owns_data_dir=True,
             local_token=settings.local_token,
             watchdog=watchdog,
         )

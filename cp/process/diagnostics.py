@@ -16,7 +16,7 @@ from aiohttp import web
 
 from cp.api.administration.meta import HEALTH_PATHS
 from cp.api.context import Context
-from cp.api.routing import all_routes
+from cp.api.routing import routes_in
 from cp.net.fetch import FetchError, fetch, open_session
 from cp.net.responses import json_response
 from cp.net.slow_clients import timed
@@ -65,7 +65,9 @@ def diagnostics_of(context: Context) -> web.Application:
     """Return the diagnostics application of a replica with only this worker."""
     app = web.Application()
     app.add_routes(
-        web.get(route.path, route.handler(context)) for route in all_routes() if route.path in HEALTH_PATHS
+        web.get(route.path, route.handler(context))
+        for route in routes_in(context.route_packages)
+        if route.path in HEALTH_PATHS
     )
     return app
 

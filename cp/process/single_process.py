@@ -42,7 +42,7 @@ async def serve(
     """Run the worker until `stop`. Raises the error of the store if it fails."""
     store.failed.add_done_callback(lambda _: stop.set())
     await run_workers(
-        stop, lambda: Worker(config, store, saves_calls=True, local_token=new_token(), watchdog=watchdog)
+        stop, lambda: Worker(config, store, owns_data_dir=True, local_token=new_token(), watchdog=watchdog)
     )
     if store.failed.done():
         await store.failed

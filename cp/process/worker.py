@@ -3,18 +3,17 @@
 The same class serves the embedded control plane, with the store in this process, and a worker process, with the
 store behind a socket: it only uses the Store interface. COMPONENTS lists what it runs, in which mode and in which
 workers. They start in that order, the first of them by completing the view, so that no client gets a response from an
-empty mesh. Then the controllers start. Services stop in reverse order.
+empty mesh. Then the controllers start. Services stop in reverse order. Extensions add to all of this (extensions.py).
 """
 
 from __future__ import annotations
 
 import asyncio
-import importlib
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from functools import cached_property, partial
-from typing import Any, NamedTuple
+from functools import partial
+from typing import Any
 
 from cp.api.app import create_app
 from cp.api.context import Context
@@ -38,20 +37,22 @@ from cp.pki.external.clients import ExternalCas
 from cp.process.api_server import ApiServer
 from cp.process.client_ports import listen, serve_port
 from cp.process.diagnostics import diagnostics_app
+from cp.process.extensions import Component, Extension, Stage, load_extensions, route_packages
 from cp.process.garbage_collection import explain_growth, pause_collection
 from cp.process.query_handlers import worker_query_server, zone_query_server
 from cp.process.startup_warnings import log_warnings
-from cp.process.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
+from cp.process.telemetry.collectors import ProxyCertificates, ReplicaDisk
 from cp.process.telemetry.export import Telemetry
 from cp.proxies.lifecycle.applied_steps import Progress
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.loading.learned_destinations import DestinationLearner
-from cp.proxies.server.server import Proxies
+from cp.proxies.server.server import Proxies, ReportSinks
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
-from cp.runtime.reconciliation.controller import Controller, Environment, Mode, Placement, discover
+from cp.runtime.reconciliation.controller import Controller, Environment, Placement, discover
 from cp.runtime.reconciliation.leadership import Leadership
 from cp.runtime.reconciliation.stalls import Stalls
+from cp.runtime.services import Services
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.cluster_version import start_at_newest
@@ -59,20 +60,13 @@ from cp.runtime.view.live import LiveView
 from cp.runtime.view.self_check import ViewCheck
 from cp.runtime.view.unreadable import UnreadableRecords
 from cp.write.provisioning import Provisions
+from cp.write.review import Reviewer
 from cp.write.writer import ResourceWriter
 from cp.zone_naming.workers import advance_source, require_stored_name
 from cp.zones.global_server import ZoneServer
-from cp.zones.queries.sending import ZoneQueries
 from cp.zones.zone_side import ZoneSide
 from mesh.quarantine.substitutes import EffectiveView
 from mesh.view import View
-from observe.api.problems import diagnostician_of
-from observe.diagnosis.metrics import ProblemMetrics
-from observe.tap.streams import TapStreams
-from observe.tap.taps import Taps
-from observe.traffic.metrics import TrafficMetrics
-from observe.traffic.service import Traffic
-from observe.zones.traffic import GlobalTraffic
 from raftstore.port import Store, Workers
 from xds.engine.turns import Breakers
 from xds.envoy.proxies.demand import LoadingTimes
@@ -87,7 +81,6 @@ LOADING_S = 20.0
 # Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
 CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.enrollment",
-    "observe.guards",
     "cp.isolation",
     "cp.membership",
     "cp.observability.monitoring",
@@ -104,10 +97,6 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.zones",
     "cp.zones.enrollment",
 )
-# This module has further COMPONENTS and CONTROLLER_PACKAGES. Other control planes do not pay for importing it.
-KUBERNETES = "kube.extension"
-# The same for a replica in a StatefulSet, whatever its environment.
-STATEFUL_SET = "kube.replicas.readiness"
 
 
 async def _starting() -> str:
@@ -126,17 +115,26 @@ class Worker:
         shared_ports: bool = False,
         identities: IdentityProvider | None = None,
         generate: bool = True,
-        saves_calls: bool = False,
+        owns_data_dir: bool = False,
         local_token: str = "",
         watchdog: Watchdog | None = None,
     ) -> None:
-        """saves_calls, local_token: write the calls, and this token, to `raft.dataDir`; only if that is the directory
-        of this store. watchdog: of this process."""
+        """Create a worker, and load its extensions. Nothing runs until `start`.
+
+        Args:
+            number: The number of this worker in its replica, from 0.
+            shared_ports: Whether other workers listen on the same ports.
+            identities: Replaces the issuer of the proxies' certificates.
+            generate: Whether to run the controller that generates MeshServices.
+            owns_data_dir: Whether `raft.dataDir` is the directory of this store, so that files may be saved there.
+            local_token: The administrator's token to write to `raft.dataDir`; "" for none.
+            watchdog: The watchdog of this process.
+        """
         self.config = config
         workers = store if isinstance(store, Workers) else None
-        self.traffic = Traffic(config, lambda: self.live.view, workers, number, saves=saves_calls)
         self.store = store = EncryptedStore(store, config.encryption)
         self.number = number
+        self.owns_data_dir = owns_data_dir
         self.metrics = Metrics()
         observe(store, self.metrics.registry)
         self._external = ExternalCas(config, self.metrics.registry)
@@ -144,13 +142,10 @@ class Worker:
         self.unreadable = UnreadableRecords(self.live, workers, store.lock)
         self.resources = ResourceWriter(store, self.live, config, self.metrics)
         self.connections = Connections()
-        self.taps = Taps(config, lambda: self.live.view, workers)
-        zones = ZoneQueries(config, store, lambda: self.live.view)
-        if config.mode == "global":
-            self.traffic.of_zones = GlobalTraffic(zones, lambda: self.live.view, self.traffic.clock).summary
-        self.context = self._create_context(zones, workers, local_token)
+        self.services = Services()
+        self._extensions: list[Extension[Worker]] = load_extensions(config)
+        self.context = self._create_context(workers, local_token)
         self.metrics.registry.register(ReplicaDisk(config))
-        self.metrics.registry.register(Expirations(self.context))
         self._telemetry = Telemetry(self.context, number)
         self.ports: dict[str, int] = {}
         self._shared_ports = shared_ports
@@ -168,8 +163,10 @@ class Worker:
         self.is_started = False
         # In a pod, a component sets this: it returns why the pod is not ready, or "".
         self.why_not_serving: Callable[[], Awaitable[str]] = _starting
+        self._add_services()
+        self.environment = Environment(config, store, self.live, self.leadership, self.services, number)
 
-    def _create_context(self, zones: ZoneQueries, workers: Workers | None, local_token: str) -> Context:
+    def _create_context(self, workers: Workers | None, local_token: str) -> Context:
         config, store = self.config, self.store
         return Context(
             config,
@@ -180,9 +177,8 @@ class Worker:
             verifier(config.api_server.authn.tokens.validator, "apiServer.authn.tokens.validator"),
             Access(config, self.live),
             ViewCheck(store, self.live, self.metrics, config.diagnostics.view_check_interval),
-            self.traffic,
-            self.taps,
-            zones,
+            services=self.services,
+            route_packages=route_packages(self._extensions),
             tokens=TokenWatch(self.live, self.live.clock.now),
             source_files=SourceFiles(config.general.data_source_dir, lambda: None),
             external=self._external,
@@ -191,20 +187,21 @@ class Worker:
             workers=workers,
         )
 
-    @cached_property
-    def environment(self) -> Environment:
-        """What controllers use. Components add their services to it."""
-        services = [
+    def _add_services(self) -> None:
+        """Register the services that exist before the start. Components add further ones."""
+        self.services.add(
             self.store,
             self.metrics,
             self.resources,
             self.connections,
             self._breakers,
-            self.traffic,
             self.context.access,
             Provisions(self._provided),
-        ]
-        return Environment(self.config, self.store, self.live, self.leadership, services, self.number)
+        )
+        for extension in self._extensions:
+            extension.add_services(self)
+        # These defaults take effect only if no extension has added its own.
+        self.services.add(Reviewer(self.config, self.live), ReportSinks())
 
     async def start(self, unix_sockets: Sequence[str] = ()) -> None:
         """Build the view from the feed, then serve. Raises Unusable if a port cannot be opened.
@@ -218,16 +215,24 @@ class Worker:
                 await starting
         self.is_started = True
 
-    def components(self) -> list[Component]:
+    def components(self) -> list[Component[Worker]]:
         """Return the components and controllers of this worker, in the order in which they start."""
-        components, packages = COMPONENTS, CONTROLLER_PACKAGES
-        modules = {KUBERNETES: self.config.on_kubernetes, STATEFUL_SET: self.config.raft.stateful_set.name}
-        for name in filter(modules.get, modules):
-            kube, at = importlib.import_module(name), components.index(_JOIN_CLUSTER)
-            components = (*components[:at], *kube.COMPONENTS, *components[at:])
-            packages += kube.CONTROLLER_PACKAGES
-        declared = (*components, *map(_component_of, discover(packages)))
-        return [component for component in declared if component.runs_in(self)]
+        declared: list[Component[Worker]] = []
+        for entry in COMPONENTS:
+            if isinstance(entry, Stage):
+                for extension in self._extensions:
+                    declared += extension.components.get(entry, ())
+            else:
+                declared.append(entry)
+        packages = list(CONTROLLER_PACKAGES)
+        for extension in self._extensions:
+            packages += extension.controllers
+        declared += map(_component_of, discover(packages))
+        return list(filter(self._runs, declared))
+
+    def _runs(self, component: Component[Worker]) -> bool:
+        is_placed = component.runs_on is Placement.EVERY_WORKER or self.number == 0
+        return is_placed and component.mode in ("any", self.config.mode) and bool(component.enabled(self))
 
     def on_stop(self, stop: Callable[[], Awaitable[object]]) -> None:
         """Await `stop()` when the worker stops, before the components that started earlier do."""
@@ -263,9 +268,9 @@ class Worker:
         self._telemetry.start(self.background, self._when_derived)
 
     def _serve_worker_queries(self) -> None:
-        self.context.state(Stalls).environment = self.environment
+        self.services.get_or_create(Stalls).environment = self.environment
         if (workers := self.context.workers) is not None:
-            server = worker_query_server(self.context, self.unreadable)
+            server = worker_query_server(self.context, self.unreadable, self._extensions)
             self.background.keep("unreadable records", self.unreadable.run)
             self.background.keep("queries of workers", lambda: workers.answer_queries(server.respond))
 
@@ -311,7 +316,7 @@ class Worker:
             self._source.when_derived(call)
 
     def _link_with_global(self) -> None:
-        queries = zone_query_server(self.context)
+        queries = zone_query_server(self.context, self._extensions)
         zone_side = ZoneSide(
             self.config, self.store, self.live, self.resources, self.context.instance, queries
         )
@@ -324,20 +329,6 @@ class Worker:
         if (watchdog := self._watchdog) is not None:
             text = "Stalls of this worker that the watchdog detected."
             self.metrics.gauge("watchdog_stalls", text, lambda: watchdog.stalls)
-
-    def _collect_traffic(self) -> None:
-        edges_max = self.config.traffic.metrics_edges
-        self.metrics.registry.register(TrafficMetrics(self.traffic.collector, edges_max))
-        self.traffic.start(self.background)
-        self._stops.append(self.traffic.save)
-
-    def _publish_problems(self) -> None:
-        metrics = ProblemMetrics(self.context, self.leadership)
-        self.metrics.registry.register(metrics)
-        self.background.keep("problems", metrics.run)
-        self.background.keep(
-            "diagnosis", partial(diagnostician_of(self.context).keep_list, metrics.is_in_charge)
-        )
 
     async def _serve_api(self) -> None:
         app = self._telemetry.traced(create_app(self.context))
@@ -387,15 +378,14 @@ class Worker:
             self.context.instance,
             self.number,
             issuer.issued,
-            traffic=None if self.traffic.unavailable else self.traffic.collector,
-            more_methods=lambda admit, watch: TapStreams(admit, watch, self.taps).methods(),
-            pods=self.environment.get(PodTokens) if self.config.on_kubernetes else None,
+            self.services.get(ReportSinks),
+            pods=self.services.get(PodTokens) if self.config.on_kubernetes else None,
         )
         server = self.config.dp_server
         opened = self.open_port(server.interface, server.port, "dpServer.port")
         await proxies.start(opened)
-        self.environment.services.extend((proxies.holds, Progress(source.when_derived, issuer.is_current)))
-        self.environment.services.append(proxies.refusals)
+        self.services.add(proxies.holds, Progress(source.when_derived, issuer.is_current))
+        self.services.add(proxies.refusals)
         if interval_s := self.config.xds_server.consistency_check_interval:
             zone = self.config.multizone.zone.name
             auditor = Auditor(source.source_of, self.connections, zone, self.metrics, interval_s)
@@ -412,8 +402,9 @@ class Worker:
         """Connect the on-demand requests and the reports of proxies to the learned destinations of their workloads."""
         settings, now = self.config.xds_server.on_demand, self.live.clock.now
         learner = DestinationLearner(settings.unload_after, now)
-        self.environment.services.append(learner)
-        self.traffic.collector.on_calls = partial(learner.note, is_report=True)
+        self.services.add(learner)
+        if (traffic := self.services.get(ReportSinks).traffic) is not None:
+            traffic.on_calls = partial(learner.note, is_report=True)
         times = LoadingTimes(settings.switch_step, settings.unload_after)
         return Demands(times, now, asyncio.get_running_loop().call_later, learner.note)
 
@@ -426,7 +417,7 @@ class Worker:
         limits = "monitoringAssignmentServer.limits"
         stop = await serve_port(assignments.app(), opened, settings.limits, limits, tls)
         self._stops.append(stop)
-        self.environment.services.append(assignments)
+        self.services.add(assignments)
 
     async def _serve_zones(self) -> None:
         """Serve the control planes of zones."""
@@ -436,7 +427,7 @@ class Worker:
             return next(iter(self._provided(view, "")), None) is None
 
         server = ZoneServer(self.config, self.store, self.live, self.resources, is_complete)
-        self.environment.services.extend((server.reporter, server.reporter.side))
+        self.services.add(server.reporter, server.reporter.side)
         self._stops.append(server.stop)
         await server.start(self.open_port(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))
 
@@ -448,37 +439,18 @@ class Worker:
         return opened
 
 
-class Component(NamedTuple):
-    """A part of a worker.
-
-    Attributes:
-        start: Starts it. The next component starts once this has returned, or its coroutine has.
-        runs_on: With LEADER, it starts in the first worker, and is given the Leadership to follow.
-    """
-
-    start: Callable[[Worker], Awaitable[None] | None]
-    mode: Mode = "any"
-    runs_on: Placement = Placement.EVERY_WORKER
-    enabled: Callable[[Worker], object] = lambda worker: True
-
-    def runs_in(self, worker: Worker) -> bool:
-        """Return whether a worker has this component."""
-        is_placed = self.runs_on is Placement.EVERY_WORKER or worker.number == 0
-        return is_placed and self.mode in ("any", worker.config.mode) and bool(self.enabled(worker))
-
-
-_JOIN_CLUSTER = Component(Worker._join_cluster)  # waits for a quorum
-COMPONENTS: tuple[Component, ...] = (
+COMPONENTS: tuple[Component[Worker] | Stage, ...] = (
     Component(Worker._load_view),
-    Component(Worker._collect_traffic, "zone", enabled=lambda worker: not worker.traffic.unavailable),
+    Stage.VIEW_LOADED,
     Component(Worker._export_telemetry),
     Component(Worker._serve_worker_queries),
     Component(Worker._serve_api),
     Component(Worker._serve_diagnostics, runs_on=Placement.FIRST_WORKER),
     Component(Worker._check_view, enabled=lambda worker: worker.config.diagnostics.view_check_interval),
-    _JOIN_CLUSTER,
+    Stage.API_SERVED,
+    Component(Worker._join_cluster),  # waits for a quorum
     Component(Worker._compare_clocks),
-    Component(Worker._publish_problems, runs_on=Placement.FIRST_WORKER),
+    Stage.CLUSTER_JOINED,
     Component(Worker._log_warnings, runs_on=Placement.FIRST_WORKER),
     Component(Worker._isolate_failures, "zone"),
     Component(Worker._serve_proxies, "zone"),
@@ -494,7 +466,7 @@ COMPONENTS: tuple[Component, ...] = (
 )
 
 
-def _component_of(controller: Controller[Any]) -> Component:
+def _component_of(controller: Controller[Any]) -> Component[Worker]:
     def start(worker: Worker) -> None:
         worker.background.keep(controller.name, partial(controller.run, worker.environment))
 

@@ -221,7 +221,7 @@ CONTROLLER = Controller(
     mode="zone",
     runs_on=Placement.EVERY_WORKER,
     needs_current_view=True,
-    state=lambda context: context.get(Holds).attach(context),
+    state=lambda context: context.services.get(Holds).attach(context),
     resync=single_key,
     reconcile=Holds.reconcile,
 )

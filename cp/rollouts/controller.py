@@ -38,6 +38,7 @@ from cp.rollouts.steps import (
 from cp.rollouts.waiting import awaited_proxies, unmet_conditions, unreleased_zones
 from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
+from cp.write.delegation import rights_of
 from cp.write.plan import Plan
 from cp.write.planner import plan
 from cp.write.writer import run_check
@@ -47,7 +48,6 @@ from mesh.records.record import RECORD_KIND
 from mesh.records.rollouts import RolloutRun
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
-from observe.guards.changes import rights_of
 
 log = logging.getLogger(__name__)
 
@@ -130,7 +130,7 @@ class Rollouts:
     """The controller that advances CA rollouts. A replica creates a new instance whenever it becomes the leader."""
 
     def __init__(self, context: Context) -> None:
-        self._access = context.get(Access)
+        self._access = context.services.get(Access)
         self._clock = context.live.clock
         # The rollout was accepted by a replica that takes writes, whichever is the leader now.
         self._config = replace(context.config, api_server=replace(context.config.api_server, read_only=False))

@@ -29,7 +29,7 @@ class Generation:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._breakers = context.get(Breakers)
+        self._breakers = context.services.get(Breakers)
         self._effective = EffectiveView(context.live.view)
         self._generators = Generators(context.config, self._effective.view, self._breakers)
         context.on_stop(partial(self._breakers.report_generators, None))

@@ -86,7 +86,7 @@ def changed_needs(context: Context, view: View, changes: Changes) -> Iterable[Ne
 
 
 def _needs_of(context: Context, view: View, meshes: Iterable[str]) -> list[Need]:
-    return [need for mesh in meshes for need in context.get(Provisions).absent(view, mesh)]
+    return [need for mesh in meshes for need in context.services.get(Provisions).absent(view, mesh)]
 
 
 async def provide(context: Context, queued: Need, view: View, now: float) -> None:
@@ -101,7 +101,7 @@ async def provide(context: Context, queued: Need, view: View, now: float) -> Non
             documents = await documents
         operations = [PutOp(document, expect=Expect(absent=True)) for document in documents]
         origin = Origin(actor=ACTOR, cause=f"{need.name} was absent")
-        await context.get(ResourceWriter).write(operations, origin)
+        await context.services.get(ResourceWriter).write(operations, origin)
     except Problem as problem:
         if problem.status in _OVERTAKEN:
             raise RetryLater(str(problem)) from problem

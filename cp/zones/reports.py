@@ -297,12 +297,12 @@ def _keys(zone: str) -> tuple[ResourceKey, ResourceKey]:
 
 
 def _follow(context: Context, view: View, changes: Changes) -> Iterable[None]:
-    context.get(Reporter).follow(view, changes)
+    context.services.get(Reporter).follow(view, changes)
     return ()
 
 
 async def _check(context: Context, key: None, view: View, now: float) -> float:
-    await context.get(Reporter).check(context.leadership)
+    await context.services.get(Reporter).check(context.leadership)
     return now + MEMBERS_S
 
 

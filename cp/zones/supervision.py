@@ -30,7 +30,7 @@ class Supervision:
         silence_s = self._context.config.multizone.global_.kds.zone_health_check.timeout
         if self._context.leadership.has_quorum:
             self._quorum_at = now
-        for connection in list(self._context.get(GlobalSide).connections.values()):
+        for connection in list(self._context.services.get(GlobalSide).connections.values()):
             if now - self._quorum_at > WITHOUT_QUORUM_S:
                 connection.end("UNAVAILABLE", "this replica has lost its cluster; connect to another one")
             sending = connection.kuma.sending

@@ -193,7 +193,7 @@ class GatewayDeployments:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._cluster = context.get(Cluster)
+        self._cluster = context.services.get(Cluster)
         self._gateways, release_gateways = self._cluster.watch(GATEWAYS)
         self._classes, release_classes = self._cluster.watch(CLASSES)
         self._namespaces, release_namespaces = self._cluster.watch(NAMESPACES)

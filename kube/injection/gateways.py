@@ -126,7 +126,7 @@ class Gateways:
     """The state of the controller. Its keys are the instances."""
 
     def __init__(self, context: Context) -> None:
-        cluster = context.get(Cluster)
+        cluster = context.services.get(Cluster)
         self._config, self._api = context.config, cluster.api
         watched = [cluster.watch(each) for each in (INSTANCES, *_OWNED)]
         self._instances = watched[0][0]

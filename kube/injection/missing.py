@@ -149,7 +149,7 @@ class ClusterPods(Pods):
 
 def offer_pods(worker: Worker) -> None:
     """Let the worker's API answer questions about pods."""
-    worker.context.state(PodSource).pods = ClusterPods(worker.environment.get(Cluster), worker.config)
+    worker.services.get_or_create(PodSource).pods = ClusterPods(worker.services.get(Cluster), worker.config)
 
 
 def _unavailable(reason: str) -> Problem:
@@ -160,7 +160,7 @@ class Reporter:
     """The state of the controller that writes the Events."""
 
     def __init__(self, context: Context) -> None:
-        self._context, self._cluster = context, context.get(Cluster)
+        self._context, self._cluster = context, context.services.get(Cluster)
         self._sidecars = MissingSidecars(self._cluster, context.config)
         context.on_stop(self._sidecars.close)
         context.on_stop(self._sidecars.pods.subscribe(lambda ref, old, new: context.enqueue(ref)))

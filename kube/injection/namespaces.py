@@ -166,5 +166,5 @@ async def _of_quotas(api: Api, config: Config, name: str) -> list[NamespaceFindi
 
 def offer_reviews(worker: Worker) -> None:
     """Let the worker's API answer questions about namespaces."""
-    api = worker.environment.get(Cluster).api
-    worker.context.state(PodSource).review = partial(_review, api, worker.config)
+    api = worker.services.get(Cluster).api
+    worker.services.get_or_create(PodSource).review = partial(_review, api, worker.config)

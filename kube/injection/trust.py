@@ -39,7 +39,7 @@ class Publisher:
     """The state of the controller. Its keys are namespaces, and None for the files of the CA."""
 
     def __init__(self, context: Context) -> None:
-        self._context, self._cluster, self._ca = context, context.get(Cluster), ""
+        self._context, self._cluster, self._ca = context, context.services.get(Cluster), ""
         self._namespaces, release_namespaces = self._cluster.watch(NAMESPACES)
         self._copies, release_copies = self._cluster.watch(COPIES)
         for callback in (

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from cp.process.worker import Worker
 from cp.runtime.reconciliation.controller import Context, Controller, single_key
 from kube.api.cluster import Cluster
 from kube.api.objects import SERVICE, Event, Meta
@@ -12,22 +11,16 @@ from mesh.kinds.proxies.pods import parse_service_tag
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.proxies.coverage import has_mtls
 from mesh.view import View
-from observe.api.problems import diagnostician_of
 from observe.diagnosis.diagnostician import WINDOW_S, Diagnostician
 from raftmesh_api.problems import Diagnostic
-
-
-def offer_diagnosis(worker: Worker) -> None:
-    """Let the controller read the worker's list of problems."""
-    worker.environment.services.append(diagnostician_of(worker.context))
 
 
 class Reporter:
     """The state of the controller."""
 
     def __init__(self, context: Context) -> None:
-        self._cluster = context.get(Cluster)
-        self._diagnostician = context.get(Diagnostician)
+        self._cluster = context.services.get(Cluster)
+        self._diagnostician = context.services.get(Diagnostician)
         self._services, release = self._cluster.watch(SERVICES)
         context.on_stop(release)
 

@@ -34,8 +34,8 @@ KEYS_MAX = 64
 
 def offer_reviews(worker: Worker) -> None:
     """Let the port for proxies admit pods."""
-    api = worker.environment.get(Cluster).api
-    worker.environment.services.append(PodTokens(worker.live, partial(review, api)))
+    api = worker.services.get(Cluster).api
+    worker.services.add(PodTokens(worker.live, partial(review, api)))
 
 
 async def review(api: Api, token: str, audiences: tuple[str, ...]) -> Mapping[str, Any]:
@@ -71,7 +71,7 @@ class KeyReader:
         """Keep the record of the keys up to date."""
         if now >= self._due:
             try:
-                self._keys = await read_keys(self._context.get(Cluster).api)
+                self._keys = await read_keys(self._context.services.get(Cluster).api)
                 self._due, self._has_warned = now + REFRESH_S, False
             except ApiFailure as failure:
                 if not self._has_warned:

@@ -131,7 +131,7 @@ def resync(keys: Keys, view: View) -> Iterable[None]:
 
 async def reconcile(keys: Keys, key: None, view: View, now: float) -> Result:
     """Restore the secrets once in each epoch of the log; afterwards, mirror them."""
-    pod = keys.context.get(Pod)
+    pod = keys.context.services.get(Pod)
     try:
         if not keys.is_listed:
             await _list(keys, pod)

@@ -40,7 +40,7 @@ class Scaling:
 
 async def reconcile(scaling: Scaling, key: None, view: View, now: float) -> float:
     """Take one step; if it is refused, try the next."""
-    pod, store = scaling.context.get(Pod), scaling.context.get(EncryptedStore)
+    pod, store = scaling.context.services.get(Pod), scaling.context.services.get(EncryptedStore)
     try:
         pods, record, status = await pod.wanted(), await pod.read(), await store.status()
         known = {*record.replicas, *(member.id for member in status.members)}

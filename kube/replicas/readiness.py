@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import asyncio
 
-from cp.process.worker import Component, Worker
+from cp.process.extensions import Component, Extension, Stage
+from cp.process.worker import Worker
 from kube.api.client import Api, ApiFailure
 from kube.replicas.pod import Pod
 from raftstore.errors import StoreError
@@ -59,10 +60,11 @@ class Readiness:
 def _start(worker: Worker) -> None:
     pod = Pod(worker.config, Api.connect(worker.config.runtime.kubernetes.kubeconfig))
     worker.on_stop(pod.api.close)
-    worker.environment.services.append(pod)
+    worker.services.add(pod)
     worker.why_not_serving = Readiness(worker, pod).why_not_serving
 
 
 # The worker loads this module by name, in a StatefulSet.
-COMPONENTS = (Component(_start),)
-CONTROLLER_PACKAGES = ("kube.replicas",)
+EXTENSION: Extension[Worker] = Extension(
+    components={Stage.API_SERVED: (Component(_start),)}, controllers=("kube.replicas",)
+)

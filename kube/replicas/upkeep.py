@@ -35,7 +35,7 @@ WEBHOOK_KINDS = tuple(
 async def reconcile(context: Context, task: str, view: View, now: float) -> float:
     """Do one of TASKS; each is retried by itself."""
     try:
-        await TASKS[task](context, context.get(Pod))
+        await TASKS[task](context, context.services.get(Pod))
     except ApiFailure as failure:
         if failure.code != 409:
             raise RetryLater(str(failure)) from failure
@@ -51,7 +51,7 @@ async def _renew_certificate(context: Context, pod: Pod) -> None:
 async def _keep_record(context: Context, pod: Pod) -> None:
     """Repair a record that was deleted, or restored from a backup of etcd; renew the CA, and follow its renewal."""
     tls_dir = Path(pod.config.raft.tls_dir)
-    record, status = await pod.read(), await context.get(EncryptedStore).status()
+    record, status = await pod.read(), await context.services.get(EncryptedStore).status()
     own, wanted = certificates.read_cluster_ca(tls_dir), record
     if own.cluster_id in record.former:
         raise RetryLater(f"this replica's cluster was replaced by {record.cluster_id}; delete its pod")

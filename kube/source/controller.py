@@ -83,10 +83,10 @@ class KubernetesSync:
         config = context.config
         view = context.live.view
         self._context = context
-        self._cluster = context.get(Cluster)
+        self._cluster = context.services.get(Cluster)
         self._translators = {
             translator.watch.kind.kind: translator
-            for translator in context.get(Translators).all
+            for translator in context.services.get(Translators).all
             if translator.mode in ("any", config.mode)
         }
         self._graph = Graph(config)

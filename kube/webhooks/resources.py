@@ -16,6 +16,7 @@ from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.plan import Plan
 from cp.write.planner import plan
 from cp.write.provided_cas import is_missing_secret
+from cp.write.review import Reviewer
 from cp.write.writer import allow_everything, run_check
 from kube.api.client import ApiFailure
 from kube.api.objects import NAMESPACE, ApiKind, Json
@@ -34,7 +35,6 @@ from mesh.formats.dns_names import is_1123_subdomain
 from mesh.kinds.base import required
 from mesh.resource import MESH, SERVICE_TAG, ResourceKey
 from mesh.view import View
-from observe.diagnosis.consequences import review_write
 
 Get = Callable[[ApiKind, str, str], Awaitable[Json | None]]
 
@@ -163,7 +163,8 @@ class ResourceWebhooks:
 
     async def _review(self, request: Request, made: Plan) -> list[str]:
         """The warnings of `apply`. Who calls whom is only told to a client that is known to be the API server."""
-        review = await review_write(lambda mesh: True, self._context, made, made.results, is_single=True)
+        reviewer = self._context.services.get(Reviewer)
+        review = await reviewer.review_write(lambda mesh: True, made, made.results, is_single=True)
         is_operator = request.namespace in ("", self._config.system_namespace)
         if request.is_verified and is_operator:
             return list(review.warnings_document().get("warnings", ()))

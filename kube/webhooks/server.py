@@ -49,7 +49,7 @@ _BUSY = "this namespace sends too much to the webhooks; retry in a few seconds"
 
 
 def _handlers(worker: Worker) -> dict[str, Handler]:
-    api = worker.environment.get(Cluster).api
+    api = worker.services.get(Cluster).api
     resources = ResourceWebhooks(worker.context, api.get)
     return {
         "/inject-sidecar": InjectorWebhook(worker.config, worker.live, api).review,

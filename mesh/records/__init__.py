@@ -33,6 +33,7 @@ from mesh.records.values import (
     ZoneName,
 )
 from mesh.records.version_splits import VersionSplit
+from mesh.resource import ResourceKey
 
 # --- the cluster -------------------------------------------------------------------------------
 # The version that all replicas support (mesh/features.py).
@@ -152,3 +153,8 @@ RECORDS: tuple[Record[Any], ...] = tuple(
     each for each in list(globals().values()) if isinstance(each, Record)
 )
 """All types above."""
+
+
+def is_split(key: ResourceKey) -> bool:
+    """Return whether a key is that of a version split."""
+    return VERSION_SPLIT.matches(key) or GLOBAL_VERSION_SPLIT.matches(key)

@@ -95,7 +95,7 @@ class GuardPlan(_Value, frozen=True, kw_only=True):
         steps: Of a canary, the writes of each step; retreat: those that take all traffic from the new version.
         new_service: Of a canary, the name by which routes call the new version.
         drain_s: The longest drain time of the proxies that the change drains; None if it drains none.
-        served: The successful calls per second before the change (observe/guards/untrusted_clients.py); None if unknown.
+        served: Successful calls per second before the change (observe/guards/untrusted_clients.py); None if unknown.
         undoes_security: Whether its author has agreed to an undo that may open access.
     """
 

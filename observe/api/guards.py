@@ -1,7 +1,4 @@
-"""`/guards` and `/canaries`: changes that are undone automatically if they make calls worse (ADR 100, 101).
-
-Our clients guard a transaction by this path: a replica of an earlier release would ignore `?guard=`, and just write.
-"""
+"""`/guards` and `/canaries`: changes that are undone automatically if they make calls worse (ADR 100, 101)."""
 
 from __future__ import annotations
 
@@ -12,20 +9,12 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from cp.api.context import Context
-from cp.api.requests.auth import author_of, user_of
+from cp.api.requests.auth import author_of, requester_of, user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for
-from cp.api.requests.scope import in_scope, mesh_in_scope
-from cp.api.resources.consequences import CHECK
 from cp.api.resources.crud import origin_of
-from cp.api.resources.guarding import UNDO_SECURITY, expect_guards, guard_document, new_guard
-from cp.api.resources.transactions import (
-    BODY,
-    IF_UNCHANGED,
-    read_operations,
-    write_transaction,
-)
-from cp.api.routing import JsonReply, Reply, route
+from cp.api.resources.writing import parse_guard
+from cp.api.routing import Reply, route
 from cp.api.schemas import (
     DURATION,
     READ,
@@ -34,22 +23,24 @@ from cp.api.schemas import (
     query,
 )
 from cp.auth.access import require_mesh
+from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
 from cp.auth.roles import Edit
-from cp.http_errors import Problem, bad_parameter, bad_request, not_valid
+from cp.http_errors import Problem, bad_request, not_valid
 from cp.limits import BODY_BYTES_MAX
 from cp.net.request_body import read_documents
 from cp.write.checks import control_plane_of
 from cp.write.plan import Plan
 from mesh.errors import FieldError
-from mesh.records import GUARD_PLAN
+from mesh.records import GUARD_PLAN, is_split
 from mesh.records.guards import Call, Guard, GuardPlan
 from mesh.registry import KINDS
 from mesh.view import View
 from observe.guards import limits
 from observe.guards.canary import CanaryPlan, plan_canary
 from observe.guards.changes import all_guards, guard_of, plan_contents, record, undo_of
-from observe.guards.splits import delete_splits, has_running_canary, is_split
+from observe.guards.preparation import expect_guards, guard_document, new_guard
+from observe.guards.splits import delete_splits, has_running_canary
 from observe.guards.versions import TITLE as CANARY_TITLE
 from observe.guards.versions import Versions
 from raftmesh_api.guards import (
@@ -66,32 +57,7 @@ from raftmesh_api.guards import (
 )
 from raftmesh_api.guards import Guard as GuardResponse
 from raftmesh_api.headers import INDEX_HEADER
-from raftmesh_api.transactions import COMMIT_GUARDED, Written
 from xds.model.inputs.versions import global_split
-
-
-@route(
-    COMMIT_GUARDED,
-    right=Right.WRITE,
-    scope=Scope.MESH,
-    tag="history",
-    parameters=(
-        query("duration", DURATION, "how long to watch the calls (default: 2m)"),
-        UNDO_SECURITY,
-        IF_UNCHANGED,
-        CHECK,
-        *WRITE[2:],
-    ),
-    body=BODY,
-)
-async def commit_guarded(request: web.Request, context: Context) -> JsonReply[Written]:
-    """A transaction that is undone automatically if calls get worse. Without a change, it has no `guard`."""
-    for name in ("dryRun", "guard"):
-        if name in request.query:
-            raise bad_parameter(name, "is not a parameter of this path; use POST /transactions")
-    operations, origin = await read_operations(request, context), origin_of(request, context)
-    body = await write_transaction(request, context, operations, origin, duration_parameter="duration")
-    return JsonReply(body, {INDEX_HEADER: str(body["index"])})
 
 
 @route(
@@ -104,7 +70,9 @@ async def commit_guarded(request: web.Request, context: Context) -> JsonReply[Wr
 async def start_canary(request: web.Request, context: Context) -> Reply[StartedCanary]:
     """Shift the traffic of a service to a new version in steps, and take it back if that version does worse."""
     asked, origin = await _read_canary(request), origin_of(request, context)
-    require_mesh(user_of(request, context), asked.mesh)
+    requester = requester_of(request, context)
+    require_mesh(requester.user, asked.mesh)
+    guard = parse_guard(request, context, "duration")
     expect_guards(context, CANARY_TITLE)
 
     def planned(view: View) -> tuple[View, GuardPlan, CanaryPlan]:
@@ -122,7 +90,9 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
 
     view, watched, routes = await context.resources.check_with_view(planned)
     canary = Canary(asked.service, asked.to, asked.steps)
-    guard_id, add = await new_guard(request, context, origin, watched, canary)
+    guard_id, add = await new_guard(
+        context, guard, watched, origin=origin, requester=requester, canary=canary
+    )
 
     def amend(made: Plan) -> None:
         keys = {each.key for step in routes.steps for each in step}
@@ -133,8 +103,8 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
             raise Problem(409, CANARY_TITLE, f"a route of {asked.service} has just been changed; retry")
         add(made)
 
-    written = await context.resources.write((), origin, allowed_for(request, context), amend)
-    body = StartedCanary(_shown(request, context, context.live.view, guard_id), tuple(routes.warnings))
+    written = await context.resources.write((), origin, requester.allowed, amend)
+    body = StartedCanary(_shown(requester, context.live.view, guard_id), tuple(routes.warnings))
     return Reply(body, 200, {INDEX_HEADER: str(written.index)})
 
 
@@ -169,20 +139,17 @@ async def reset_canary(request: web.Request, context: Context, mesh: str, servic
 async def list_guards(request: web.Request, context: Context) -> GuardList:
     """The running guards and canaries, and the last 100 that ended; newest first."""
     guards, mesh = all_guards(await view_for(request, context)), request.query.get("mesh")
+    requester = requester_of(request, context)
     wanted = ((each, guard) for each, guard in guards.items() if not mesh or mesh in guard.meshes)
     return GuardList(
-        [
-            guard_document(request, context, name, guard)
-            for name, guard in wanted
-            if is_guard_in_scope(request, guard)
-        ]
+        [guard_document(requester, name, guard) for name, guard in wanted if requester.guard_in_scope(guard)]
     )
 
 
 @route(GET_GUARD, right=Right.READ, scope=Scope.MESH, tag="history", parameters=READ)
 async def get_guard(request: web.Request, context: Context, id: str) -> GuardResponse:
     """One guard or canary, with its evidence."""
-    return _shown(request, context, await view_for(request, context), id)
+    return _shown(requester_of(request, context), await view_for(request, context), id)
 
 
 @route(ABORT_GUARD, right=Right.WRITE, scope=Scope.MESH, tag="history", parameters=WRITE[2:])
@@ -191,11 +158,13 @@ async def abort_guard(request: web.Request, context: Context, id: str) -> Reply[
 
     It needs the rights to write the guard's resources.
     """
-    allowed, author = allowed_for(request, context), author_of(request, context)
+    requester = requester_of(request, context)
+    author = author_of(request, context)
+    allowed = requester.allowed
 
     def amend(made: Plan) -> None:
         view = made.base
-        guard, watched = _expect_guard(request, view, id), GUARD_PLAN.get(view, id)
+        guard, watched = _expect_guard(requester, view, id), GUARD_PLAN.get(view, id)
         if watched is None:
             raise Problem(
                 409, "Could not abort a guard", f"guard {id} has ended as {guard.state}: {guard.message}"
@@ -207,7 +176,7 @@ async def abort_guard(request: web.Request, context: Context, id: str) -> Reply[
         record(made, id, replace(guard, aborted_by=guard.aborted_by or author))
 
     written = await context.resources.write((), origin_of(request, context), allowed, amend)
-    return Reply(_shown(request, context, context.live.view, id), 200, {INDEX_HEADER: str(written.index)})
+    return Reply(_shown(requester, context.live.view, id), 200, {INDEX_HEADER: str(written.index)})
 
 
 async def _read_canary(request: web.Request) -> CanaryRequest:
@@ -227,18 +196,11 @@ async def _read_canary(request: web.Request) -> CanaryRequest:
     return asked
 
 
-def is_guard_in_scope(request: web.Request, guard: Guard) -> bool:
-    """Return whether the user may know of all that a guard watches, since its message may name any of it."""
-    has_meshes = all(mesh_in_scope(request, mesh) for mesh in guard.meshes)
-    keys = (guarded.key for guarded in guard.resources if not is_split(guarded.key))
-    return has_meshes and all(in_scope(request, key) for key in keys)
-
-
-def _expect_guard(request: web.Request, view: View, guard_id: str) -> Guard:
-    if (guard := guard_of(view, guard_id)) is None or not is_guard_in_scope(request, guard):
+def _expect_guard(requester: Requester, view: View, guard_id: str) -> Guard:
+    if (guard := guard_of(view, guard_id)) is None or not requester.guard_in_scope(guard):
         raise Problem(404, "Not Found", f'there is no guard "{guard_id[:60]}"; see `raftmesh guard list`')
     return guard
 
 
-def _shown(request: web.Request, context: Context, view: View, guard_id: str) -> GuardResponse:
-    return guard_document(request, context, guard_id, _expect_guard(request, view, guard_id))
+def _shown(requester: Requester, view: View, guard_id: str) -> GuardResponse:
+    return guard_document(requester, guard_id, _expect_guard(requester, view, guard_id))

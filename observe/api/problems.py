@@ -16,7 +16,6 @@ from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see, may_see_proxies
 from cp.api.requests.parameters import flag
 from cp.api.requests.scope import mesh_in_scope
-from cp.api.resources.restoration import why_not_undoable
 from cp.api.routing import route
 from cp.api.schemas import FLAG, READ, TEXT, query
 from cp.auth.rights import Right, Scope
@@ -61,7 +60,7 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
         raise bad_parameter("caller", "requires the parameter service")
     view = await view_for(request, context)
     time_ms = evaluation_time_ms(request, context, view)
-    diagnostician = diagnostician_of(context)
+    diagnostician = context.services.get(Diagnostician)
     with_advice = flag(request, "advice", otherwise=False)
     if "at" in request.query:
         found = await diagnostician.at(view, time_ms / 1000, with_advice=with_advice)
@@ -87,7 +86,7 @@ async def list_problems(request: web.Request, context: Context) -> Diagnosis:
 
 async def visible_problems(request: web.Request, context: Context) -> list[Diagnostic]:
     """Return the current problems, before silences, without the details that the user may not read."""
-    return _visible(request, context, await diagnostician_of(context).now())
+    return _visible(request, context, await context.services.get(Diagnostician).now())
 
 
 def _concerns_mesh(problem: Diagnostic, mesh: str) -> bool:
@@ -115,8 +114,3 @@ def _visible(request: web.Request, context: Context, problems: Problems) -> list
             )
         visible.append(problem)
     return by_urgency(visible) if hidden else visible
-
-
-def diagnostician_of(context: Context) -> Diagnostician:
-    """Return the worker's Diagnostician, which all requests and the metrics share."""
-    return context.state(Diagnostician, context, lambda commit: not why_not_undoable(commit))

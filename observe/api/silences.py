@@ -9,12 +9,12 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from cp.api.context import Context
+from cp.api.requests.auth import requester_of
 from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import allowed_for
-from cp.api.requests.scope import mesh_in_scope
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Reply, read_body, route
 from cp.api.schemas import READ, TEXT, WRITE, query
+from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
 from cp.auth.roles import Edit
 from cp.http_errors import Problem, not_valid
@@ -57,7 +57,7 @@ _EXPIRE = "Could not expire a silence"
 )
 async def list_silences(request: web.Request, context: Context) -> SilenceList:
     """The active silences, in the order in which they expire."""
-    silences = _visible(request, context, await view_for(request, context))
+    silences = _visible(context, requester_of(request, context), await view_for(request, context))
     if mesh := request.query.get("mesh"):
         silences = [silence for silence in silences if silence.mesh == mesh]
     silences.sort(key=lambda silence: silence.spec.ends_at)
@@ -70,9 +70,10 @@ async def create_silence(request: web.Request, context: Context) -> Reply[Silenc
     asked = await read_body(request, CREATE_SILENCE, _CREATE)
     _validate(asked)
     origin = origin_of(request, context)
+    requester = requester_of(request, context)
     listed = await visible_problems(request, context)
     problems = [problem for problem in listed if problem_id(problem) == asked.problem]
-    if not problems or not mesh_in_scope(request, problems[0].mesh):
+    if not problems or not requester.mesh_in_scope(problems[0].mesh):
         raise Problem(
             404, _CREATE, f'there is no problem "{asked.problem[:60]}" now; `raftmesh doctor` shows the ids'
         )
@@ -93,10 +94,8 @@ async def create_silence(request: web.Request, context: Context) -> Reply[Silenc
     # A retry of the request gets the same id.
     name = hashlib.sha256(f"{origin.actor}\n{origin.request_id}".encode()).hexdigest()[:16]
     silence = Resource(kind.name, mesh, name, {ORIGIN: context.config.mode}, spec)
-    _authorize(request, context, silence, is_new=True)
-    written = await context.resources.write(
-        (), origin, allowed_for(request, context), lambda plan: _add(plan, silence)
-    )
+    _authorize(context, requester, silence, is_new=True)
+    written = await context.resources.write((), origin, requester.allowed, lambda plan: _add(plan, silence))
     return Reply(silence_document(silence), 200, {INDEX_HEADER: str(written.index)})
 
 
@@ -104,9 +103,10 @@ async def create_silence(request: web.Request, context: Context) -> Reply[Silenc
 async def expire_silence(request: web.Request, context: Context, id: str) -> Reply[Silence]:
     """End a silence now."""
     origin = origin_of(request, context)
+    requester = requester_of(request, context)
 
     def find(view: View) -> Resource[SilenceSpec]:
-        named = [silence for silence in _visible(request, context, view) if silence.display_name == id]
+        named = [silence for silence in _visible(context, requester, view) if silence.display_name == id]
         if not named:
             raise Problem(404, _EXPIRE, f'there is no silence "{id[:60]}"; see `raftmesh silence list`')
         for silence in named:
@@ -116,9 +116,9 @@ async def expire_silence(request: web.Request, context: Context, id: str) -> Rep
         raise Problem(409, _EXPIRE, f"the silence was created {where}; expire it there")
 
     silence = await context.resources.check_with_view(find)
-    _authorize(request, context, silence, is_new=False)
+    _authorize(context, requester, silence, is_new=False)
     written = await context.resources.write(
-        (), origin, allowed_for(request, context), lambda plan: plan.delete(silence.key)
+        (), origin, requester.allowed, lambda plan: plan.delete(silence.key)
     )
     return Reply(silence_document(silence), 200, {INDEX_HEADER: str(written.index)})
 
@@ -136,16 +136,16 @@ def _validate(asked: SilenceRequest) -> None:
         raise not_valid(_CREATE, errors)
 
 
-def _visible(request: web.Request, context: Context, view: View) -> list[Resource[SilenceSpec]]:
+def _visible(context: Context, requester: Requester, view: View) -> list[Resource[SilenceSpec]]:
     return [
         silence
         for silence in active_silences(view, context.live.clock.now())
-        if mesh_in_scope(request, silence.mesh)
+        if requester.mesh_in_scope(silence.mesh)
     ]
 
 
 def _authorize(
-    request: web.Request, context: Context, silence: Resource[SilenceSpec], *, is_new: bool
+    context: Context, requester: Requester, silence: Resource[SilenceSpec], *, is_new: bool
 ) -> None:
     """Raise Problem unless the user may write silences in this mesh, or the profile of the problem's service."""
     if context.config.api_server.read_only:
@@ -153,7 +153,7 @@ def _authorize(
 
     def check(resource: Resource) -> None:
         edit = Edit(None, resource) if is_new else Edit(resource, None)
-        allowed_for(request, context)(KINDS[resource.kind], resource.key, edit)
+        requester.allowed(KINDS[resource.kind], resource.key, edit)
 
     try:
         check(silence)

@@ -27,6 +27,7 @@ from cp.api.routing import route
 from cp.api.schemas import DURATION, NUMBER, TEXT, describe_media, query
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter
+from cp.zones.queries.sending import ZoneQueries
 from mesh.formats.durations import format_s
 from mesh.kinds.proxies.pods import name_in_zone
 from mesh.resource import ResourceKey
@@ -34,7 +35,7 @@ from observe.diagnosis.diagnostician import topology_for
 from observe.tap import messages
 from observe.tap.messages import Batch, Filter, Poll, merge
 from observe.tap.session import TOO_MANY, Session
-from observe.tap.taps import TAP
+from observe.tap.taps import TAP, Taps
 from raftmesh_api.inspection import STATUS_MAX, TEXT_CHARS_MAX
 from raftmesh_api.transport.limits import WATCH_BOOKMARK_S
 
@@ -73,7 +74,7 @@ async def tap_service(request: web.Request, context: Context, mesh: str) -> web.
     )
     await reader.check()
     response = web.StreamResponse(headers={"Content-Type": "text/event-stream", "Cache-Control": "no-store"})
-    with context.state(_Readers, messages.TAPS_MAX, "taps").acquire(request.remote or ""):
+    with context.services.get_or_create(_Readers, messages.TAPS_MAX, "taps").acquire(request.remote or ""):
         log.info("tap: %s for %s, from %s", reader, format_s(duration_s), request.remote)
         try:
             with contextlib.suppress(ConnectionResetError, TimeoutError):  # the client left, or does not read
@@ -113,9 +114,9 @@ class _Reader:
             detail = f"service: mesh {poll.mesh[:253]!r} has no service {poll.service!r} with proxies"
             where = "" if context.config.mode == "global" else " in this zone"
             raise Problem(404, "Not Found", f"{detail}{where}; to see the calls to it, tap a caller")
-        if context.config.mode != "global" and (refusal := context.taps.refusal()):
+        if context.config.mode != "global" and (refusal := context.services.get(Taps).refusal()):
             raise Problem(409, "Conflict", refusal)
-        if len(context.taps) >= messages.TAPS_MAX:
+        if len(context.services.get(Taps)) >= messages.TAPS_MAX:
             raise Problem(429, "Too many requests", TOO_MANY, headers={"Retry-After": "5"})
 
     async def _complete_names(self) -> None:
@@ -187,14 +188,14 @@ class _Reader:
     async def _send(self, polls: Mapping[str, Poll]) -> dict[str, Batch]:
         """The response of each zone. One that does not respond has a Batch with a warning."""
         if self._context.config.mode != "global":
-            return {zone: await self._context.taps.poll(poll) for zone, poll in polls.items()}
+            return {zone: await self._context.services.get(Taps).poll(poll) for zone, poll in polls.items()}
 
         def check(zone: str, response: Batch) -> Batch:
             batch = merge(polls[zone], [response])
             batch.warnings = [f"zone {zone}: {each}" for each in batch.warnings]
             return batch
 
-        known, unknown = await self._context.zones.ask_all(TAP, polls, check)
+        known, unknown = await self._context.services.get(ZoneQueries).ask_all(TAP, polls, check)
         return known | {
             zone: Batch(warnings=[f"the requests in zone {zone} are unknown: {reason}"])
             for zone, reason in unknown.items()

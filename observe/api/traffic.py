@@ -30,6 +30,7 @@ from observe.traffic.documents import by_importance, call_documents, gaps_docume
 from observe.traffic.edges import ProxyKey, Query, timestamp
 from observe.traffic.limits import CALLS_DEFAULT_S, CALLS_KEPT_S, SERIES_MAX, STEP_S, STEPS
 from observe.traffic.reachability import Reachability
+from observe.traffic.service import Traffic as TrafficService
 from observe.traffic.suggestions import SUGGESTIONS, Suggestion
 from observe.traffic.summary import Summary
 from observe.zones.traffic import document_of_zones
@@ -66,7 +67,7 @@ class _DerivationLock(asyncio.Lock):
 )
 async def get_rates(request: web.Request, context: Context) -> JsonReply[Traffic]:
     """Requests, errors and connections per second between services, from all replicas."""
-    now = context.traffic.clock()
+    now = context.services.get(TrafficService).clock()
     at, window_s = _at(request, now), seconds(request, "window", otherwise=STEP_S, at_most=HOUR_S)
     if window_s < 1:
         window_s = 0 if at is None else STEP_S
@@ -75,7 +76,9 @@ async def get_rates(request: web.Request, context: Context) -> JsonReply[Traffic
     summary = await _summary(request, context, wanted)
     body: dict[str, object] = {"windowSeconds": window_s}
     connected = (
-        _connected(request, context, wanted.mesh) if at is None and not context.traffic.unavailable else ()
+        _connected(request, context, wanted.mesh)
+        if at is None and not context.services.get(TrafficService).unavailable
+        else ()
     )
     body |= gaps_document(summary, connected, window_s)
     counted_since, start = max(summary.restarted, now - HOUR_S), (at or now) - window_s
@@ -90,7 +93,9 @@ async def get_rates(request: web.Request, context: Context) -> JsonReply[Traffic
         first = int(now // STEP_S) - STEPS + 1
         body["series"] = {"start": timestamp(first * STEP_S), "stepSeconds": STEP_S, "length": STEPS}
         if edges := tuple(by_importance(summary)[:SERIES_MAX]):
-            more = await context.traffic.summary(Query(now, series=edges, first_step=first))
+            more = await context.services.get(TrafficService).summary(
+                Query(now, series=edges, first_step=first)
+            )
             summary.series = more.series
             for zone in summary.zones.keys() & more.zones.keys():
                 summary.zones[zone].series = more.zones[zone].series
@@ -151,7 +156,7 @@ async def list_suggestions(request: web.Request, context: Context) -> Suggestion
     summary = await _summary(request, context, Query(_since(request, context), mesh))
     suggestion = Suggestion([], [])
     if summary.observed_s():
-        async with context.state(_DerivationLock):
+        async with context.services.get_or_create(_DerivationLock):
             suggestion = await asyncio.to_thread(_suggest, context, what, summary, view, mesh)
     warnings = list(gaps(summary, view, [mesh], context.zone))
     return Suggestions(suggestion.items, suggestion.notes, coverage_document(summary), warnings)
@@ -163,13 +168,13 @@ def _suggest(context: Context, what: str, summary: Summary, view: View, mesh: st
 
 
 async def _summary(request: web.Request, context: Context, wanted: Query) -> Summary:
-    summary = await context.traffic.summary(wanted)
+    summary = await context.services.get(TrafficService).summary(wanted)
     summary.keep_meshes(partial(may_see_proxies, request, context))
     return summary
 
 
 def _since(request: web.Request, context: Context) -> float:
-    return context.traffic.clock() - seconds(
+    return context.services.get(TrafficService).clock() - seconds(
         request, "since", otherwise=CALLS_DEFAULT_S, at_most=CALLS_KEPT_S
     )
 

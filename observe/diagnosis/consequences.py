@@ -10,11 +10,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Iterable, Iterator, Sequence
 from typing import Any
-
-import msgspec
 
 from cp.limits import (
     CHECK_BURST,
@@ -31,7 +28,9 @@ from cp.write.analysis import add_warnings, context_of_plan, with_warnings
 from cp.write.impact import Impact, Impacts, effective_changes, may_change_listeners, may_end_calls, meshes_of
 from cp.write.operations import Result
 from cp.write.plan import Plan
+from cp.write.review import Review, Sees
 from cp.zones.queries.sending import TIMEOUT_S as ZONE_TIMEOUT_S
+from cp.zones.queries.sending import ZoneQueries
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.registry import Needs, select
 from mesh.analysis.runner import Budget, resource_warnings
@@ -43,59 +42,18 @@ from observe.drains.proxies import is_likely_to_drain, online_dataplanes, online
 from observe.traffic.coverage import gaps
 from observe.traffic.edges import Query
 from observe.traffic.ended_calls import ended_calls, proxies_to_examine
-from observe.traffic.limits import CALLS_DEFAULT_S, ENDED_CALLS_MAX
+from observe.traffic.limits import CALLS_DEFAULT_S
 from observe.traffic.reachability import Reachability
+from observe.traffic.service import Traffic
 from observe.traffic.summary import Summary
 from observe.zones.ended_calls import ended_in_zones
 
 log = logging.getLogger(__name__)
 
 Json = dict[str, Any]
-Sees = Callable[[str], bool]
-"""Whether the author of a write may see the proxies of a mesh."""
 _PLAN = "`raftmesh plan` checks all"
 _HELD = "proxies that are held after a restore do not get this change yet; see `raftmesh confirm --list`"
 _BUSY = f"this replica is busy with other writes; {_PLAN}"
-
-
-@dataclass
-class Review:
-    """The predicted consequences of a write.
-
-    Attributes:
-        results: The outcome for each written resource, with its warnings.
-        ended: The recently observed calls between services that would fail after the write.
-        unchecked: The reasons why the prediction is incomplete, such as a time limit.
-        drains: The listener drains that the write causes, which close open connections.
-    """
-
-    results: list[Result]
-    ended: list[Json] = field(default_factory=list)
-    unchecked: list[str] = field(default_factory=list)
-    drains: list[Announcement] = field(default_factory=list)
-
-    @property
-    def concerns_calls(self) -> bool:
-        """Whether any calls would fail, any connections would be drained, or the check for them was incomplete."""
-        return bool(self.ended or self.unchecked or self.drains)
-
-    def calls_document(self) -> Json:
-        """Return the JSON fields of the response that list the calls that would fail, and the drains."""
-        body: Json = {"endedCalls": self.ended[:ENDED_CALLS_MAX], "endedCallsTotal": len(self.ended)}
-        if self.drains:
-            body["drains"] = msgspec.to_builtins(self.drains)
-        return body | ({"endedCallsReason": "; ".join(self.unchecked)} if self.unchecked else {})
-
-    def warnings_document(self) -> Json:
-        """Return the response body of a PUT or DELETE, with all findings in `warnings`, its only field in Kuma."""
-        warnings = [text for each in self.results for text in each.warnings]
-        warnings += [each["message"] for each in self.ended[:ENDED_CALLS_MAX]]
-        if (more := len(self.ended) - ENDED_CALLS_MAX) > 0:
-            warnings.append(f"{more} more calls would fail")
-        warnings += [drain.message for drain in self.drains]
-        if self.unchecked:
-            warnings.append(f"not everything was checked: {'; '.join(self.unchecked)}")
-        return {"warnings": warnings} if warnings else {}
 
 
 class _Checks:
@@ -166,13 +124,13 @@ async def review_plan(
         if plan.base.count("Dataplane") and any(may_change_listeners(key.kind) for key, _ in changes):
             seen, meshes = await _seen(sees, worker, plan.base, changes)
             review.ended, review.drains, review.unchecked = await ended_in_zones(
-                worker.zones, seen, plan.base, changes, meshes
+                worker.services.get(ZoneQueries), seen, plan.base, changes, meshes
             )
             if any(may_end_calls(key.kind) for key, _ in changes):
                 review.unchecked += await asyncio.to_thread(lambda: list(gaps(seen, plan.base, meshes, "")))
         return review, None
     seen, meshes = await _seen(sees, worker, plan.base, changes)
-    impacts = worker.state(Impacts, worker.live, worker.config)
+    impacts = worker.services.get_or_create(Impacts, worker.live, worker.config)
     has_traffic = bool(seen.edges) or any(online_dataplanes(plan.base, meshes))
     impact = await impacts.of(plan.base, changes, with_paths=has_traffic)
     review.ended, review.drains = await asyncio.to_thread(
@@ -205,7 +163,7 @@ async def review_write(
     kinds = {result.key.kind for result in review.results} - (set() if asked_s else {"Dataplane"})
     if asked_s == 0 or not any(select(Needs.PROXIES, kind=kind) or may_end_calls(kind) for kind in kinds):
         return review
-    checks = worker.state(_Checks, worker)
+    checks = worker.services.get_or_create(_Checks, worker)
     started = time.monotonic()
     limit_s = asked_s or CHECK_S
 
@@ -302,13 +260,13 @@ async def _add_calls(
         if not seen.edges and not checks_drains:
             return
         review.ended, review.drains, unchecked = await ended_in_zones(
-            worker.zones, seen, view, changes, meshes, limit_s / 2
+            worker.services.get(ZoneQueries), seen, view, changes, meshes, limit_s / 2
         )
         review.unchecked += unchecked if checks_calls or review.drains else ()
         return
     seen, meshes = await _seen(sees, worker, view, changes, min(limit_s, CHECK_S) / 2)
     review.unchecked += seen.warnings if checks_calls else ()
-    checks = worker.state(_Checks, worker)
+    checks = worker.services.get_or_create(_Checks, worker)
     if not seen.edges and not checks_drains:
         return
     if checks.derivations >= CHECK_DERIVATIONS_MAX:
@@ -332,7 +290,9 @@ def _needed_checks(
 ) -> tuple[bool, bool]:
     """Return whether to check a write of these resources for broken calls, and whether to check it for drains."""
     checked = [key for key in keys if key.kind != "Dataplane" or (is_asked and view.get(*key))]
-    checks_calls = not worker.traffic.unavailable and any(may_end_calls(key.kind) for key in checked)
+    checks_calls = not worker.services.get(Traffic).unavailable and any(
+        may_end_calls(key.kind) for key in checked
+    )
     if is_asked:
         draining = [key for key in checked if may_change_listeners(key.kind)]
     else:
@@ -352,7 +312,7 @@ async def _seen(
     Args:
         within_s: How long to wait for the traffic reports of other workers or zones.
     """
-    traffic = worker.traffic
+    traffic = worker.services.get(Traffic)
     seen = await traffic.summary(Query(traffic.clock() - CALLS_DEFAULT_S, window_s=0), within_s)
     meshes = meshes_of(view, (key for key, _ in changes))
     meshes = {mesh for mesh in meshes if sees(mesh)}

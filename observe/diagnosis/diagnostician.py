@@ -42,6 +42,7 @@ from observe.diagnosis.inputs import ClusterState
 from observe.diagnosis.runner import ClusterAnalysis
 from observe.diagnosis.worker import Worker, own_zone
 from observe.traffic.limits import LARGE_ZONE_PROXIES
+from observe.traffic.service import Traffic
 from observe.traffic.summary import Summary
 from raftstore.types import Commit
 
@@ -75,12 +76,13 @@ class Diagnostician:
 
     def __init__(self, worker: Worker, is_undoable: Callable[[Commit], bool]) -> None:
         self._worker = worker
+        self._traffic = worker.services.get(Traffic)
         self._is_undoable = is_undoable
         interval_s = worker.config.traffic.report_interval
         self._window_s = max(2 * interval_s, WINDOW_MIN_S) if interval_s else WINDOW_S
 
         self._observing = asyncio.Lock()
-        self._observer = Observer(worker.traffic, self._window_s, self._evidence_for)
+        self._observer = Observer(self._traffic, self._window_s, self._evidence_for)
         self._observed_until = -math.inf
         self._stalled: list[Diagnostic] = []
 
@@ -164,7 +166,7 @@ class Diagnostician:
     # --- traffic ---------------------------------------------------------------------------------
 
     def _is_large(self) -> bool:
-        traffic = self._worker.traffic
+        traffic = self._traffic
         if traffic.of_zones is not None or traffic.unavailable:
             return False
         return self._worker.live.view.count("Dataplane") >= LARGE_ZONE_PROXIES or traffic.collector.is_large()
@@ -198,7 +200,7 @@ class Diagnostician:
 
     async def _ask_leader(self) -> None:
         worker = self._worker
-        self._stalled = await worker.state(Stalls).problems(worker.workers, own_zone(worker))
+        self._stalled = await worker.services.get_or_create(Stalls).problems(worker.workers, own_zone(worker))
 
     async def _evidence_for(self, traffic: Summary) -> Evidence:
         async with self._computing:
@@ -287,7 +289,7 @@ class Diagnostician:
             {} if is_examined else traffic.baselines(),
             self._changes.entries,
             observation.drained,
-            age_s=max(self._worker.traffic.clock() - traffic.now, 0.0),
+            age_s=max(self._traffic.clock() - traffic.now, 0.0),
             is_reclassified=is_examined,
             change_log=self._changes,
         )
@@ -330,4 +332,4 @@ class _LatestTopology:
 
 async def topology_for(worker: Worker, view: View) -> Topology:
     """Return the summaries of all proxies and services in a snapshot. The worker caches the latest result."""
-    return await worker.state(_LatestTopology).get(view, own_zone(worker))
+    return await worker.services.get_or_create(_LatestTopology).get(view, own_zone(worker))

@@ -124,7 +124,9 @@ def expirations(worker: Worker, reader: Reader) -> Iterator[Expiration]:
 
 def of_resources(worker: Worker, reader: Reader, tokens: ProxyTokens) -> Iterator[Expiration]:
     """Yield the expiry of the cluster's certificates, CAs, the tokens for joining and zones, and `tokens`."""
-    yield from of_certificates(reader, worker.source_files.read, worker.state(CertificateIndex), time.time())
+    yield from of_certificates(
+        reader, worker.source_files.read, worker.services.get_or_create(CertificateIndex), time.time()
+    )
     yield from _of_global_link(own_zone(worker), reader)
     # Tokens are renewed without a quorum too, but that cannot be recorded.
     yield from (

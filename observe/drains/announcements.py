@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Annotated, NamedTuple
 
-from msgspec import Meta, Struct
+from msgspec import Meta
 
 from cp.write.impact import Resources, node_metadata
 from mesh.resource import Resource, ResourceKey
@@ -22,6 +22,7 @@ from observe.traffic.edges import Target
 from observe.traffic.names import Names, inbound_at, source_of
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary
+from raftmesh_api.transactions import Drain as DrainWarning
 from xds.ecds.drains import Drain, DrainReason, predict_drain
 from xds.ecds.stream import discovery_features
 from xds.types import LISTENER
@@ -42,8 +43,8 @@ _OTHER_PORTS = "some open connections to the ports of {destinations} that have n
 _ZONE_PROXY = "some open connections through a zone ingress or egress"
 
 
-class Announcement(Struct, frozen=True):
-    """One warning, as the API shows it.
+class Announcement(DrainWarning, frozen=True):
+    """A warning of the API, with the limits that Global checks in the response of a zone.
 
     Attributes:
         mesh: "" for a zone proxy of all meshes.

@@ -6,10 +6,6 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from cp.auth import tokens
-from cp.auth.access import Access, access_denied
-from cp.auth.roles import Edit
-from cp.auth.users import User
 from cp.runtime.provenance import ACTOR
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
@@ -18,13 +14,12 @@ from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.plan import Plan
 from cp.write.planner import plan as plan_operations
 from mesh.documents.codec import decode, to_document
-from mesh.records import GUARD, GUARD_PLAN
-from mesh.records.guards import Author, Content, Guard, Guarded, GuardPlan
+from mesh.records import GUARD, GUARD_PLAN, is_split
+from mesh.records.guards import Content, Guard, Guarded, GuardPlan
 from mesh.records.values import digest_of
-from mesh.registry import Kind
 from mesh.resource import ResourceKey
 from mesh.view import View
-from observe.guards.splits import is_split, put_split
+from observe.guards.splits import put_split
 
 
 def guard_of(view: View, guard_id: str) -> Guard | None:
@@ -77,20 +72,6 @@ def operations_for(view: View, contents: Sequence[Content]) -> list[Operation]:
         if stored is None or (stored.spec, stored.labels) != (wanted.spec, wanted.labels):
             operations.append(PutOp(content.document, initial_policies=False))
     return operations
-
-
-def rights_of(author: Author, access: Access, view: View) -> Allowed:
-    """Return the check of a user's present rights. An expired token still has them; a revoked one does not."""
-    user = User(author.name, author.groups)
-    claims = {"Name": author.name, "jti": author.token_id, "iat": author.issued_s}
-    has_token = bool(author.token_id) or author.issued_s is not None
-
-    def allowed(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
-        if has_token and tokens.read_revocations(view, tokens.USER).covers(claims):
-            raise access_denied(user, "write any more: the token is revoked")
-        access.authorize_resource(user, kind, key, edit)
-
-    return allowed
 
 
 def later_change(guard: Guard, view: View, history: History) -> str:

@@ -26,20 +26,20 @@ from cp.restore.epoch import first_index
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
+from cp.write.delegation import rights_of
 from cp.write.enforcement.reverting import opening_access
 from cp.write.plan import Plan
 from cp.write.writer import run_check
-from mesh.records import GUARD, GUARD_PLAN
+from mesh.records import GUARD, GUARD_PLAN, is_split
 from mesh.records.guards import PREPARING, Call, Content, Guard, GuardPlan
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
 from observe.drains.counts import last_drained
 from observe.guards import limits
-from observe.guards.changes import guard_of, later_change, plan_contents, record, rights_of, undo_of
+from observe.guards.changes import guard_of, later_change, plan_contents, record, undo_of
 from observe.guards.measurement import Period, drained_since, exact_window_s, query_of
 from observe.guards.scope import overlaps
-from observe.guards.splits import is_split
 from observe.guards.verdict import ANY_CALLER, Verdict
 from observe.traffic.service import Traffic
 from raftmesh_api.guards import State
@@ -78,7 +78,7 @@ class Guards:
 
     def __init__(self, context: Context) -> None:
         self._context, self._live = context, context.live
-        self._traffic, self._access = context.get(Traffic), context.get(Access)
+        self._traffic, self._access = context.services.get(Traffic), context.services.get(Access)
         # The guard was accepted by a replica that takes writes, whichever is the leader now.
         self._config = replace(context.config, api_server=replace(context.config.api_server, read_only=False))
         self._first_index = context.live.index

@@ -8,9 +8,6 @@ from observe.traffic.comparison import Margin
 RUNNING_MAX = 32
 RUNNING_PER_AUTHOR_MAX = 16
 ENDED_KEPT = 100
-# Replicas keep counts for an hour, and a guard may be extended to twice its duration.
-DURATION_S_MAX = 1_800.0
-DURATION_S_DEFAULT = 120.0
 STEPS_MAX = 10
 # The shortest guard, in reports of its proxies. The first one is not used, and the last one may be late.
 REPORTS_MIN = 3

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from cp.limits import GUARD_DURATION_S_MAX
 from cp.runtime.view.clock import TOLERANCE_S
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.proxies.identity import caller_name, services_of
@@ -231,7 +232,7 @@ class Period:
         reporting, proxies = self._summary.reporting, chain(*self._proxies(self._view.index).values())
         intervals = (reporting[each.key].interval_s for each in proxies if each.key in reporting)
         longest_s = max(intervals, default=0.0) or limits.INTERVAL_S_UNKNOWN
-        return min(longest_s, limits.DURATION_S_MAX / limits.REPORTS_MIN)
+        return min(longest_s, GUARD_DURATION_S_MAX / limits.REPORTS_MIN)
 
     def verdict(self, since_index: int, pause_s: float, *, is_global: bool) -> tuple[Verdict, str]:
         """Return what the calls show, and why that may not be all; "" if it is.

@@ -12,7 +12,7 @@ from cp.write.plan import Plan
 from cp.write.planner import check_put
 from mesh.admission.labels import ControlPlane
 from mesh.kinds.base import required
-from mesh.records import GLOBAL_VERSION_SPLIT, GUARD, VERSION_SPLIT
+from mesh.records import GLOBAL_VERSION_SPLIT, GUARD, VERSION_SPLIT, is_split
 from mesh.records.guards import Content
 from mesh.records.record import RECORD_KIND, resource_of
 from mesh.records.version_splits import VersionSplit, split_suffix
@@ -23,11 +23,6 @@ from observe.guards import limits
 from observe.guards.routes import new_route
 from observe.guards.versions import instances_of, tags_of
 from raftstore.types import Delete, Key
-
-
-def is_split(key: ResourceKey) -> bool:
-    """Return whether a key is that of a version split."""
-    return VERSION_SPLIT.matches(key) or GLOBAL_VERSION_SPLIT.matches(key)
 
 
 def split_content(split: VersionSplit, control_plane: ControlPlane) -> Content:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterator, Sequence
 
 import msgspec
@@ -11,23 +10,17 @@ from msgspec.structs import replace
 from cp.http_errors import Problem
 from cp.write.checks import Allowed
 from cp.write.plan import Plan
-from mesh.records import GUARD, GUARD_PLAN
+from cp.write.review import GUARD_TITLE as TITLE
+from mesh.records import GUARD, GUARD_PLAN, is_split
 from mesh.records.guards import Guard, GuardPlan
 from mesh.registry import CREDENTIAL_KINDS
 from mesh.resource import ResourceKey
 from observe.guards import limits
 from observe.guards.changes import all_guards, content_of, digest_resources, plan_contents
-from observe.guards.splits import is_split
 from raftstore.types import Absent, Key
 
-TITLE = "Could not guard a change"
 # Traffic says nothing about these, and an earlier version may grant what was revoked on purpose.
 _NEVER_UNDONE = (*CREDENTIAL_KINDS, "Zone")
-
-
-def new_id(actor: str, request_id: str) -> str:
-    """Return the id of the guard that a request starts; a retry gets the same."""
-    return hashlib.sha256(f"{actor}\n{request_id}".encode()).hexdigest()[:10]
 
 
 def changed_keys(made: Plan) -> list[ResourceKey]:

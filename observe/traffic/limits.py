@@ -83,7 +83,6 @@ SLOW_MS = 500.0
 # Edges with a time series in one answer: 120 numbers each.
 SERIES_MAX = 1_000
 PROXIES_LISTED_MAX = 100
-ENDED_CALLS_MAX = 100
 
 # `doctor` lists drained connections for this long, because people ask minutes after they have lost one.
 DRAINS_LISTED_S = 600.0

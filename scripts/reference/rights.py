@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from cp.api.routing import all_routes
 from cp.auth.rights import Right, Scope
+from cp.process.extensions import all_routes
 
 _INTRODUCTION = """\
 # Who may use which path

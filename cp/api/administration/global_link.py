@@ -88,7 +88,7 @@ async def join_global(request: web.Request, context: Context) -> Reply[Empty]:
     """
     link, token = await _read_link(request, context)
     await _check(context, link, token)
-    return await _record_link(request, context, link, token)
+    return await _record_link(context, origin_of(request, context), link, token)
 
 
 @route(ENROLL_ZONE, right=Right.OPERATE, tag="zones")
@@ -119,9 +119,10 @@ async def enroll_zone(request: web.Request, context: Context) -> EnrolledZone:
         conflicts.append(
             f"the token is for zone {zone}, but this is zone {context.zone}; see `raftmesh zone name`"
         )
+    origin = origin_of(request, context)
     # After a local conflict, Global is still asked for its own, but must not write anything.
     step = "check" if conflicts else body.step
-    key = await _ensure_cluster_key(request, context, is_dry_run=step == "check")
+    key = await _ensure_cluster_key(context, origin.actor, is_dry_run=step == "check")
     offer = make_offer(view, prefer_global=body.prefer_global)
     try:
         response, urls = await request_enrollment(
@@ -141,19 +142,19 @@ async def enroll_zone(request: web.Request, context: Context) -> EnrolledZone:
             join_token=token_id,
             discovers_replicas=join.discovers_replicas,
         )
-        await _record_link(request, context, link, response.token)
+        await _record_link(context, origin, link, response.token)
     notices = () if joined else tuple(revocation_notices(view))
     return EnrolledZone(zone, response.global_id, response.copied, notices=notices)
 
 
-async def _ensure_cluster_key(request: web.Request, context: Context, *, is_dry_run: bool) -> str:
+async def _ensure_cluster_key(context: Context, actor: str, *, is_dry_run: bool) -> str:
     """Return this cluster's secret. It is stored before Global sees it, so that an interrupted join can continue."""
     if key := cluster_key(context.live.view):
         return key
     key = secrets.token_hex(32)
     if not is_dry_run:
         # Not under the request's ID, which belongs to the write of the link.
-        origin = Origin(origin_of(request, context).actor, JOINING)
+        origin = Origin(actor, JOINING)
         await context.resources.write(
             [PutOp(_global_secret(CLUSTER_KEY, key), expect=Expect(absent=True))], origin
         )
@@ -164,16 +165,16 @@ def _global_secret(name: str, value: str) -> dict[str, str]:
     return {"type": "GlobalSecret", "name": name, "data": base64.b64encode(value.encode()).decode()}
 
 
-async def _record_link(request: web.Request, context: Context, link: GlobalLink, token: str) -> Reply[Empty]:
+async def _record_link(context: Context, origin: Origin, link: GlobalLink, token: str) -> Reply[Empty]:
     """Hand this zone's shared resources over to Global, and store the link, which the leader then follows."""
 
     def handed_over(view: View) -> list[CopyChange]:
         return [*named_as_by_global(view), *returned_on_joining(view, link.cluster)]
 
     unchanged = require_unchanged(await _current_view(context), GLOBAL_LINK.key())
-    await _change(request, context, handed_over, JOINING, unchanged)
+    await _change(context, origin.actor, handed_over, JOINING, unchanged)
     return await _write(
-        request, context, [PutOp(_global_secret(TOKEN, token)), PutOp(GLOBAL_LINK.document(link))]
+        context, origin, [PutOp(_global_secret(TOKEN, token)), PutOp(GLOBAL_LINK.document(link))]
     )
 
 
@@ -181,6 +182,7 @@ async def _record_link(request: web.Request, context: Context, link: GlobalLink,
 async def leave_global(request: web.Request, context: Context) -> Empty:
     """Leave Global, and keep all resources."""
     _require_no_setting(context)
+    origin = origin_of(request, context)
     view = await _current_view(context)
     keys = (
         GLOBAL_LINK.key(),
@@ -188,12 +190,12 @@ async def leave_global(request: web.Request, context: Context) -> Empty:
         *(ResourceKey("GlobalSecret", "", name) for name in (TOKEN, RENEWED_TOKEN)),
     )
     if operations := [DeleteOp(key) for key in keys if view.get(*key) is not None]:
-        await _write(request, context, operations)
+        await _write(context, origin, operations)
 
     def kept(view: View) -> list[CopyChange]:
         return kept_on_leaving(view, control_plane_of(context.config, view))
 
-    await _change(request, context, kept, LEAVING, Absent(Key(*GLOBAL_LINK.key())))
+    await _change(context, origin.actor, kept, LEAVING, Absent(Key(*GLOBAL_LINK.key())))
     return Empty()
 
 
@@ -202,8 +204,8 @@ async def _current_view(context: Context) -> View:
 
 
 async def _change(
-    request: web.Request,
     context: Context,
+    actor: str,
     remaining: Callable[[View], list[CopyChange]],
     cause: str,
     link: Precondition,
@@ -212,7 +214,7 @@ async def _change(
 
     link: the state of the link for which they are meant. This replica may stall while the zone leaves and joins.
     """
-    actor, via = origin_of(request, context).actor, context.config.raft.node_id
+    via = context.config.raft.node_id
     to = Destination(
         store=context.store, live=context.live, actor=actor, cause=cause, via=via, preconditions=[link]
     )
@@ -232,8 +234,8 @@ async def _change(
     )
 
 
-async def _write(request: web.Request, context: Context, operations: Sequence[Operation]) -> Reply[Empty]:
-    written = await context.resources.write(operations, origin_of(request, context))
+async def _write(context: Context, origin: Origin, operations: Sequence[Operation]) -> Reply[Empty]:
+    written = await context.resources.write(operations, origin)
     return Reply(Empty(), 200, {INDEX_HEADER: str(written.index)})
 
 

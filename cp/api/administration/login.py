@@ -79,7 +79,9 @@ class _Logins:
 @route(BEGIN_LOGIN, right=Right.LOGIN, tag="tokens")
 async def begin_login(request: web.Request, context: Context) -> DeviceLogin:
     """Begin a login at the OpenID Connect provider."""
-    with context.state(_Logins, context.config.api_server.authn.oidc).admit(request) as provider:
+    with context.services.get_or_create(_Logins, context.config.api_server.authn.oidc).admit(
+        request
+    ) as provider:
         begun = await provider.begin()
     return DeviceLogin(
         device_code=begun.device_code,
@@ -102,7 +104,9 @@ async def finish_login(request: web.Request, context: Context) -> Reply[GrantedL
     """A short-lived token for the person who has confirmed a login."""
     code = await _device_code(request)
     try:
-        with context.state(_Logins, context.config.api_server.authn.oidc).admit(request) as provider:
+        with context.services.get_or_create(_Logins, context.config.api_server.authn.oidc).admit(
+            request
+        ) as provider:
             user = await provider.finish(code)
     except Pending as pending:
         return Reply(PendingLogin(pending.slow_down), 202)

@@ -98,7 +98,9 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
         known = known.with_id(entry.encode())
         return known.with_id(token.id) if _is_own(token, instance) else known
 
-    await change_mesh_list(request, context, mesh, added_to, f"revoke the instance {instance.name[:200]}")
+    await change_mesh_list(
+        context, origin_of(request, context), mesh, added_to, f"revoke the instance {instance.name[:200]}"
+    )
     warnings = [
         *_token_warnings(token, instance),
         *_join_token_warnings(context, view, instance),
@@ -128,7 +130,7 @@ async def readmit_instance(request: web.Request, context: Context, mesh: str, na
             raise Problem(404, READMIT_TITLE, f"no revoked instance of mesh {mesh!r} has the ID {name!r}")
         return others
 
-    await change_mesh_list(request, context, mesh, removed_from, f"readmit {name[:200]}")
+    await change_mesh_list(context, origin_of(request, context), mesh, removed_from, f"readmit {name[:200]}")
     return Empty()
 
 

@@ -34,6 +34,7 @@ from cp.http_errors import Problem, bad_request
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.runtime.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
+from cp.write.writer import Origin
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.pods import is_pod
 from mesh.records import ISSUED_TOKEN, STRICT_PROFILE
@@ -80,14 +81,15 @@ async def revoke_tokens(request: web.Request, context: Context) -> RevokedTokens
         raise Problem(
             409, TITLE, f'name: "{asked.name}" has the token of its pod; delete the pod to revoke it'
         )
+    origin = origin_of(request, context)
     if not asked.issued_by:
         # The user is revoked first, and so cannot issue further tokens meanwhile.
         change = partial(_with_revocation, asked, now_s=context.live.clock.latest())
-        await _change(request, context, keys, change, f"revoke {(asked.id or asked.name)[:200]}")
+        await _change(context, origin, keys, change, f"revoke {(asked.id or asked.name)[:200]}")
     # The local token has the administrator's name, too. Retiring the shared token must not stop every proxy.
     keeps_issued = asked.keep_issued or asked.user == ADMIN.name
     issuer = asked.issued_by or ("" if keeps_issued else asked.user)
-    issued = await _revoke_issued(request, context, issuer) if issuer else None
+    issued = await _revoke_issued(context, origin, issuer) if issuer else None
     return RevokedTokens(_warnings(request, context, asked, keys), issued)
 
 
@@ -121,13 +123,13 @@ def _with_revocation(asked: TokenRevocation, known: Revocations, now_s: float) -
     return known.with_id(asked.id) if asked.id else known.with_name(asked.name, int(now_s) + SKEW_S)
 
 
-async def _revoke_issued(request: web.Request, context: Context, issuer: str) -> list[str]:
+async def _revoke_issued(context: Context, origin: Origin, issuer: str) -> list[str]:
     """Revoke the tokens that descend from a user, and return their IDs. Raises Problem, StoreError.
 
     Their holders may issue further tokens until they are revoked, so this repeats until none is left.
     """
     revoked: list[str] = []
-    unwritten = await _revoke_unrecorded(request, context, issuer)
+    unwritten = await _revoke_unrecorded(context, origin, issuer)
     for _ in range(WRITE_RACES_MAX):
         if not await context.live.wait_for(
             await context.store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S
@@ -148,7 +150,7 @@ async def _revoke_issued(request: web.Request, context: Context, issuer: str) ->
         for keys in sorted(ids_by_keys, key=lambda keys: keys.mesh):
             change = partial(Revocations.with_ids, token_ids=ids_by_keys[keys])
             try:
-                await _change(request, context, keys, change, f"revoke the tokens issued by {issuer[:200]}")
+                await _change(context, origin, keys, change, f"revoke the tokens issued by {issuer[:200]}")
             except Problem as problem:
                 failures.append(problem)
             else:
@@ -158,7 +160,7 @@ async def _revoke_issued(request: web.Request, context: Context, issuer: str) ->
     raise Problem(409, TITLE, f'"{issuer}" keeps issuing tokens; revoke that user by name')
 
 
-async def _revoke_unrecorded(request: web.Request, context: Context, issuer: str) -> list[Problem]:
+async def _revoke_unrecorded(context: Context, origin: Origin, issuer: str) -> list[Problem]:
     """Revoke a user's tokens by their claim, in case a restore has lost their records. Returns the failed writes."""
     # The tokens of the last seconds have records. Leaving them out lets the user's next token be valid at once.
     until_s = int(context.live.clock.now()) - SKEW_S - 1
@@ -171,7 +173,7 @@ async def _revoke_unrecorded(request: web.Request, context: Context, issuer: str
     failures = []
     for keys in token_types:
         try:
-            await _change(request, context, keys, change, f"revoke the issuer {issuer[:200]}")
+            await _change(context, origin, keys, change, f"revoke the issuer {issuer[:200]}")
         except Problem as problem:
             failures.append(problem)
     return failures
@@ -251,13 +253,13 @@ async def log_out(request: web.Request, context: Context) -> RevokedTokens:
             raise Problem(429, TITLE, f"there are {LOGOUTS_MAX} recent logouts; use `raftmesh revoke`")
         return known.with_id(str(claims["jti"]), int(claims["exp"]))
 
-    await _change(request, context, USER, added_to, "logout")
+    await _change(context, origin_of(request, context), USER, added_to, "logout")
     return RevokedTokens(warnings=[])
 
 
 async def _change(
-    request: web.Request,
     context: Context,
+    origin: Origin,
     keys: Keys,
     change: Callable[[Revocations], Revocations],
     cause: str,
@@ -269,11 +271,10 @@ async def _change(
     Args:
         of_instances: Whether the change concerns revoked instances, which are only read from their mesh's list.
     """
-    origin = origin_of(request, context)
     # Without the request id: each attempt writes another list, a repetition is harmless, and back-pressure
     # must not delay a revocation.
     origin = replace(origin, cause=origin.cause or cause, request_id="", retry=False)
-    async with context.state(_WriteLock):
+    async with context.services.get_or_create(_WriteLock):
         for _ in range(WRITE_RACES_MAX):
             await context.live.wait_for(await context.store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S)
             try:
@@ -319,11 +320,11 @@ def _replacing(key: ResourceKey, stored: Resource | None, value: bytes) -> PutOp
 
 
 async def change_mesh_list(
-    request: web.Request,
     context: Context,
+    origin: Origin,
     mesh: str,
     change: Callable[[Revocations], Revocations],
     cause: str,
 ) -> None:
     """Change the revoked instances of a mesh, for a request that is authorized. Raises Problem, StoreError."""
-    await _change(request, context, of_dataplanes(mesh), change, cause, of_instances=True)
+    await _change(context, origin, of_dataplanes(mesh), change, cause, of_instances=True)

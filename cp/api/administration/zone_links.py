@@ -19,6 +19,7 @@ from cp.confirmations import zones
 from cp.http_errors import Problem, not_found, not_valid
 from cp.net.request_body import read_object
 from cp.write.operations import Expect, Operation, PutOp
+from cp.write.writer import Origin
 from cp.zones.admission import is_zone_name
 from cp.zones.links import known_links, public_state, why_waiting
 from kds.events.limits import PROBLEMS_MAX
@@ -81,7 +82,7 @@ async def change_permissions(request: web.Request, context: Context) -> Reply[Zo
     if after != before:
         expect = Expect(absent=True) if stored is None else Expect(version=stored.version)
         operations.append(PutOp(ZONE_PERMISSIONS.document(after, zone), expect=expect))
-    return await _write(request, context, operations, after)
+    return await _write(context, origin_of(request, context), operations, after)
 
 
 @route(TAKE_OVER_ZONE, right=Right.OPERATE, tag="zones")
@@ -90,7 +91,7 @@ async def take_over(request: web.Request, context: Context) -> Reply[Empty]:
     zone = _zone_of_global(request, context)
     view = await view_for(request, context)
     operations = list(zones.take_over(view, zone))
-    return await _write(request, context, operations, Empty())
+    return await _write(context, origin_of(request, context), operations, Empty())
 
 
 def _zone_of_global(request: web.Request, context: Context) -> str:
@@ -104,11 +105,11 @@ def _zone_of_global(request: web.Request, context: Context) -> str:
 
 
 async def _write(
-    request: web.Request, context: Context, operations: Sequence[Operation], body: ResponseT
+    context: Context, origin: Origin, operations: Sequence[Operation], body: ResponseT
 ) -> Reply[ResponseT]:
     if not operations:
         return Reply(body)
-    written = await context.resources.write(operations, origin_of(request, context))
+    written = await context.resources.write(operations, origin)
     return Reply(body, headers={INDEX_HEADER: str(written.index)})
 
 

@@ -145,7 +145,7 @@ async def _read(
     if context.config.mode == "global":
         body = await inspect(context.config, context.store, view, proxy, aspect_name, options)
     else:
-        admin, path = context.state(EnvoyAdmin), ASPECTS[aspect_name].path
+        admin, path = context.services.get_or_create(EnvoyAdmin), ASPECTS[aspect_name].path
         async with admin.get(view, target_of(view, proxy), path, options) as upstream:
             if upstream.status != 200:
                 raise Problem(502, title, f"its Envoy responds with status {upstream.status}")
@@ -191,7 +191,7 @@ async def _forward(request: web.Request, context: Context, aspect_name: str) -> 
             await inspect(context.config, context.store, view, proxy, aspect_name, query)
         )
     target = target_of(view, proxy)
-    async with context.state(EnvoyAdmin).get(view, target, aspect.path, query) as upstream:
+    async with context.services.get_or_create(EnvoyAdmin).get(view, target, aspect.path, query) as upstream:
         response = web.StreamResponse(status=upstream.status, headers={"X-Content-Type-Options": "nosniff"})
         # A proxy must not be able to serve an HTML page under this origin.
         response.content_type = upstream.content_type if upstream.content_type in _TYPES else "text/plain"

@@ -105,7 +105,7 @@ async def explain_proxy(
         )
     view = effective(await view_for(request, context))
     question = _question(request, context, view)
-    async with context.state(Queue).next():
+    async with context.services.get_or_create(Queue).next():
         body = await asyncio.to_thread(_build_response, question)
     # A commit may span meshes, and a policy in the wrong mesh is listed as passed over.
     for parent, field in ((body, "from"), (body, "passedOver"), (body.get("since"), "events")):

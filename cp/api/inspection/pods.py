@@ -42,7 +42,7 @@ class Pods(Protocol):
 
 @dataclass
 class PodSource:
-    """Get it with `Context.state`. Its fields are set in a zone on Kubernetes.
+    """Get it with `Services.get_or_create`. Its fields are set in a zone on Kubernetes.
 
     review: returns that of a namespace by a view; None if it does not exist. Raises Problem like `pods`.
     """
@@ -54,7 +54,7 @@ class PodSource:
 @route(LIST_PODS_WITHOUT_SIDECAR, right=Right.READ, scope=Scope.MESH, tag="summaries")
 async def list_pods_without_sidecar(request: web.Request, context: Context) -> PodSidecars:
     """The pods that expect a sidecar and have none, with the reason; none outside Kubernetes."""
-    pods = context.state(PodSource).pods
+    pods = context.services.get_or_create(PodSource).pods
     found = await pods.missing_sidecars() if pods else PodSidecars(0, [])
     visible = [each for each in found.items if may_see_proxies(request, context, each.mesh)]
     refusing = [each for each in found.refusing if may_see_proxies(request, context, each.mesh)]
@@ -64,7 +64,7 @@ async def list_pods_without_sidecar(request: web.Request, context: Context) -> P
 @route(GET_POD_SIDECAR, right=Right.READ, scope=Scope.MESH, tag="summaries")
 async def get_pod_sidecar(request: web.Request, context: Context, namespace: str, name: str) -> PodSidecar:
     """Whether a pod has a sidecar, and if not, why."""
-    pods = context.state(PodSource).pods
+    pods = context.services.get_or_create(PodSource).pods
     if pods is None:
         raise Problem(
             404, "Could not find the pod", "this control plane is not a zone on Kubernetes; ask the pod's"
@@ -78,7 +78,7 @@ async def get_pod_sidecar(request: web.Request, context: Context, namespace: str
 @route(REVIEW_NAMESPACE, right=Right.READ, scope=Scope.MESH, tag="summaries")
 async def review_namespace(request: web.Request, context: Context, name: str) -> NamespaceReview:
     """What would break if a namespace joined or left the mesh."""
-    review = context.state(PodSource).review
+    review = context.services.get_or_create(PodSource).review
     if review is None:
         raise Problem(404, "Could not find the namespace", "this control plane is not a zone on Kubernetes")
     found = await review(context.live.view, name)

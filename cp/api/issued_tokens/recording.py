@@ -56,7 +56,9 @@ async def record_issue(request: web.Request, context: Context, token: IssuedToke
     """Record a token that the request's user issues. Raises Problem, and StoreError without a quorum."""
     user = user_of(request, context)
     credential = token_id_of(request)
-    async with context.state(_QuotaLock) if _has_limits(context, user) else contextlib.nullcontext():
+    async with (
+        context.services.get_or_create(_QuotaLock) if _has_limits(context, user) else contextlib.nullcontext()
+    ):
         for _ in range(WRITE_RACES_MAX):
             view = context.live.view
             verify_again(request, context)

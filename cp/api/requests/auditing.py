@@ -22,7 +22,7 @@ def audit_refusal(request: web.Request, context: Context, reason: str) -> None:
     """Log that a request lacked a credential or a right."""
     user = request.get(USER, ANONYMOUS)
     name = "" if user is ANONYMOUS else user.name
-    refusals = context.state(audit.RefusalLog)
+    refusals = context.services.get_or_create(audit.RefusalLog)
     refusals.record(request.remote or "", f"{request.method} {request.path}", reason, name)
 
 

@@ -20,6 +20,7 @@ from cp.api.context import Context
 from cp.api.requests.cors import Cors
 from cp.api.requests.local_requests import ends_on_this_machine, foreign_page, not_local, within_replica
 from cp.auth.login.local_admin import is_local
+from cp.auth.requester import Requester
 from cp.auth.rights import Right
 from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import InvalidToken, time_for, unverified_claims
@@ -70,6 +71,11 @@ def user_of(request: web.Request, context: Context) -> User:
         known = _authenticate(request, context)
         request[USER] = known
     return known
+
+
+def requester_of(request: web.Request, context: Context) -> Requester:
+    """Return the request's user together with that user's rights. Raises Problem (401) for an invalid token."""
+    return Requester(user_of(request, context), context.access)
 
 
 def token_of(request: web.Request) -> str | None:

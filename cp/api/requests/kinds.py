@@ -9,8 +9,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.encoding.documents import SeesKeys
 from cp.api.requests.auditing import audit_request
-from cp.api.requests.auth import user_of
-from cp.auth.roles import Edit
+from cp.api.requests.auth import requester_of
 from cp.http_errors import Problem
 from cp.write.checks import Allowed
 from mesh.kinds.removed import removed_kind
@@ -40,26 +39,17 @@ def expect_kind(plural: str, scope: str, path: str) -> Kind:
 
 def allowed_for(request: web.Request, context: Context) -> Allowed:
     """Return the function that raises Problem if this request's user may not read or write a resource."""
-    user = user_of(request, context)
-
-    def allowed(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
-        context.access.authorize_resource(user, kind, key, edit)
-
-    return allowed
+    return requester_of(request, context).allowed
 
 
 def may_see(request: web.Request, context: Context, kind: Kind, key: ResourceKey) -> bool:
     """Return whether this request's user may read a resource."""
-    try:
-        allowed_for(request, context)(kind, key)
-    except Problem:
-        return False
-    return True
+    return requester_of(request, context).may_see(kind, key)
 
 
 def may_see_proxies(request: web.Request, context: Context, mesh: str) -> bool:
     """Return whether this request's user may read all Dataplanes of a mesh, and so their traffic."""
-    return may_see(request, context, KINDS["Dataplane"], ResourceKey("Dataplane", mesh, ""))
+    return requester_of(request, context).may_see_proxies(mesh)
 
 
 def sees_keys(request: web.Request, context: Context) -> SeesKeys:

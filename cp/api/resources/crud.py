@@ -17,9 +17,8 @@ from cp.api.requests.consistency import synced_view, view_for
 from cp.api.requests.failures import REQUEST_ID
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
 from cp.api.requests.scope import in_scope
-from cp.api.resources.consequences import CHECK
-from cp.api.resources.guarding import GUARDING, write_resources
 from cp.api.resources.watch import wants_watch, watch
+from cp.api.resources.writing import CHECK, GUARDING, parse_write
 from cp.api.routing import Operation, route
 from cp.api.schemas import (
     ANYTHING,
@@ -43,6 +42,7 @@ from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from cp.write.checks import check_target
 from cp.write.operations import DeleteOp, Expect, PutOp
+from cp.write.review import Reviewer, write_resources
 from cp.write.writer import Origin
 from mesh.documents.codec import to_kubernetes
 from mesh.kinds.mesh import MESH
@@ -132,7 +132,8 @@ async def put_resource(request: web.Request, context: Context) -> web.Response:
     origin = origin_of(request, context)
     await context.resources.check_with_view(lambda view: check_target(view, context.config, key, allowed))
     operation = PutOp(await read_object(request), kind.name, key.mesh or None, key.name, expectation(request))
-    written = await write_resources(request, context, [operation], origin)
+    write = parse_write(request, context, [operation], origin)
+    written = await write_resources(context.resources, context.services.get(Reviewer), write)
     return json_response(
         written.review.warnings_document() | written.guard_fields,
         201 if written.review.results[0].created else 200,
@@ -150,7 +151,8 @@ async def delete_resource(request: web.Request, context: Context) -> web.Respons
     """Delete a resource."""
     _, key = key_of(request)
     operation = DeleteOp(key, expectation(request))
-    written = await write_resources(request, context, [operation], origin_of(request, context))
+    write = parse_write(request, context, [operation], origin_of(request, context))
+    written = await write_resources(context.resources, context.services.get(Reviewer), write)
     return json_response(
         written.review.warnings_document() | written.guard_fields, 200, {INDEX_HEADER: str(written.index)}
     )

@@ -7,21 +7,17 @@ of the last days that would fail (ADR 48). Lists are limited; `…Total` has the
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
-from aiohttp import web
-
 from cp.api.context import Context
-from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import allowed_for, may_see
-from cp.api.requests.parameters import flag
-from cp.api.requests.scope import in_scope
-from cp.api.resources.consequences import review_plan
+from cp.auth.requester import Requester
 from cp.limits import DRY_RUN_PROXIES_MAX, DRY_RUN_RESOURCES_MAX
 from cp.write.impact import Impact, ProxyChange, changes_of
 from cp.write.operations import Operation, Result
 from cp.write.planner import plan
+from cp.write.review import Reviewer
 from cp.write.writer import run_check
 from mesh.documents.codec import to_document
 from mesh.documents.field_diff import field_changes
@@ -34,30 +30,47 @@ Json = dict[str, Any]
 ON_GLOBAL = "on Global, the configuration of proxies is unknown; their zones derive it"
 
 
-async def dry_run(request: web.Request, context: Context, operations: list[Operation]) -> Json:
-    """Return the response with what `operations` would change. Raises the Problem that writing them would."""
-    with_proxies = flag(request, "proxies", otherwise=True)
-    view = await view_for(request, context)
-    allowed = allowed_for(request, context)
-    write_plan = await run_check(lambda base: plan(base, operations, context.config, allowed=allowed), view)
-    review, impact = await review_plan(request, context, write_plan, with_proxies=with_proxies)
+@dataclass(frozen=True, slots=True)
+class DryRun:
+    """A parsed request to plan a transaction.
+
+    Attributes:
+        with_proxies: Whether to derive the configuration of all affected proxies.
+        check_s: Without `with_proxies`, how many seconds to look for calls that would fail; None to skip that.
+    """
+
+    operations: Sequence[Operation]
+    requester: Requester
+    with_proxies: bool
+    check_s: float | None
+
+
+async def dry_run(context: Context, view: View, asked: DryRun) -> Json:
+    """Return the response with the changes that a transaction would make. Raises the Problem that writing it would."""
+    requester = asked.requester
+    write_plan = await run_check(
+        lambda base: plan(base, asked.operations, context.config, allowed=requester.allowed), view
+    )
+    review, impact = await context.services.get(Reviewer).review_plan(
+        requester.may_see_proxies, write_plan, asked.check_s, with_proxies=asked.with_proxies
+    )
     body: Json = {
         "dryRun": True,
         "index": view.index,
-        "results": list(_results(request, context, view, review.results, changes_of(write_plan))),
+        "results": list(_results(requester, view, review.results, changes_of(write_plan))),
     }
     if unidentified := [
         {"mesh": proxy.mesh, "name": proxy.name, "plainText": gap.is_plain, "reason": gap.reason}
         for proxy, gap, _ in write_plan.unidentified
-        if may_see(request, context, KINDS[proxy.kind], proxy.key)
+        if requester.may_see(KINDS[proxy.kind], proxy.key)
     ]:
         body |= {
             "withoutIdentity": unidentified[:DRY_RUN_PROXIES_MAX],
             "withoutIdentityTotal": len(unidentified),
         }
     if impact is not None:
-        body |= _impact(request, impact)
-    elif with_proxies:
+        body |= _impact(requester, impact)
+    elif asked.with_proxies:
         body |= {"proxies": [], "proxiesTotal": 0}
         body |= {"proxiesReason": ON_GLOBAL} if context.config.mode == "global" else {}
     if impact is not None or review.concerns_calls:
@@ -66,7 +79,7 @@ async def dry_run(request: web.Request, context: Context, operations: list[Opera
 
 
 def _results(
-    request: web.Request, context: Context, view: View, results: list[Result], changes: list[Change]
+    requester: Requester, view: View, results: list[Result], changes: list[Change]
 ) -> Iterable[Json]:
     """One item per operation, then implied ones: default policies, the resources of a deleted mesh."""
     after = dict(changes)
@@ -74,7 +87,7 @@ def _results(
     warned = {result.key: result.warnings for result in results}
     for key in dict.fromkeys([*asked, *(key for key in after if not IDENTITY_ARRIVALS.matches(key))]):
         item = _result(key, view.get(*key), after[key], warned.get(key, ()), implied=key not in asked)
-        if may_see(request, context, KINDS[key.kind], key):
+        if requester.may_see(KINDS[key.kind], key):
             yield item
         elif key in asked:  # the right to write without that to read: the outcome, without the content
             yield item | {"changes": []}
@@ -100,8 +113,8 @@ def _result(
     return body
 
 
-def _impact(request: web.Request, impact: Impact) -> Json:
-    proxies = [change for change in impact.proxies if in_scope(request, change.key)]
+def _impact(requester: Requester, impact: Impact) -> Json:
+    proxies = [change for change in impact.proxies if requester.in_scope(change.key)]
     body: Json = {
         "proxies": [_proxy(each) for each in proxies[:DRY_RUN_PROXIES_MAX]],
         "proxiesTotal": len(proxies),

@@ -13,9 +13,9 @@ import asyncio
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.requests.auth import requester_of
 from cp.api.requests.consistency import moment, read_number, view_at, view_for
-from cp.api.requests.kinds import allowed_for, sees_keys
-from cp.api.requests.scope import in_scope
+from cp.api.requests.kinds import sees_keys
 from cp.api.resources.restoration import (
     WAY_BACK,
     Selection,
@@ -28,10 +28,12 @@ from cp.api.resources.restoration import (
 )
 from cp.api.routing import Reply, route
 from cp.api.schemas import MOMENT, NUMBER, READ, SELECTION, TEXT, query
+from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter
 from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
+from cp.write.review import Reviewer
 from mesh.documents.codec import to_document
 from mesh.documents.label_selectors import EVERYTHING, parse_selector
 from mesh.documents.ownership import is_from_kubernetes, where_to_change
@@ -40,7 +42,6 @@ from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from observe.guards.rescues import reverted_rescues
 from raftmesh_api.history import PLAN_ROLLBACK, RollbackProposal
 from raftmesh_api.transactions import Delete, Operation, Put
 from raftmesh_api.transport.limits import TRANSACTION_DOCUMENTS_MAX
@@ -67,20 +68,26 @@ _OF_ROLLOUTS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
 async def plan_rollback(request: web.Request, context: Context) -> Reply[RollbackProposal]:
     """The transaction that would restore an earlier state."""
     now = await view_for(request, context)
-    then, keys, warnings = await (_undo if "undo" in request.query else _restore)(request, context, now)
+    requester = requester_of(request, context)
+    if "undo" in request.query:
+        then, keys, warnings = _undo(context, requester, now, _index_to_undo(request))
+    else:
+        to, selection = request.query.get("to", ""), _selection(request)
+        then, keys, warnings = await _restore(context, requester, now, to=to, selection=selection)
     keys = _without_copies(context, (now, then), keys, warnings)
     if len(keys) > TRANSACTION_DOCUMENTS_MAX:
         reason = f"{len(keys)} resources changed since; the limit is {TRANSACTION_DOCUMENTS_MAX}"
         raise Problem(400, TITLE, f"{reason}; select fewer")
-    allowed, with_keys = allowed_for(request, context), sees_keys(request, context)
+    with_keys = sees_keys(request, context)
     operations = []
     for key in keys:
-        allowed(KINDS[key.kind], key)
+        requester.allowed(KINDS[key.kind], key)
         old = then.get(*key)
         shown = old if old is None or with_keys(old) else redact_resource(old)
         operations.append(_operation(key, shown, now.get(*key)))
     later = context.live.history.between(then.index, now.index)
-    rescuers = await asyncio.to_thread(list, reverted_rescues(later, then, set(keys)))
+    reviewer = context.services.get(Reviewer)
+    rescuers = await asyncio.to_thread(list, reviewer.reverted_rescues(later, then, set(keys)))
     warnings += [f"this brings back a change that guard {guard_id} has reverted" for guard_id in rescuers]
     opening = opening_access(now, then, keys)
     warnings += [f"reverting {name} may open access that is closed now" for name in opening]
@@ -107,12 +114,16 @@ Found = tuple[View, list[ResourceKey], list[str]]
 """The view to restore from, the keys to write, and warnings."""
 
 
-async def _undo(request: web.Request, context: Context, now: View) -> Found:
+def _index_to_undo(request: web.Request) -> int:
     if any(name in request.query for name in _SELECTING):
         raise bad_parameter("undo", f"cannot be combined with {', '.join(_SELECTING)}")
-    index, history = read_number("undo", request.query["undo"]), context.live.history
+    return read_number("undo", request.query["undo"])
+
+
+def _undo(context: Context, requester: Requester, now: View, index: int) -> Found:
+    history = context.live.history
     entries = history.between(index - 1, min(index, now.index))
-    events = [event for entry in entries for event in entry.commit.events if in_scope(request, event.key)]
+    events = [event for entry in entries for event in entry.commit.events if requester.in_scope(event.key)]
     if not events:
         raise Problem(404, TITLE, f"the history has no commit with index {index}")
     if reason := why_not_undoable(entries[0].commit):
@@ -128,8 +139,10 @@ async def _undo(request: web.Request, context: Context, now: View) -> Found:
     return then, keys, warnings
 
 
-async def _restore(request: web.Request, context: Context, now: View) -> Found:
-    to, selection = request.query.get("to", ""), _selection(request)
+async def _restore(
+    context: Context, requester: Requester, now: View, *, to: str, selection: Selection
+) -> Found:
+    """Find the selected resources that have changed since `to`, which is a log index or a time."""
     index = moment(to, context.live, "to")
     then = await view_at(context, index)
     is_empty = len(then) == then.count(RECORD_KIND)  # but for internal records
@@ -139,21 +152,21 @@ async def _restore(request: web.Request, context: Context, now: View) -> Found:
     commits = [entry.commit for entry in context.live.history.between(index, now.index)]
     kind, name = selection.kind, selection.name
     if kind and name:
-        allowed_for(request, context)(KINDS[kind], ResourceKey(kind, selection.mesh, name))
+        requester.allowed(KINDS[kind], ResourceKey(kind, selection.mesh, name))
         known = (each for view in (then, now) for each in view.list(kind))
         if not any(selection.has_key(each.key) for each in known):
             raise Problem(
                 404, TITLE, f'there was no {kind} with name "{name}" at {to}, and there is none now'
             )
     keys = await asyncio.to_thread(to_restore, then, now, commits, selection)
-    keys = [key for key in keys if in_scope(request, key)]
+    keys = [key for key in keys if requester.in_scope(key)]
     for key in keys:
         if (
             (old := then.get(*key))
             and (new := now.get(*key))
             and {old.origin, new.origin} == {"global", "zone"}
         ):
-            allowed_for(request, context)(KINDS[key.kind], key)
+            requester.allowed(KINDS[key.kind], key)
             reason = (
                 f"{key.kind} {key.name} has changed its origin since, as when a zone joins or leaves Global"
             )

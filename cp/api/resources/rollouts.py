@@ -11,13 +11,13 @@ import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.auth import author_of, user_of
+from cp.api.requests.auth import author_of, requester_of, user_of
 from cp.api.requests.consistency import INDEX, synced_view, view_at, view_for
-from cp.api.requests.kinds import allowed_for
 from cp.api.requests.scope import mesh_in_scope
 from cp.api.resources.crud import origin_of
 from cp.api.routing import read_body, route
 from cp.api.schemas import READ, WRITE
+from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
@@ -30,15 +30,15 @@ from cp.rollouts.status import describe_identities, describe_plan, describe_run
 from cp.rollouts.steps import MeshState, cause_of, missing_trusts, operations
 from cp.rollouts.waiting import awaited_proxies
 from cp.write.checks import check_writable
+from cp.write.delegation import new_id
 from cp.write.operations import PutOp
 from cp.write.plan import Plan
 from cp.write.planner import plan
-from cp.write.writer import run_check
+from cp.write.writer import Origin, run_check
 from mesh.kinds.security.rollout import Rollout, rollout_of
 from mesh.records.rollouts import RolloutRun
 from mesh.registry import KINDS
 from mesh.view import View
-from observe.guards.start import new_id
 from raftmesh_api import rollouts as api
 
 _Change = Callable[[MeshState, Rollout, RolloutRun], RolloutRun]
@@ -50,7 +50,8 @@ _write_route = partial(route, right=Right.WRITE, scope=Scope.MESH, tag="rollouts
 async def list_rollouts(request: web.Request, context: Context, mesh: str) -> api.RolloutList:
     """List the last ten rollouts of a mesh, newest first."""
     state = _state_of(context, await view_for(request, context), mesh)
-    items = [await _describe(request, context, state, run) for run in runs_of(state.view, mesh)]
+    requester = requester_of(request, context)
+    items = [await _describe(context, requester, state, run) for run in runs_of(state.view, mesh)]
     return api.RolloutList(tuple(items))
 
 
@@ -58,19 +59,21 @@ async def list_rollouts(request: web.Request, context: Context, mesh: str) -> ap
 async def get_rollout(request: web.Request, context: Context, mesh: str, id: str) -> api.RolloutStatus:
     """Show the step of a rollout, and the proxies, zones or Kubernetes objects that it waits for."""
     state = _state_of(context, await view_for(request, context), mesh)
-    return await _describe(request, context, state, _expect_run(state, id))
+    return await _describe(context, requester_of(request, context), state, _expect_run(state, id))
 
 
 @_write_route(api.PLAN_ROLLOUT, parameters=())
 async def plan_rollout(request: web.Request, context: Context, mesh: str) -> api.RolloutPlan:
     """Show what starting a rollout would do, without writing."""
     body = await read_body(request, api.PLAN_ROLLOUT, START_TITLE)
+    requester = requester_of(request, context)
     state = await _current_state(context, mesh)
-    rollout, effects = await _prepare(request, context, state, body)
+    rollout, effects = await _prepare(context, requester, state, body)
     if rollout is not None and not effects.blockers:
         writes = operations(kubernetes.changes_in_log(state, rollout))
-        allowed = allowed_for(request, context)
-        await run_check(lambda view: plan(view, writes, context.config, allowed=allowed), state.view)
+        await run_check(
+            lambda view: plan(view, writes, context.config, allowed=requester.allowed), state.view
+        )
     return effects
 
 
@@ -79,12 +82,13 @@ async def start_rollout(request: web.Request, context: Context, mesh: str) -> ap
     """Start a CA rotation or an identity migration. The control plane writes its steps with the user's rights."""
     body = await read_body(request, api.START_ROLLOUT, START_TITLE)
     origin = origin_of(request, context)
+    requester = requester_of(request, context)
     state = await _current_state(context, mesh)
     run_id = new_id(origin.actor, origin.request_id)
     # The retry of a request whose response was lost must not start a second rollout.
     if any(run.id == run_id for run in runs_of(state.view, mesh)):
         return await _describe_written(request, context, state.view.index, mesh, run_id)
-    rollout, effects = await _prepare(request, context, state, body)
+    rollout, effects = await _prepare(context, requester, state, body)
     if rollout is None:
         raise Problem(409, START_TITLE, f"nothing to do: mesh {mesh!r} is already in the requested state")
     if effects.blockers:
@@ -98,7 +102,7 @@ async def start_rollout(request: web.Request, context: Context, mesh: str) -> ap
 
     writes = operations(kubernetes.changes_in_log(state, rollout))
     origin = replace(origin, cause=origin.cause or cause_of(rollout))
-    written = await context.resources.write(writes, origin, allowed_for(request, context), add_run)
+    written = await context.resources.write(writes, origin, requester.allowed, add_run)
     return await _describe_written(request, context, written.index, mesh, run_id)
 
 
@@ -131,12 +135,13 @@ async def skip_rollout_proxies(
 ) -> api.SkippedProxies:
     """Continue a rollout without some of the proxies that it waits for."""
     body = await read_body(request, api.SKIP_ROLLOUT_PROXIES, TITLE)
+    requester = requester_of(request, context)
     skipped: tuple[str, ...] = ()
 
     def skip(state: MeshState, rollout: Rollout, run: RolloutRun) -> RolloutRun:
         nonlocal skipped
         awaited = {
-            proxy.id for proxy in awaited_proxies(state, rollout, run) if mesh_in_scope(request, proxy.mesh)
+            proxy.id for proxy in awaited_proxies(state, rollout, run) if requester.mesh_in_scope(proxy.mesh)
         }
         skipped = tuple(sorted(awaited.intersection(body.proxies)))
         return msgspec.structs.replace(run, skipped=run.skipped + skipped)
@@ -214,10 +219,10 @@ def _check_accepted(context: Context, state: MeshState, rollout: Rollout) -> Non
 
 
 async def _prepare(
-    request: web.Request, context: Context, state: MeshState, body: api.StartRollout
+    context: Context, requester: Requester, state: MeshState, body: api.StartRollout
 ) -> tuple[Rollout | None, api.RolloutPlan]:
     """Return the initial step of a requested rollout, or None if there is nothing to do, and its effects."""
-    allowed = allowed_for(request, context)
+    allowed = requester.allowed
     actions.authorize_secrets(state, allowed)
     # In a thread, because it may generate an RSA key.
     rollout = await asyncio.to_thread(initial_step, state, body, context.live.clock.now())
@@ -225,15 +230,25 @@ async def _prepare(
         return None, api.RolloutPlan()
     _check_accepted(context, state, rollout)
     actions.authorize_steps(state, rollout, allowed)
-    sees_mesh = partial(mesh_in_scope, request)
+    sees_mesh = requester.mesh_in_scope
     return rollout, await asyncio.to_thread(describe_plan, state, rollout, body.ignore_proxies, sees_mesh)
 
 
 async def _change_run(
     request: web.Request, context: Context, mesh: str, run_id: str, change: _Change
 ) -> api.RolloutStatus:
-    """Write a change of an unfinished run, if the user could write its remaining steps."""
-    allowed = allowed_for(request, context)
+    """Handle a request that changes a run, and return the run's new status."""
+    origin = origin_of(request, context)
+    requester = requester_of(request, context)
+    index = await _write_change(context, change, mesh=mesh, run_id=run_id, origin=origin, requester=requester)
+    return await _describe_written(request, context, index, mesh, run_id)
+
+
+async def _write_change(
+    context: Context, change: _Change, *, mesh: str, run_id: str, origin: Origin, requester: Requester
+) -> int:
+    """Write a change of an unfinished run, if the user could write its remaining steps. Returns the log index."""
+    allowed = requester.allowed
 
     def amend(planned: Plan) -> None:
         state = _state_of(context, planned.base, mesh)
@@ -248,8 +263,8 @@ async def _change_run(
         actions.authorize_steps(state, actions.due_rollout(rollout, run) or rollout, allowed)
         save_run(planned, mesh, run, context.live.clock.now())
 
-    written = await context.resources.write((), origin_of(request, context), allowed, amend)
-    return await _describe_written(request, context, written.index, mesh, run_id)
+    written = await context.resources.write((), origin, allowed, amend)
+    return written.index
 
 
 async def _describe_written(
@@ -258,12 +273,12 @@ async def _describe_written(
     """Describe a run as a write has left it. The controller may already be further."""
     request[INDEX] = index
     state = _state_of(context, await view_at(context, index), mesh)
-    return await _describe(request, context, state, _expect_run(state, run_id))
+    return await _describe(context, requester_of(request, context), state, _expect_run(state, run_id))
 
 
 async def _describe(
-    request: web.Request, context: Context, state: MeshState, run: RolloutRun
+    context: Context, requester: Requester, state: MeshState, run: RolloutRun
 ) -> api.RolloutStatus:
     return await asyncio.to_thread(
-        describe_run, state, run, context.live.clock.now(), partial(mesh_in_scope, request)
+        describe_run, state, run, context.live.clock.now(), requester.mesh_in_scope
     )

@@ -19,26 +19,34 @@ from typing import Any
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.consistency import moment, view_at
+from cp.api.requests.auth import requester_of
+from cp.api.requests.consistency import moment, view_at, view_for
 from cp.api.requests.parameters import flag
-from cp.api.resources.consequences import CHECK
 from cp.api.resources.crud import origin_of
-from cp.api.resources.dry_run import dry_run
-from cp.api.resources.guarding import GUARDING, write_resources
+from cp.api.resources.dry_run import DryRun, dry_run
+from cp.api.resources.writing import CHECK, GUARDING, UNDO_SECURITY, check_time_s, parse_write
 from cp.api.routing import JsonReply, route
-from cp.api.schemas import ANYTHING, FLAG, MOMENT, WRITE, array, query, schema_of
+from cp.api.schemas import ANYTHING, DURATION, FLAG, MOMENT, WRITE, array, query, schema_of
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter, not_valid
 from cp.net.request_body import read_documents
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
-from cp.write.writer import Origin
+from cp.write.review import Reviewer, WriteRequest, write_resources
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftmesh_api.headers import INDEX_HEADER
-from raftmesh_api.transactions import COMMIT_TRANSACTION, Delete, Plan, Put, Transaction, Written
+from raftmesh_api.transactions import (
+    COMMIT_GUARDED,
+    COMMIT_TRANSACTION,
+    Delete,
+    Plan,
+    Put,
+    Transaction,
+    Written,
+)
 from raftmesh_api.transport.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
 TITLE = "Could not process a transaction"
@@ -68,10 +76,41 @@ async def commit_transaction(request: web.Request, context: Context) -> JsonRepl
     operations = await read_operations(request, context, is_dry=dry)
     if dry and "guard" in request.query:
         raise bad_parameter("guard", "cannot be combined with dryRun")
-    if dry:
-        return JsonReply(await dry_run(request, context, operations))
-    body = await write_transaction(request, context, operations, origin_of(request, context))
-    return JsonReply(body, {INDEX_HEADER: str(body["index"])})
+    if not dry:
+        return await _commit(context, parse_write(request, context, operations, origin_of(request, context)))
+    with_proxies = flag(request, "proxies", otherwise=True)
+    asked = DryRun(
+        operations=operations,
+        requester=requester_of(request, context),
+        with_proxies=with_proxies,
+        check_s=None if with_proxies else check_time_s(request),
+    )
+    return JsonReply(await dry_run(context, await view_for(request, context), asked))
+
+
+@route(
+    COMMIT_GUARDED,
+    right=Right.WRITE,
+    scope=Scope.MESH,
+    tag="history",
+    parameters=(
+        query("duration", DURATION, "how long to watch the calls (default: 2m)"),
+        UNDO_SECURITY,
+        IF_UNCHANGED,
+        CHECK,
+        *WRITE[2:],
+    ),
+    body=BODY,
+)
+async def commit_guarded(request: web.Request, context: Context) -> JsonReply[Written]:
+    """A transaction that is undone automatically if calls get worse. Without a change, it has no `guard`."""
+    # Our clients use this path, because a replica of an earlier release would ignore `?guard=`, and just write.
+    for name in ("dryRun", "guard"):
+        if name in request.query:
+            raise bad_parameter(name, "is not a parameter of this path; use POST /transactions")
+    operations = await read_operations(request, context)
+    write = parse_write(request, context, operations, origin_of(request, context), "duration")
+    return await _commit(context, write)
 
 
 async def read_operations(request: web.Request, context: Context, *, is_dry: bool = False) -> list[Operation]:
@@ -87,18 +126,13 @@ async def read_operations(request: web.Request, context: Context, *, is_dry: boo
     return operations
 
 
-async def write_transaction(
-    request: web.Request,
-    context: Context,
-    operations: list[Operation],
-    origin: Origin,
-    duration_parameter: str = "",
-) -> dict[str, Any]:
-    """Write the operations as `write_resources` does, and return the body of the response. Raises Problem."""
-    written = await write_resources(request, context, operations, origin, duration_parameter)
+async def _commit(context: Context, write: WriteRequest) -> JsonReply[Any]:
+    """Commit a transaction, and return the response. Raises Problem."""
+    written = await write_resources(context.resources, context.services.get(Reviewer), write)
     review = written.review
     body = {"index": written.index, "results": [_result(each) for each in review.results]}
-    return body | written.guard_fields | (review.calls_document() if review.concerns_calls else {})
+    body |= written.guard_fields | (review.calls_document() if review.concerns_calls else {})
+    return JsonReply(body, {INDEX_HEADER: str(written.index)})
 
 
 def operations_of(documents: list[Any]) -> list[Operation]:

@@ -45,6 +45,8 @@ async def list_statuses(request: web.Request, context: Context) -> StatusList:
         if name in ("", resource.name) and may_see(request, context, KINDS[listed], resource.key)
     ]
     statuses = Statuses(analysis_context(context.config, view, counts_proxies=True))
-    async with context.state(asyncio.Lock):  # more threads would only compete with the event loop
+    async with context.services.get_or_create(
+        asyncio.Lock
+    ):  # more threads would only compete with the event loop
         items = await asyncio.to_thread(lambda: [statuses.status(each) for each in resources])
     return StatusList(len(items), items)

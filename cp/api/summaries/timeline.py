@@ -14,6 +14,7 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.encoding.events import event_body
+from cp.api.requests.auth import requester_of
 from cp.api.requests.consistency import moment, view_at, view_for
 from cp.api.requests.kinds import may_see
 from cp.api.requests.parameters import flag
@@ -31,6 +32,7 @@ from cp.api.schemas import (
     TEXT,
     query,
 )
+from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
 from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS, HISTORY_SLICE
 from cp.runtime.provenance import ACTOR
@@ -41,7 +43,6 @@ from mesh.records import GUARD
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from observe.api.guards import is_guard_in_scope
 from raftmesh_api.history import (
     GET_HISTORY_DIFF,
     GET_HISTORY_SUMMARY,
@@ -99,7 +100,7 @@ async def list_commits(request: web.Request, context: Context) -> JsonReply[Comm
         for transaction, events in listed:
             item = _commit(request, context, events, entries[-1].view if entries else base)
             # The view of an older page lacks a rescue that a newer page lists.
-            item |= _guard(request, context.live.view, transaction)
+            item |= _guard(requester_of(request, context), context.live.view, transaction)
             # The control plane would write again what it wrote.
             is_by_user = item["actor"] != ACTOR and not item["actor"].startswith(OTHER_CLUSTERS)
             is_undoable = is_by_user and not _may_belong_to_rescue(item) and not why_not_undoable(commit)
@@ -118,12 +119,12 @@ def _may_belong_to_rescue(item: Json) -> bool:
     return bool(item["actor"] == GUARD_ACTOR)
 
 
-def _guard(request: web.Request, view: View, commit: Commit) -> Json:
+def _guard(requester: Requester, view: View, commit: Commit) -> Json:
     """The present state of the guard that watches a commit, or wrote it."""
     written = (each.key for each in commit.events if each.op is Op.PUT and GUARD.matches(each.key))
     guard_id = next((GUARD.suffix_of(ResourceKey(*key)) for key in written), "")
     guard = GUARD.get(view, guard_id) if guard_id else None
-    if guard is None or not is_guard_in_scope(request, guard):
+    if guard is None or not requester.guard_in_scope(guard):
         return {}
     return {"guard": {"id": guard_id, "state": guard.state, "message": guard.message}}
 

@@ -109,7 +109,7 @@ class Rotation:
     """
 
     def __init__(self, context: Context) -> None:
-        self._store = context.get(EncryptedStore)
+        self._store = context.services.get(EncryptedStore)
         self._raft = context.config.raft
         self._leadership = context.leadership
         self._proven: set[str] = set()

@@ -65,7 +65,11 @@ def _changed_steps(context: Context, view: View, changes: Changes) -> Iterable[N
 
 async def note_applied_steps(context: Context, key: None, view: View, now: float) -> float | None:
     """Check all streams of this worker, and again for as long as a step is under way."""
-    meshes, connections, progress = MESH.list(view), context.get(Connections), context.get(Progress)
+    meshes, connections, progress = (
+        MESH.list(view),
+        context.services.get(Connections),
+        context.services.get(Progress),
+    )
     rollouts = {mesh.name: rollout for mesh in meshes if (rollout := rollout_of(view, mesh.name))}
     switches = {
         mesh.name: _Switch(token, target(mesh.spec))

@@ -124,7 +124,7 @@ def merged(
 
 
 def _state(context: Context) -> DestinationLearner:
-    learner, loop = context.get(DestinationLearner), asyncio.get_running_loop()
+    learner, loop = context.services.get(DestinationLearner), asyncio.get_running_loop()
     learner.on_noted = lambda caller: context.enqueue(caller, loop.time() + GATHER_S)
     return learner
 

@@ -210,7 +210,7 @@ def _printable(text: str) -> str:
 
 
 def _state(context: Context) -> Refusals:
-    refusals = context.get(Refusals)
+    refusals = context.services.get(Refusals)
     refusals.on_noted = context.enqueue
     return refusals
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
@@ -36,6 +37,7 @@ from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
+from mesh.records.loading import Caller, Place
 from mesh.resource import Resource
 from raftstore.port import Store
 from xds.config_source import WatchToken
@@ -51,10 +53,29 @@ MoreMethods = Callable[[stat_reports.Authenticate, WatchToken], Mapping[str, Met
 
 
 class TrafficSink(stat_reports.StatSink, LoadSink, Protocol):
-    """Receives both kinds of reports."""
+    """Receives the statistics and the load reports of proxies.
+
+    Attributes:
+        on_calls: The sink calls it with the destinations that a report shows to be in use, each with its Unix time.
+    """
+
+    on_calls: Callable[[Caller, Mapping[Place, float]], object]
 
     def stats_interval_s(self) -> float:
         """Return how often a proxy that starts now sends statistics; 0 while it must send load reports."""
+
+
+@dataclass(frozen=True)
+class ReportSinks:
+    """The receivers of the reports of proxies, which an extension provides.
+
+    Attributes:
+        traffic: None if proxies are not asked to report their traffic.
+        more_methods: The gRPC methods for other reports, such as tapped requests.
+    """
+
+    traffic: TrafficSink | None = None
+    more_methods: MoreMethods = lambda authenticate, watch_token: {}
 
 
 class Proxies:
@@ -71,8 +92,7 @@ class Proxies:
         instance: str,
         number: int,
         issued: CertificateOf,
-        traffic: TrafficSink | None = None,
-        more_methods: MoreMethods = lambda authenticate, watch_token: {},
+        sinks: ReportSinks = ReportSinks(),
         pods: PodTokens | None = None,
     ) -> None:
         self._config, self._store, self._live, self._connections = config, store, live, connections
@@ -108,6 +128,8 @@ class Proxies:
         hds = config.dp_server.hds
         self._health = HealthChecks(hds, store, live) if hds.enabled else None
         listening = ListeningObserver(lambda: live.view, self._registrar.listens)
+        traffic = sinks.traffic
+        self._collects_traffic = traffic is not None
         self._stats_interval_s = traffic.stats_interval_s if traffic is not None else lambda: 0.0
         self._ads = AdsServer(
             source,
@@ -117,7 +139,7 @@ class Proxies:
             drain_rate=streams.drain_per_second,
             health=self._health,
             loads=traffic,
-            methods=self._methods(traffic, more_methods),
+            methods=self._methods(traffic, sinks.more_methods),
         )
         self._server: DpServer | None = None
 
@@ -177,7 +199,7 @@ class Proxies:
             admin_socket=params.envoy_admin_unix_socket,
             admin_access_log=params.admin_access_log_path,
             hds=server.hds.enabled,
-            traffic=self._config.traffic.enabled,
+            traffic=self._collects_traffic,
             stats_interval_s=self._stats_interval_s,
             filter_discovery=params.filter_discovery,
             lean_stats=params.lean_stats,

@@ -1,7 +1,7 @@
 """How a controller is declared, discovered and run (ADR 85).
 
 A controller is one function and a declaration, in a module of any package that the worker
-searches (CONTROLLER_PACKAGES in cp/process/worker.py):
+searches (CONTROLLER_PACKAGES in cp/process/worker.py, or `controllers` of an extension):
 
     from dataclasses import replace
 
@@ -34,11 +34,12 @@ import pkgutil
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Generic, Literal
 
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.reconciliation.leadership import Leadership
 from cp.runtime.reconciliation.reconciler import K, Reconciler, Result, Writes
+from cp.runtime.services import Services
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from mesh.records.record import Record
@@ -47,7 +48,6 @@ from mesh.view import Changes, View
 from raftstore.port import Store
 from raftstore.types import Commit, Outcome
 
-T = TypeVar("T")
 Mode = Literal["zone", "global", "any"]
 
 
@@ -131,26 +131,22 @@ def discover(packages: Iterable[str]) -> Iterator[Controller[Any]]:
 
 @dataclass(frozen=True)
 class Environment:
-    """What a worker offers its controllers. services: see `Context.get`. number: of the worker in its replica.
+    """The parts of a worker that its controllers use.
 
-    leader_controllers, running: the names of the controllers that a leader should run, and of all that run now.
+    Attributes:
+        number: The number of the worker in its replica, from 0.
+        leader_controllers: The names of the controllers that this worker runs while it leads.
+        running: The names of the controllers that are running now.
     """
 
     config: Config
     store: Store
     live: LiveView
     leadership: Leadership
-    services: list[object] = field(default_factory=list)
+    services: Services = field(default_factory=Services)
     number: int = 0
     leader_controllers: set[str] = field(default_factory=set)
     running: set[str] = field(default_factory=set)
-
-    def get(self, service: type[T]) -> T:
-        """Return the worker's instance of a class, such as ResourceWriter. Raises LookupError if it has none."""
-        for offered in self.services:
-            if isinstance(offered, service):
-                return offered
-        raise LookupError(f"this worker has no {service.__name__}")
 
 
 class Context:
@@ -162,6 +158,7 @@ class Context:
     def __init__(self, controller: Controller[Any], environment: Environment) -> None:
         self.config, self.live = environment.config, environment.live
         self.leadership, self.worker_number = environment.leadership, environment.number
+        self.services = environment.services
         self.started_at = asyncio.get_running_loop().time()
         self._controller = controller
         self._environment = environment
@@ -171,13 +168,6 @@ class Context:
             controller.name, lambda key, view, now: controller.reconcile(self._state, key, view, now)
         )
         self._driver = ReconcilerDriver(reconciler, environment.store, self.live, controller.timeout_s)
-
-    def get(self, service: type[T]) -> T:
-        """Return the worker's instance of a class, such as ResourceWriter. Raises LookupError if it has none."""
-        try:
-            return self._environment.get(service)
-        except LookupError as error:
-            raise LookupError(f"controller {self._controller.name}: {error}") from None
 
     def enqueue(self, key: object = None, at: float = 0.0) -> None:
         """Reconcile a key soon, or at a time of the event loop: for events from other sources than the view."""

@@ -19,7 +19,7 @@ STALLED_CONTROLLERS = Query("stalled-controllers", NO_REQUEST, str)
 
 
 class Stalls:
-    """Get it with `Context.state`. environment: of this worker's controllers, once it has one."""
+    """Get it with `Services.get_or_create`. environment: of this worker's controllers, once it has one."""
 
     def __init__(self) -> None:
         self.environment: Environment | None = None

@@ -16,9 +16,9 @@ import yaml
 
 from chaos import builders
 from chaos.waiting import eventually
-from cp.api.routing import all_routes
 from cp.net.api_client import FAILURES, ApiClient
 from cp.pki.encryption.master_keys import new_master_key
+from cp.process.extensions import all_routes
 from dp.ports import free_ports
 from raftmesh.cli import main
 from raftmesh.demo.client import Api, ApiError

@@ -12,7 +12,7 @@ import pytest_asyncio
 
 from chaos.waiting import eventually
 from kds.events.link import ACTOR as LINK
-from observe.traffic.service import DISABLED
+from observe.traffic.service import DISABLED, Traffic
 from tests.support.cli.running import Cli
 from tests.support.observe.taps import tapping
 from tests.support.policies.harness import DEADLINE_S, MESH, World
@@ -144,7 +144,7 @@ async def test_a_zone_says_where_to_edit_a_copy(
 async def test_a_zone_without_counts_is_unknown_and_its_calls_are_seen_by_their_destination(
     zones: TwoZones,
 ) -> None:
-    zones.zones["west"].worker.traffic.unavailable = DISABLED
+    zones.zones["west"].worker.services.get(Traffic).unavailable = DISABLED
     found = await traffic(zones, zones.top, lambda each: each["unknownZones"] and each["edges"])
     assert [each["zone"] for each in found["unknownZones"]] == ["west"] and "zone west is unknown" in found[
         "warnings"

@@ -20,6 +20,7 @@ from chaos.stored_resources import transaction_of
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from observe.traffic.edges import LATENCY_BOUNDS_MS
+from observe.traffic.service import Traffic
 from tests.support.gui.large_mesh import StoreWithPeer, insight
 from xds.config_source import NodeInfo
 from xds.server.stat_reports import Report
@@ -121,7 +122,9 @@ async def running_company(teams: int, size: int) -> AsyncIterator[Company]:
             for each in services:
                 histograms = [one for call in callees[each] for one in _histograms(*call, company.failing)]
                 node = NodeInfo(f"default.{each.name}")
-                worker.traffic.collector.receive(node, _INTERVAL_S, Report(histograms=histograms))
+                worker.services.get(Traffic).collector.receive(
+                    node, _INTERVAL_S, Report(histograms=histograms)
+                )
             await asyncio.sleep(_INTERVAL_S)
 
     async with contextlib.AsyncExitStack() as stack:

@@ -21,6 +21,7 @@ from cp.runtime.provenance import ACTOR
 from cp.runtime.settings.loader import load
 from cp.runtime.view.history import History
 from mesh.documents.codec import rfc3339
+from observe.traffic.service import Traffic
 from raftstore.port import Member, Status
 from raftstore.types import Txn
 from xds.config_source import NodeInfo
@@ -96,7 +97,7 @@ class LargeMesh:
 
     def report_traffic(self) -> None:
         """Count one report of each proxy. The next is not due for two minutes."""
-        collector = self.worker.traffic.collector
+        collector = self.worker.services.get(Traffic).collector
         collector.reporters.clear()
         for number in range(PROXIES):
             names = (f"{STAT_SCOPE}.rq.k.out;;{to};,,;;200;-;-;1;via_upstream" for to in callees(number))

@@ -10,11 +10,13 @@ import aiohttp
 import pytest
 
 from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
-from cp.api.routing import PARAMETER, Route, all_routes
+from cp.api.routing import PARAMETER, Route
 from cp.auth.builtin_roles import MESH_OWNER, group_of
 from cp.auth.rights import Right, Scope
 from cp.auth.users import ONLY_MESH
+from cp.process.extensions import all_routes
 from mesh.registry import KINDS
+from observe.traffic.service import Traffic
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.observe.traffic.zone import load
@@ -50,7 +52,7 @@ async def shared(make_api: ApiFactory) -> Api:
         documents += [mesh(name, mtls=MTLS) | labels, *(item | labels | {"mesh": name} for item in contents)]
     assert (await apply(api, *documents)).status == 200
     for name, service in services.items():
-        reporter = api.worker.context.traffic.collector.connect(f"{name}.web")
+        reporter = api.worker.services.get(Traffic).collector.connect(f"{name}.web")
         reporter.report(30, iter([load(f"{name}_{service}__default_msvc_80", 10, 10), load(service, 10, 10)]))
         assert (await api.call("POST", "/guards", [timeout(f"{service}-guarded", name)])).status == 200
     return api

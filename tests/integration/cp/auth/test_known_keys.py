@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import transaction_of, unvalidated
-from cp.api.routing import all_routes
 from cp.auth.rights import Right
 from cp.auth.tokens import new_key
+from cp.process.extensions import all_routes
 from cp.process.logs import JsonFormatter, TextFormatter
 from mesh.redaction import may_hold_keys
 from mesh.registry import KINDS

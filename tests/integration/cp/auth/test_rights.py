@@ -8,10 +8,10 @@ import time
 import pytest
 
 from chaos.stored_resources import transaction_of
-from cp.api.routing import all_routes
 from cp.auth import tokens
 from cp.auth.rights import Right
 from cp.auth.users import ADMIN, ADMIN_GROUP
+from cp.process.extensions import all_routes
 from mesh.admission.defaults import default_access
 from tests.support.cp.worker import Api, ApiFactory
 

@@ -18,6 +18,7 @@ from kube.webhooks import server
 from kube.webhooks.resources import ResourceWebhooks
 from kube.webhooks.reviews import Request, Response
 from observe.diagnosis import consequences
+from observe.traffic.service import Traffic
 from raftstore.types import Key, Put, Txn
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.kubernetes.custom_resources import (
@@ -105,8 +106,8 @@ async def test_only_a_verified_operator_learns_whose_calls_end(
     await webhook.copy(obj := custom("MeshTrafficPermission", "p", SYSTEM, **allowing("web")["spec"]))
     await api.delete("/meshes/default/meshtrafficpermissions/all")
     zone.report(web=[load(API)])
-    monkeypatch.setattr(api.worker.context.traffic, "collector", zone.collector)
-    monkeypatch.setattr(api.worker.context.traffic, "clock", lambda: zone.now)
+    monkeypatch.setattr(api.worker.services.get(Traffic), "collector", zone.collector)
+    monkeypatch.setattr(api.worker.services.get(Traffic), "clock", lambda: zone.now)
     monkeypatch.setattr(consequences, "CHECK_S", 30.0)  # for slow machines
     for new in (obj | {"spec": allowing("job")["spec"]}, None):
         assert "calls from web to api:80" in str((await webhook.review(new, obj, is_verified=True)).warnings)

@@ -9,6 +9,7 @@ import pytest
 
 from chaos.builders import MTLS, dataplane, mesh, mesh_service
 from observe.diagnosis import consequences
+from observe.traffic.service import Traffic
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.observe.traffic.zone import API, DOCUMENTS, Zone, allowing, load, routed
 from tests.support.xds.envoy.worlds import Json
@@ -26,8 +27,8 @@ async def calling(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
     documents = [each for each in DOCUMENTS if each["name"] != "web"]
     assert (await api.call("POST", "/transactions", [*documents, WEB])).status == 200
     zone.report(web=[load(API)])
-    monkeypatch.setattr(api.worker.context.traffic, "collector", zone.collector)
-    monkeypatch.setattr(api.worker.context.traffic, "clock", lambda: zone.now)
+    monkeypatch.setattr(api.worker.services.get(Traffic), "collector", zone.collector)
+    monkeypatch.setattr(api.worker.services.get(Traffic), "clock", lambda: zone.now)
     monkeypatch.setattr(consequences, "CHECK_S", 30.0)  # for slow machines
     return api
 
@@ -75,7 +76,7 @@ async def test_a_replica_that_does_not_respond_neither_holds_up_a_write_nor_hide
         async def query_workers(self, query: bytes) -> Any:
             await asyncio.Event().wait()
 
-    monkeypatch.setattr(calling.worker.context.traffic, "_workers", Silent())
+    monkeypatch.setattr(calling.worker.services.get(Traffic), "_workers", Silent())
     monkeypatch.setattr(consequences, "CHECK_S", 0.02)
     ended, unchecked = (await calling.put(f"{PERMISSION}?check=30s", allowing("job"))).json["warnings"]
     assert DENIED in ended and "not all replicas responded" in unchecked

@@ -132,7 +132,7 @@ def skew_clock(api: Api, patch: pytest.MonkeyPatch) -> None:
 
 
 def stall_controller(api: Api, patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(api.worker.context.state(Stalls), "stalled_controllers", lambda: "generators")
+    patch.setattr(api.worker.services.get_or_create(Stalls), "stalled_controllers", lambda: "generators")
 
 
 def lose_master_key(api: Api, patch: pytest.MonkeyPatch) -> None:

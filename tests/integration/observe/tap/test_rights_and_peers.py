@@ -16,6 +16,7 @@ from chaos.waiting import REACTION_S, eventually
 from cp.auth.builtin_roles import PREFIX
 from observe.tap.messages import Poll
 from observe.tap.streams import LOGS_METHOD, RUNTIME_METHOD
+from observe.tap.taps import Taps
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.auth.rights_of_streams import DATAPLANE, token
 from tests.support.cp.auth.rights_of_streams import api as api
@@ -91,7 +92,7 @@ async def test_parameters_and_readers_are_limited(api: Api) -> None:
         for _ in range(4):
             await readers.enter_async_context(tapping(api.base, service="web"))
         assert (await api.get(TAP + "web")).status == 429
-    taps = api.worker.context.taps
+    taps = api.worker.services.get(Taps)
     refusals = [
         (await taps.poll(Poll(str(number), "default", "web", {"web": 1.0}))).is_refused for number in range(9)
     ]
@@ -123,7 +124,7 @@ async def export(channel: grpc.aio.Channel, given: str, name: str, count: int = 
 
 async def test_a_proxy_speaks_only_for_itself_in_printable_text(api: Api, channel: grpc.aio.Channel) -> None:
     await apply(api, OTHER)
-    taps, poll = api.worker.context.taps, Poll("a", "default", "web", {"web": 1.0})
+    taps, poll = api.worker.services.get(Taps), Poll("a", "default", "web", {"web": 1.0})
     await taps.poll(poll)
     with pytest.raises(grpc.aio.AioRpcError, match="UNAUTHENTICATED"):
         await export(channel, token("db"), "web", path="/forged")
@@ -163,7 +164,7 @@ async def test_the_runtime_needs_the_token_and_expires(api: Api, channel: grpc.a
     assert await (await opened(token("db"))).code() == grpc.StatusCode.UNAUTHENTICATED
     call = await opened(token("web"))
     assert await setting() == (0, 0)
-    await api.worker.context.taps.poll(Poll("a", "default", "web", {"web": 1.0}))
+    await api.worker.services.get(Taps).poll(Poll("a", "default", "web", {"web": 1.0}))
     assert await setting() == (3, 15)
-    await api.worker.context.taps.poll(Poll("a", "default", "web", {}))
+    await api.worker.services.get(Taps).poll(Poll("a", "default", "web", {}))
     assert await setting() == (0, 0)

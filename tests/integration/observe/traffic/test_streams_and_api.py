@@ -14,6 +14,7 @@ from chaos.builders import dataplane
 from chaos.traffic_reports import encode_report, sent
 from chaos.waiting import REACTION_S, eventually
 from cp.auth import tokens
+from observe.traffic.service import Traffic as TrafficService
 from raftmesh_api.traffic import Traffic
 from tests.support.cli.running import Cli
 from tests.support.cli.running import cli as cli
@@ -63,7 +64,11 @@ async def test_reports_count_for_the_proxy_of_the_token(
     call = await stream(token("web"))
     assert proto.parse(proto.msg(RESPONSE), await call.read()).send_all_clusters
     await call.write(report("another", 50))
-    await eventually(lambda: api.worker.traffic.collector.reports, "the report arrives", within_s=REACTION_S)
+    await eventually(
+        lambda: api.worker.services.get(TrafficService).collector.reports,
+        "the report arrives",
+        within_s=REACTION_S,
+    )
     shown = (await cli("top", "web", api=api)).out.splitlines()
     assert ["web", "web", "5.0", "conn/s", "0.0%"] in [line.split()[:5] for line in shown]
     assert not undeclared_members((await api.get("/traffic?series=true")).json, Traffic)
@@ -83,12 +88,14 @@ async def test_a_stream_ends_with_its_token(api: Api, stream: Open) -> None:
     key = tokens.key_document(tokens.of_dataplanes("default"), PEM)["name"]
     assert (await api.delete(f"/meshes/default/secrets/{key}")).status == 200
     assert await call.code() == grpc.StatusCode.UNAUTHENTICATED
-    assert not api.worker.traffic.collector.load_streams
+    assert not api.worker.services.get(TrafficService).collector.load_streams
 
 
 async def test_the_token_has_to_cover_a_dataplane_that_is_created_later(api: Api, stream: Open) -> None:
     claims = tokens.dataplane_claims("", "default", {"kuma.io/service": ["web"]}, "dataplane")
-    call = await stream(tokens.sign(PEM, "1", claims, int(api.worker.traffic.clock()), 600), "db")
+    call = await stream(
+        tokens.sign(PEM, "1", claims, int(api.worker.services.get(TrafficService).clock()), 600), "db"
+    )
     await call.read()
     assert (await api.put("/meshes/default/dataplanes/db", dataplane("db"))).status == 201
     assert await call.code() == grpc.StatusCode.UNAUTHENTICATED

@@ -21,6 +21,7 @@ from cp.zones.queries.serving import ZoneQueryServer
 from mesh.resource import ResourceKey
 from observe.traffic.edges import INBOUND, TAGGED, Query, Reporting, Source, Target, Values
 from observe.traffic.failures import DESTINATION, Failure, Reason
+from observe.traffic.service import Traffic
 from observe.traffic.summary import Summary
 from observe.zones.traffic_reports import encode_report
 from tests.support.cp.worker import Api, ApiFactory
@@ -141,7 +142,7 @@ async def test_a_zone_speaks_only_for_itself(api: Api) -> None:
     )
     async with joined(api, *zones):
         found: Json = (await api.get("/traffic")).json
-        summary = await api.worker.traffic.summary(Query(window_s=0))
+        summary = await api.worker.services.get(Traffic).summary(Query(window_s=0))
     edges = {(each["source"]["name"], each["source"]["zone"]): each for each in found["edges"]}
     assert list(edges) == [("honest", "honest"), ("liar", "liar")] and summary.reporting == {}
     assert edges["honest", "honest"]["rate"] == 2 and "forged" not in str(edges["honest", "honest"])

@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 import raftmesh.cli
-from cp.api.resources.guarding import GUARDING
-from cp.api.routing import Operation, all_routes
+from cp.api.resources.writing import GUARDING
+from cp.api.routing import Operation
+from cp.process.extensions import all_routes
 from mesh.registry import KINDS
 from raftmesh.cli.errors import HarmfulWrite
 from raftmesh.cli.manual.commands import walk

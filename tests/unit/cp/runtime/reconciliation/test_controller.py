@@ -260,7 +260,7 @@ def test_a_controller_that_cannot_start_is_cleaned_up_and_started_again() -> Non
     def state(context: Context) -> Context:
         context.on_stop(lambda: stops.append(None))
         context.enqueue(ResourceKey("Mesh", "", "a"))
-        return context if len(stops) >= 2 else context.get(Context)
+        return context if len(stops) >= 2 else context.services.get(Context)
 
     async def scenario(world: World) -> None:
         await world.create("a")

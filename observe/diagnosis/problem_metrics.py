@@ -14,9 +14,9 @@ from prometheus_client.registry import Collector
 from cp.api.context import Context
 from cp.runtime.reconciliation.leadership import Leadership
 from mesh.analysis.diagnostic import Diagnostic, by_urgency, problem_id
-from observe.api.problems import diagnostician_of
 from observe.diagnosis.analyzers.kubernetes import kubernetes_problems
 from observe.diagnosis.analyzers.zones import diagnose_links
+from observe.diagnosis.diagnostician import Diagnostician
 from observe.diagnosis.silences import with_silences
 
 LABELS = ("severity", "code", "zone", "mesh", "type", "name", "service")
@@ -51,7 +51,7 @@ class ProblemMetrics(Collector):
             config, view = context.config, context.live.view
             of_kubernetes = kubernetes_problems(view, "") if config.on_kubernetes else ()
             return by_urgency([*diagnose_links(config, view), *of_kubernetes])
-        problems = await diagnostician_of(context).now()
+        problems = await context.services.get(Diagnostician).now()
         return problems.listed
 
     def is_in_charge(self) -> bool:

@@ -1,0 +1,118 @@
+"""The declaration of an extension, and the list of those that a worker loads.
+
+The core imports no extension. It loads a module by name, which declares what it adds to a worker:
+
+    EXTENSION: Extension[Worker] = Extension(
+        routes=("greetings.api",),
+        components={Stage.CLUSTER_JOINED: (Component(_start_greeting),)},
+    )
+
+The types are generic in the worker's class, because worker.py imports this module.
+"""
+
+from __future__ import annotations
+
+import enum
+import importlib
+import logging
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from cp.api.context import Context
+from cp.api.routing import Route, routes_in
+from cp.runtime.queries import WorkerQueryServer
+from cp.runtime.reconciliation.controller import Mode, Placement
+from cp.runtime.settings.schema import Config
+from cp.zones.queries.serving import ZoneQueryServer
+
+log = logging.getLogger(__name__)
+
+WorkerT = TypeVar("WorkerT")
+
+# The settings are tested here, so that a worker does not pay for importing an extension that it does not use.
+EXTENSIONS: Mapping[str, Callable[[Config], bool]] = {
+    "observe.extension": lambda config: True,
+    "kube.extension": lambda config: config.on_kubernetes,
+    # A replica in a StatefulSet needs this part of `kube` in either environment.
+    "kube.replicas.readiness": lambda config: bool(config.raft.stateful_set.name),
+}
+# No setting asks for this extension, so an installation may lack it. Its package may be gone, or only its modules.
+_OPTIONAL_MODULES = ("observe", "observe.extension")
+
+
+class Stage(enum.Enum):
+    """A point in the start of a worker at which the components of extensions start."""
+
+    VIEW_LOADED = enum.auto()  # no port is open yet
+    API_SERVED = enum.auto()  # the replica may still lack a quorum
+    CLUSTER_JOINED = enum.auto()  # proxies and zones are not served yet
+
+
+class Component(NamedTuple, Generic[WorkerT]):
+    """A part of a worker.
+
+    Attributes:
+        start: Starts it. The next component starts once this has returned, or its coroutine has.
+        mode: The mode of the control planes that run it.
+        runs_on: With LEADER, it starts in the first worker, and has to follow the worker's Leadership.
+        enabled: Returns a true value if the worker needs it.
+    """
+
+    start: Callable[[WorkerT], Awaitable[None] | None]
+    mode: Mode = "any"
+    runs_on: Placement = Placement.EVERY_WORKER
+    enabled: Callable[[WorkerT], object] = lambda worker: True
+
+
+@dataclass(frozen=True, kw_only=True)
+class Extension(Generic[WorkerT]):
+    """The parts that an extension adds to each worker.
+
+    Attributes:
+        add_services: Adds to `worker.services` when the worker is created, before any component starts. A service
+            replaces the core's default of its base class, such as Reviewer.
+        components: The components that start at each stage.
+        controllers: The packages whose modules may declare a CONTROLLER.
+        routes: The packages whose modules may declare routes of the API.
+        worker_queries: Registers its handlers for queries from other workers.
+        zone_queries: Registers a zone's handlers for queries from Global.
+    """
+
+    add_services: Callable[[WorkerT], None] = lambda worker: None
+    components: Mapping[Stage, Sequence[Component[WorkerT]]] = field(default_factory=dict)
+    controllers: Sequence[str] = ()
+    routes: Sequence[str] = ()
+    worker_queries: Callable[[Context, WorkerQueryServer], None] = lambda context, server: None
+    zone_queries: Callable[[Context, ZoneQueryServer], None] = lambda context, server: None
+
+
+def load_extensions(config: Config) -> list[Extension[Any]]:
+    """Import the extensions that these settings enable, and return their declarations.
+
+    Raises:
+        ImportError: An extension that the settings require is missing, or an installed one cannot be imported.
+    """
+    extensions = []
+    for name, is_enabled in EXTENSIONS.items():
+        if not is_enabled(config):
+            continue
+        try:
+            extensions.append(importlib.import_module(name).EXTENSION)
+        except ModuleNotFoundError as error:
+            if name not in _OPTIONAL_MODULES or error.name not in _OPTIONAL_MODULES:
+                raise
+            log.warning(
+                "the package observe is not installed: there are no traffic statistics, problems or guards"
+            )
+    return extensions
+
+
+def route_packages(extensions: Iterable[Extension[Any]]) -> tuple[str, ...]:
+    """Return the packages that declare the routes of the core and of these extensions."""
+    return ("cp.api", *(package for extension in extensions for package in extension.routes))
+
+
+def all_routes() -> tuple[Route, ...]:
+    """Return the routes of a control plane with the default settings, for the reference and for tests."""
+    return routes_in(route_packages(load_extensions(Config())))

@@ -1,0 +1,216 @@
+"""The interface through which the API's writes are reviewed and guarded, and the write that uses it.
+
+The core's Reviewer needs only the view. The extension `observe` replaces it with one that also knows the traffic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any
+
+import msgspec
+
+from cp.auth.requester import Requester
+from cp.http_errors import Problem
+from cp.limits import ENDED_CALLS_MAX
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.history import Entry
+from cp.runtime.view.live import LiveView
+from cp.write.analysis import add_warnings, context_of_plan, with_warnings
+from cp.write.impact import Impact, Impacts, effective_changes
+from cp.write.operations import Operation, Result
+from cp.write.plan import Plan
+from cp.write.writer import Amend, Origin, ResourceWriter
+from mesh.analysis.registry import Needs
+from mesh.records.guards import Author
+from mesh.resource import ResourceKey
+from mesh.view import View
+from raftmesh_api.guards import Guard
+from raftmesh_api.transactions import Drain
+
+Json = dict[str, Any]
+Sees = Callable[[str], bool]
+"""Returns whether the author of a write may see the proxies of a mesh."""
+
+GUARD_TITLE = "Could not guard a change"
+_NO_EXTENSION = "this control plane is installed without the package observe"
+
+
+@dataclass(frozen=True, slots=True)
+class GuardRequest:
+    """A client's request to watch the calls after a change, and to undo the change if they get worse.
+
+    Attributes:
+        author: The user with whose rights the change is undone.
+        duration_s: How long to watch, in seconds.
+        duration_parameter: The query parameter that gave the duration, for error messages.
+        undoes_security: Whether to undo the change even if that may open access.
+    """
+
+    author: Author
+    duration_s: float
+    duration_parameter: str
+    undoes_security: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class WriteRequest:
+    """A parsed request to write resources in one transaction.
+
+    Attributes:
+        check_s: How long the review may delay the response, in seconds; None for the default, and 0 to skip the slow
+            checks.
+        is_single: Whether the route can write only one resource at a time.
+        guard: None if the client asks for no guard.
+    """
+
+    operations: Sequence[Operation]
+    origin: Origin
+    requester: Requester
+    check_s: float | None
+    is_single: bool
+    guard: GuardRequest | None
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedGuard:
+    """A guard that is ready to be committed together with its change.
+
+    Attributes:
+        amend: Adds the guard's records to the transaction.
+        describe: Returns the guard after the commit; None if the write changed nothing, and so started no guard.
+        warnings: Warnings for its author.
+    """
+
+    amend: Amend
+    describe: Callable[[], Guard | None]
+    warnings: Sequence[str] = ()
+
+
+@dataclass
+class Review:
+    """The predicted consequences of a write.
+
+    Attributes:
+        results: The outcome for each written resource, with its warnings.
+        ended: The recently observed calls between services that would fail after the write.
+        unchecked: The reasons why the prediction is incomplete, such as a time limit.
+        drains: The listener drains that the write causes, which close open connections.
+    """
+
+    results: list[Result]
+    ended: list[Json] = field(default_factory=list)
+    unchecked: list[str] = field(default_factory=list)
+    drains: Sequence[Drain] = ()
+
+    @property
+    def concerns_calls(self) -> bool:
+        """Whether any calls would fail, any connections would be drained, or the check for them was incomplete."""
+        return bool(self.ended or self.unchecked or self.drains)
+
+    def calls_document(self) -> Json:
+        """Return the JSON fields of the response that list the calls that would fail, and the drains."""
+        body: Json = {"endedCalls": self.ended[:ENDED_CALLS_MAX], "endedCallsTotal": len(self.ended)}
+        if self.drains:
+            body["drains"] = msgspec.to_builtins(self.drains)
+        return body | ({"endedCallsReason": "; ".join(self.unchecked)} if self.unchecked else {})
+
+    def warnings_document(self) -> Json:
+        """Return the response body of a PUT or DELETE, with all findings in `warnings`, its only field in Kuma."""
+        warnings = [text for each in self.results for text in each.warnings]
+        warnings += [each["message"] for each in self.ended[:ENDED_CALLS_MAX]]
+        if (more := len(self.ended) - ENDED_CALLS_MAX) > 0:
+            warnings.append(f"{more} more calls would fail")
+        warnings += [drain.message for drain in self.drains]
+        if self.unchecked:
+            warnings.append(f"not everything was checked: {'; '.join(self.unchecked)}")
+        return {"warnings": warnings} if warnings else {}
+
+
+class Reviewer:
+    """Predicts the consequences of writes from the view alone, and refuses to guard them."""
+
+    def __init__(self, config: Config, live: LiveView) -> None:
+        self._config = config
+        self._live = live
+
+    @cached_property
+    def _impacts(self) -> Impacts:
+        return Impacts(self._live, self._config)
+
+    async def review_plan(
+        self, sees: Sees, plan: Plan, limit_s: float | None, *, with_proxies: bool
+    ) -> tuple[Review, Impact | None]:
+        """Return the warnings of a dry run, and its impact on the proxies of this zone if that was derived.
+
+        Args:
+            limit_s: Without `with_proxies`, how many seconds to look for calls that would fail; None to skip that.
+            with_proxies: Whether to derive the configuration of all affected proxies.
+        """
+        review = Review(with_warnings(plan.results, context_of_plan(plan, is_dry_run=True), Needs.VIEW))
+        if not with_proxies or not (changes := effective_changes(plan)):
+            return review, None
+        review.unchecked.append(f"no traffic is observed, because {_NO_EXTENSION}")
+        if self._config.mode == "global":
+            return review, None
+        return review, await self._impacts.of(plan.base, changes, with_paths=False)
+
+    async def review_write(
+        self,
+        sees: Sees,
+        plan: Plan,
+        results: Sequence[Result],
+        check_s: float | None = None,
+        *,
+        is_single: bool,
+    ) -> Review:
+        """Return the warnings of a write that was accepted. WriteRequest describes `check_s` and `is_single`."""
+        return Review(with_warnings(results, context_of_plan(plan, is_single=is_single), Needs.VIEW))
+
+    async def prepare_guard(self, write: WriteRequest, guard: GuardRequest) -> PreparedGuard:
+        """Return the guard of a write that is not committed yet. Raises Problem if the write cannot be guarded."""
+        remedy = "nothing was written; install it, or write without a guard"
+        raise Problem(409, GUARD_TITLE, f"{_NO_EXTENSION}, so {remedy}")
+
+    def reverted_rescues(
+        self, entries: Iterable[Entry], then: View, keys: Collection[ResourceKey]
+    ) -> Iterator[str]:
+        """Yield the ids of the guards whose undo is lost if these resources return to their state in `then`.
+
+        Args:
+            entries: The history after `then`.
+        """
+        yield from ()
+
+
+@dataclass(frozen=True, slots=True)
+class Committed:
+    """A committed write.
+
+    Attributes:
+        index: Its index in the log.
+        review: The result for each resource, and the predicted consequences.
+        guard_fields: The response's field `guard` if one was started; otherwise empty.
+    """
+
+    index: int
+    review: Review
+    guard_fields: Json
+
+
+async def write_resources(writer: ResourceWriter, reviewer: Reviewer, write: WriteRequest) -> Committed:
+    """Commit a write together with its guard, if it asks for one, and then review it. Raises Problem or StoreError."""
+    requester = write.requester
+    # This comes first, so that a change whose guard is refused is never written.
+    guard = None if write.guard is None else await reviewer.prepare_guard(write, write.guard)
+    amend = None if guard is None else guard.amend
+    written = await writer.write(write.operations, write.origin, requester.allowed, amend)
+    review = await reviewer.review_write(
+        requester.may_see_proxies, written.plan, written.results, write.check_s, is_single=write.is_single
+    )
+    if guard is None or (started := guard.describe()) is None:
+        return Committed(written.index, review, {})
+    review.results[0] = add_warnings(review.results[0], guard.warnings)
+    return Committed(written.index, review, {"guard": msgspec.to_builtins(started)})
