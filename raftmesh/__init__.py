@@ -7,6 +7,9 @@ This package exports the Python client of its API (docs/interfaces/client.md):
     client = raftmesh.connect()
     print(client.get("Mesh", "default").document)
 
+It is the highest package, and also holds the command line (`cli/`), the Compose overlay (`compose/`) and the demo
+(`demo/`). The types of the client's requests and responses are declared in `raftmesh_api`.
+
 The client is imported when one of its names is first used, because every command and the runner import this package.
 """
 

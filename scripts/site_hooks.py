@@ -38,6 +38,8 @@ def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
         page.meta["search"] = {"exclude": True}
     elif boost := SEARCH_BOOSTS.get(page.file.src_uri.partition("/")[0]):
         page.meta["search"] = {"boost": boost}
+    # The site does not contain the source code, so only the name of a linked file remains.
+    markdown = re.sub(r"\[(`[^`]+`)\]\(\.\./[^)]+\.py\)", r"\1", markdown)
     up = "../" * page.file.src_uri.count("/")
     return re.sub(rf"\]\({re.escape(up)}\.\./(?={'|'.join(TOP_PAGES)})", f"]({up}", markdown)
 

@@ -1,1 +1,11 @@
-"""Guards: changes that the control plane undoes by itself if they make calls worse, and canaries (ADR 100, 101)."""
+"""Automatic rollback: a guard watches the calls after a change, and undoes the change if they get worse (ADR 100).
+
+A guard is a record that is committed together with its change, so it survives a change of leader. A canary is a guard
+that shifts traffic to a new version in steps (ADR 101).
+
+preparation.py  selects the calls to watch, and measures their baseline before the write
+start.py        adds the guard to the write's transaction
+controller.py   follows the running guards on the leader
+verdict.py      decides whether a change is harmful
+canary.py       plans the steps of a canary
+"""

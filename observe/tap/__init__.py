@@ -1,5 +1,6 @@
-"""`raftmesh tap`: the requests of a service's proxies, live (ADR 104).
+"""Streams the requests of a service's proxies to a user, for `raftmesh tap` (ADR 104).
 
-reader --GET /meshes/MESH/tap--> any worker (session.py) --a Poll, twice a second--> all workers (taps.py)
-worker --RTDS: log this share of requests--> Envoy --OTLP logs--> any worker (streams.py), until the next Poll
+The worker that serves the user polls all workers twice a second (session.py). A polled worker tells its proxies over
+RTDS which share of their requests to log (taps.py). They send the entries over OTLP (streams.py), and the worker keeps
+them until the next poll.
 """

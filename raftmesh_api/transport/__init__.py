@@ -1,1 +1,1 @@
-"""The HTTP-level conventions that the server and its clients share: limits, responses and credentials."""
+"""The HTTP conventions that the server and its clients share: size limits, error responses and token formats."""

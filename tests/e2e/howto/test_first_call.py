@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -24,6 +25,14 @@ while True:
     with server.accept()[0] as connection:
         print("accepted", flush=True)
         connection.sendall(b"greeting\\n")
+"""
+TIMEOUT = policy(
+    "MeshTimeout", "slow", to=[{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "7s"}}]
+)
+# The environment of the tests puts the whole checkout on the path.
+HIDE_CHECKOUT = """
+import os, sys
+sys.path[:] = [folder for folder in sys.path if not os.path.isdir(f"{folder}/observe")]
 """
 
 
@@ -47,6 +56,32 @@ def test_the_first_call_succeeds_only_with_mtls(shell: Terminal) -> None:
     # The connection is accepted, and then closed or reset without a response.
     assert shell.run("curl -s http://127.0.0.1:28080").returncode in (52, 56)
     shell.follow(Step("raftmesh doctor call web backend --quiet && echo healthy", "…\nhealthy\n"))
+
+
+@pytest.mark.process
+@pytest.mark.envoy
+def test_the_first_call_works_without_observe_and_guards_are_refused(tmp_path: Path) -> None:
+    core = tmp_path / "core"
+    core.mkdir()
+    for package in ROOT.glob("*/__init__.py"):
+        if package.parent.name != "observe":
+            (core / package.parent.name).symlink_to(package.parent)
+    (core / "sitecustomize.py").write_text(HIDE_CHECKOUT)
+    (tmp_path / "timeout.json").write_text(json.dumps(TIMEOUT))
+
+    with terminal(tmp_path) as opened:
+        shell = opened._replace(environ={"PYTHONPATH": str(core)})
+        for step in STEPS:
+            shell.follow(step)
+        assert "the package observe is not installed" in (tmp_path / "cp.log").read_text()
+
+        refused = shell.run("raftmesh apply -f timeout.json --guard 1m")
+        assert refused.returncode and "without the package observe" in refused.stdout
+        assert "slow" not in shell.follow(Step("raftmesh get meshtimeouts", None))
+
+        assert "web" in shell.run("raftmesh plan -f timeout.json").stdout
+        shell.follow(Step("raftmesh apply -f timeout.json", None))
+        assert "slow" in shell.follow(Step("raftmesh get meshtimeouts", None))
 
 
 @pytest.mark.long

@@ -56,3 +56,16 @@ async def test_the_client_discovers_each_kind_by_its_command_line_names(open_api
         ):
             match = await asyncio.to_thread(served.find, name)
             assert (match.name, match.path, match.scope) == (kind.name, kind.path, kind.scope)
+
+
+def test_the_declarations_are_the_same_objects_under_both_names() -> None:
+    program = """
+from raftmesh.api.transport.join_token import JoinToken
+from raftmesh.api import cluster
+import raftmesh.api.guards, raftmesh_api.cluster, raftmesh_api.transport.join_token
+
+assert JoinToken is raftmesh_api.transport.join_token.JoinToken
+assert cluster is raftmesh_api.cluster
+assert raftmesh.api.guards.Guard is raftmesh.Guard
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=120)

@@ -6,14 +6,15 @@ import ast
 import re
 import subprocess
 import sys
+import tomllib
+from importlib import import_module
 from pathlib import Path
 
 import pytest
 
+from cp.process.extensions import EXTENSIONS
 from cp.process.worker import CONTROLLER_PACKAGES
 from cp.runtime.reconciliation.controller import discover
-from kube import components
-from kube.replicas import readiness
 from mesh.registry import POLICY_KINDS
 from tests.support.paths import ROOT
 
@@ -30,6 +31,7 @@ PACKAGES = (
     "raftmesh",
     "chaos",
 )
+DESIGN = ROOT / "docs/design/README.md"
 
 
 def modules() -> list[Path]:
@@ -47,6 +49,39 @@ def test_the_contracts_of_one_way_imports_hold() -> None:
     linter = Path(sys.executable).parent / "lint-imports"
     done = subprocess.run([linter, "--no-cache"], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_diagram_of_the_packages_is_their_import_contract() -> None:
+    diagram = DESIGN.read_text().split("## Packages")[1].split("```")[1]
+    rows = [line.split("  ")[0] for line in diagram.splitlines()[1:]]
+    contract = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"][0]
+    assert rows == contract["layers"]
+    assert sorted(" | ".join(rows).split(" | ")) == sorted(PACKAGES)
+
+
+def test_the_design_follows_a_write_through_at_most_fifteen_files() -> None:
+    steps = re.findall(r"(?m)^\d+\. \[`(.+?)`\]\(\.\./\.\./\1\):(.*)", DESIGN.read_text())
+    assert 0 < len(steps) == DESIGN.read_text().count(".py)") <= 15
+    for path, text in steps:
+        for name in re.findall(r"`(\w+)`", text):
+            assert re.search(rf"(?m)^(class|def|async def) {name}\b", (ROOT / path).read_text()), path
+
+
+def test_only_handlers_take_both_a_request_and_the_means_to_write() -> None:
+    """A handler parses its request once. An import contract keeps requests out of the packages that plan."""
+    writing = r"\b(plan|run_check|check_with_view|write_resources|resources\.write|submit|submit_and_wait)\("
+    offenders = []
+    for name in sorted(_modules_with(r"web\.Request\b", "cp/api", "observe/api")):
+        for node in ast.parse((ROOT / name).read_text()).body:
+            if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+                continue
+            is_handler = any("route(" in ast.unparse(decorator) for decorator in node.decorator_list)
+            parameters = ast.unparse(node.args)
+            if is_handler or "web.Request" not in parameters:
+                continue
+            if re.search(writing, ast.unparse(node)) or re.search(r"\b(Plan|Requester)\b", parameters):
+                offenders.append(f"{name}: {node.name}")
+    assert offenders == []
 
 
 @pytest.mark.slow
@@ -150,7 +185,9 @@ def test_the_worker_finds_every_controller() -> None:
     declarations = sum(
         len(re.findall(r"^\S.*= Controller\(", path.read_text(), re.MULTILINE)) for path in modules()
     )
-    packages = (*CONTROLLER_PACKAGES, *components.CONTROLLER_PACKAGES, *readiness.CONTROLLER_PACKAGES)
+    packages = list(CONTROLLER_PACKAGES)
+    for name in EXTENSIONS:
+        packages += import_module(name).EXTENSION.controllers
     assert len({controller.name for controller in discover(packages)}) == declarations
 
 
@@ -158,6 +195,7 @@ def test_the_worker_finds_every_controller() -> None:
 def test_a_control_plane_without_kubernetes_imports_nothing_of_it() -> None:
     program = (
         "import sys, raftmesh.cli; from cp.process import worker; list(worker.discover(worker.CONTROLLER_PACKAGES));"
+        "from cp.process.extensions import all_routes; all_routes();"
         "print(sorted({name.split('.')[0] for name in sys.modules} & {'kube', 'lightkube', 'httpx2'}))"
     )
     assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True) == "[]\n"
