@@ -67,7 +67,8 @@ class _DerivationLock(asyncio.Lock):
 )
 async def get_rates(request: web.Request, context: Context) -> JsonReply[Traffic]:
     """Requests, errors and connections per second between services, from all replicas."""
-    now = context.services.get(TrafficService).clock()
+    traffic = context.services.get(TrafficService)
+    now = traffic.clock()
     at, window_s = _at(request, now), seconds(request, "window", otherwise=STEP_S, at_most=HOUR_S)
     if window_s < 1:
         window_s = 0 if at is None else STEP_S
@@ -75,11 +76,7 @@ async def get_rates(request: web.Request, context: Context) -> JsonReply[Traffic
     wanted = Query(now - HOUR_S, _mesh(request, context), request.query.get("service", ""), window_s, at)
     summary = await _summary(request, context, wanted)
     body: dict[str, object] = {"windowSeconds": window_s}
-    connected = (
-        _connected(request, context, wanted.mesh)
-        if at is None and not context.services.get(TrafficService).unavailable
-        else ()
-    )
+    connected = _connected(request, context, wanted.mesh) if at is None and not traffic.unavailable else ()
     body |= gaps_document(summary, connected, window_s)
     counted_since, start = max(summary.restarted, now - HOUR_S), (at or now) - window_s
     if start < counted_since and any(
@@ -93,9 +90,7 @@ async def get_rates(request: web.Request, context: Context) -> JsonReply[Traffic
         first = int(now // STEP_S) - STEPS + 1
         body["series"] = {"start": timestamp(first * STEP_S), "stepSeconds": STEP_S, "length": STEPS}
         if edges := tuple(by_importance(summary)[:SERIES_MAX]):
-            more = await context.services.get(TrafficService).summary(
-                Query(now, series=edges, first_step=first)
-            )
+            more = await traffic.summary(Query(now, series=edges, first_step=first))
             summary.series = more.series
             for zone in summary.zones.keys() & more.zones.keys():
                 summary.zones[zone].series = more.zones[zone].series

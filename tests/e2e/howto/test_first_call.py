@@ -26,8 +26,11 @@ while True:
         print("accepted", flush=True)
         connection.sendall(b"greeting\\n")
 """
+# Its name gives it precedence over the default policy.
 TIMEOUT = policy(
-    "MeshTimeout", "slow", to=[{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "7s"}}]
+    "MeshTimeout",
+    "long-connect",
+    to=[{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "7s"}}],
 )
 # The environment of the tests puts the whole checkout on the path.
 HIDE_CHECKOUT = """
@@ -77,11 +80,11 @@ def test_the_first_call_works_without_observe_and_guards_are_refused(tmp_path: P
 
         refused = shell.run("raftmesh apply -f timeout.json --guard 1m")
         assert refused.returncode and "without the package observe" in refused.stdout
-        assert "slow" not in shell.follow(Step("raftmesh get meshtimeouts", None))
+        assert "long-connect" not in shell.follow(Step("raftmesh get meshtimeouts", None))
 
         assert "web" in shell.run("raftmesh plan -f timeout.json").stdout
         shell.follow(Step("raftmesh apply -f timeout.json", None))
-        assert "slow" in shell.follow(Step("raftmesh get meshtimeouts", None))
+        assert "long-connect" in shell.follow(Step("raftmesh get meshtimeouts", None))
 
 
 @pytest.mark.long
