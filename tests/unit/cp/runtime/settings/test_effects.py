@@ -32,7 +32,7 @@ def sources() -> list[str]:
             for name in ("cp", "observe", "kube", "raftmesh")
             for path in ROOT.with_name(name).rglob("*.py")
         )
-        if "settings" not in file.parts
+        if "settings" not in file.relative_to(ROOT.parent).parts
     ]
     files += [
         ROOT / "runtime" / "settings" / f"{name}.py"
