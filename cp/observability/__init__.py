@@ -1,1 +1,1 @@
-"""Traffic statistics, the discovery of metrics endpoints, and the audit of derived configurations."""
+"""Tell Prometheus where to scrape proxies, and audit derived configurations. Traffic statistics are in `observe`."""

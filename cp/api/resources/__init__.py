@@ -1,1 +1,1 @@
-"""Serve the endpoints that read, write and watch resources, and those for history, rollbacks, guards and rollouts."""
+"""Serve the endpoints that read, write and watch resources, and those for history, rollbacks and rollouts."""

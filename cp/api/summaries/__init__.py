@@ -1,1 +1,1 @@
-"""Serve the endpoints that summarize many resources or events for people, such as problems, topology and timeline."""
+"""Serve the endpoints that summarize many resources or events for people, such as the timeline and policy statuses."""

@@ -1,1 +1,1 @@
-"""Report on the control plane itself: collect metrics of its disk, expiries and problems, and export over OTLP."""
+"""Report on the control plane itself: collect metrics of its disk and proxy certificates, and export over OTLP."""
