@@ -30,6 +30,7 @@ from chaos.trials import Patches, RigFailed, apply, returns
 from chaos.workloads.dimensions import Case, Credential, Workload
 from cp.limits import HISTORY_BYTES_MAX, HISTORY_COMMITS_MAX
 from cp.runtime.settings.loader import load_tree
+from observe.traffic.service import Traffic
 from raftstore import limits
 from xds.config_source import NodeInfo
 from xds.types import CLUSTER
@@ -63,16 +64,16 @@ def _scaled_limits(scale: int) -> Patches:
         "cp.enrollment.pruning:LOOK_S",
         "raftstore.limits:REQUESTS_REMEMBERED_MIN",
         "raftstore.limits:REQUESTS_REMEMBERED_MS",
-        "cp.observability.traffic.limits:STEPS",
-        "cp.observability.traffic.limits:SERIES_CACHED_S",
-        "cp.observability.traffic.limits:REPORTER_KEPT_S",
+        "observe.traffic.limits:STEPS",
+        "observe.traffic.limits:SERIES_CACHED_S",
+        "observe.traffic.limits:REPORTER_KEPT_S",
     )
     return {
         "chaos.proxies.cluster:settings": returns(load_tree(settings)),
         "chaos.proxies.processes:CALLBACKS_MAX": lambda _: math.inf,
         "cp.runtime.view.history:History": lambda create: functools.partial(create, **history),
         "raftstore.state.feed:Feed": lambda create: lambda state, **_: create(state, **feed),
-        "cp.observability.traffic.limits:CALLS_KEPT_S": lambda _: 14_400 // scale,
+        "observe.traffic.limits:CALLS_KEPT_S": lambda _: 14_400 // scale,
         "cp.auth.issued.retention:_retained_until_s": lambda _: (
             lambda token: token.renewed_s + 14_400 // scale
         ),
@@ -141,7 +142,9 @@ class Churn:
         (worker,) = self._world.cluster.workers
         for proxy, statistic in ((caller, sent(cluster, 1)), (server, inbound)):
             node = NodeInfo(proxy.client.node_id)
-            worker.process.call(worker.traffic.collector.receive, node, INTERVAL_S, report_of(statistic))
+            worker.process.call(
+                worker.services.get(Traffic).collector.receive, node, INTERVAL_S, report_of(statistic)
+            )
 
     async def _remove(self, proxy: Proxy) -> None:
         """Stop a proxy, and free the simulation's own records of it, which are not the replica's memory."""

@@ -35,8 +35,8 @@ from cp.auth.rights import Right, Scope
 from mesh.documents.json_schema import components
 from mesh.kinds.base import Kind
 from mesh.registry import KINDS, kind_by_path
-from raftmesh.api.endpoint import NO_BODY
-from raftmesh.version import version
+from raftmesh_api.endpoint import NO_BODY
+from raftmesh_api.version import version
 
 _ABOUT = (
     "Kuma's API with raftmesh's additions; see docs/interfaces/api.md. "
@@ -52,7 +52,9 @@ _ABOUT = (
 )
 async def get_description(context: Context) -> web.Response:
     """This description."""
-    return web.Response(body=context.state(_encode_description, context), content_type="application/json")
+    return web.Response(
+        body=context.services.get_or_create(_encode_description, context), content_type="application/json"
+    )
 
 
 def _encode_description(context: Context) -> bytes:

@@ -5,7 +5,7 @@
         '''Show the state of the encryption at rest.'''
 
 The router, authorization, `/openapi.json` and docs/reference/rights.md are all derived from these declarations.
-Every module below `cp.api` is searched for them, so there is no list to extend.
+Every module below `cp.api`, or below the `routes` of an extension, is searched for them, so there is no list to extend.
 """
 
 from __future__ import annotations
@@ -25,7 +25,6 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-import cp.api
 from cp.api.context import Context
 from cp.api.schemas import Spec
 from cp.auth.rights import Right, Scope
@@ -33,7 +32,7 @@ from cp.http_errors import bad_request
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
 from mesh.kinds.base import Kind
-from raftmesh.api.endpoint import Endpoint, RequestT, ResponseT
+from raftmesh_api.endpoint import Endpoint, RequestT, ResponseT
 
 Function = Callable[..., Awaitable[Any]]
 F = TypeVar("F", bound=Function)
@@ -144,7 +143,7 @@ def route(
     or other JSON value, a Reply, or a complete response; it reports errors by raising Problem.
 
     Args:
-        endpoints: For raftmesh's own routes, a declaration from `raftmesh.api` (ADR 176). For Kuma's routes and those
+        endpoints: For raftmesh's own routes, a declaration from `raftmesh_api` (ADR 176). For Kuma's routes and those
             without JSON, `METHOD /path` in the syntax of aiohttp's router.
         right: Is checked before the handler runs. The handler checks what depends on the resource (cp/auth/access.py).
         scope: By default, users who are limited to some meshes are refused. With Scope.MESH, the `mesh` in the path and
@@ -208,16 +207,20 @@ def _check_parameters(function: Function, path: str) -> None:
 
 
 @cache
-def all_routes() -> tuple[Route, ...]:
-    """Return the routes of all modules of the API, in the order in which the router tries them."""
-    names = [module.name for module in pkgutil.walk_packages(cp.api.__path__, "cp.api.")]
+def routes_in(packages: tuple[str, ...]) -> tuple[Route, ...]:
+    """Return the routes of all modules below these packages, in the order in which the router tries them."""
+    names = [
+        module.name
+        for package in packages
+        for module in pkgutil.walk_packages(importlib.import_module(package).__path__, f"{package}.")
+    ]
     return routes_of(map(importlib.import_module, names))
 
 
 def served_routes(context: Context) -> list[Route]:
     """Return all routes, with those of the GUI at the path that the settings give it."""
     routes: dict[tuple[str, str], Route] = {}
-    for declared in all_routes():
+    for declared in routes_in(context.route_packages):
         if declared.template in (GUI_PATH, GUI_PATH + "/{path}"):
             moved = replace(declared, path=gui_path(context) + declared.path.removeprefix(GUI_PATH))
             routes.setdefault((moved.method, moved.path), moved)  # it must not hide a route of the API

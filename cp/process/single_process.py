@@ -16,7 +16,7 @@ from cp.process.store import store_config, unusable_store
 from cp.process.supervisor import start_again
 from cp.process.worker import Worker
 from cp.runtime.settings.schema import Config
-from raftmesh.api.transport.local_token import new_token
+from raftmesh_api.transport.local_token import new_token
 from raftstore.service.embedded import EmbeddedStore
 
 
@@ -42,7 +42,7 @@ async def serve(
     """Run the worker until `stop`. Raises the error of the store if it fails."""
     store.failed.add_done_callback(lambda _: stop.set())
     await run_workers(
-        stop, lambda: Worker(config, store, saves_calls=True, local_token=new_token(), watchdog=watchdog)
+        stop, lambda: Worker(config, store, owns_data_dir=True, local_token=new_token(), watchdog=watchdog)
     )
     if store.failed.done():
         await store.failed

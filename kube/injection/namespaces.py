@@ -30,7 +30,7 @@ from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.targetref import match_proxy
 from mesh.proxies.coverage import has_mtls, proxy_for
 from mesh.reader import Reader
-from raftmesh.api.inspection import NamespaceFinding, NamespaceReview
+from raftmesh_api.inspection import NamespaceFinding, NamespaceReview
 
 _JOINED = {INJECTION: "enabled"}
 _PERMISSIVE = (
@@ -166,5 +166,5 @@ async def _of_quotas(api: Api, config: Config, name: str) -> list[NamespaceFindi
 
 def offer_reviews(worker: Worker) -> None:
     """Let the worker's API answer questions about namespaces."""
-    api = worker.environment.get(Cluster).api
-    worker.context.state(PodSource).review = partial(_review, api, worker.config)
+    api = worker.services.get(Cluster).api
+    worker.services.get_or_create(PodSource).review = partial(_review, api, worker.config)

@@ -2,7 +2,7 @@
 
 The log stays their owner, so that commands can rotate and revoke. The leader mirrors each to a Kubernetes Secret in
 Kuma's format. A log that begins, or begins anew after a recovery, first gets the secrets that it lacks: the mirrored
-ones, and those that Kuma has left. Only then does the control plane create keys (cp/initialization).
+ones, and those that Kuma has left. Only then does the control plane create keys (cp/initial_resources.py).
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ def resync(keys: Keys, view: View) -> Iterable[None]:
 
 async def reconcile(keys: Keys, key: None, view: View, now: float) -> Result:
     """Restore the secrets once in each epoch of the log; afterwards, mirror them."""
-    pod = keys.context.get(Pod)
+    pod = keys.context.services.get(Pod)
     try:
         if not keys.is_listed:
             await _list(keys, pod)

@@ -33,6 +33,7 @@ from mesh.records.values import (
     ZoneName,
 )
 from mesh.records.version_splits import VersionSplit
+from mesh.resource import ResourceKey
 
 # --- the cluster -------------------------------------------------------------------------------
 # The version that all replicas support (mesh/features.py).
@@ -59,7 +60,7 @@ FAILURE = Record("failure.", Failure, unreadable=None, cached=256)
 ISSUED_TOKEN = Record("issued-token.", IssuedToken, unreadable=None)
 
 # --- guards ------------------------------------------------------------------------------------
-# By the id of a guard: its progress or outcome (cp/guards/).
+# By the id of a guard: its progress or outcome (observe/guards/).
 GUARD = Record("guard.", Guard, unreadable=None, cached=256)
 # By the id of a running guard. It has copies of resources, which may contain credentials.
 GUARD_PLAN = Record("guard-plan.", GuardPlan, unreadable=None, cached=32)
@@ -152,3 +153,8 @@ RECORDS: tuple[Record[Any], ...] = tuple(
     each for each in list(globals().values()) if isinstance(each, Record)
 )
 """All types above."""
+
+
+def is_split(key: ResourceKey) -> bool:
+    """Return whether a key is that of a version split."""
+    return VERSION_SPLIT.matches(key) or GLOBAL_VERSION_SPLIT.matches(key)

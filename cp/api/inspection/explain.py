@@ -39,7 +39,7 @@ from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.quarantine.substitutes import effective
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh.api.inspection import EXPLAIN_PROXY, Explanation
+from raftmesh_api.inspection import EXPLAIN_PROXY, Explanation
 from raftstore.types import Commit
 from xds.config_source import NodeInfo
 from xds.engine import DerivationFailed, Engine, Query
@@ -105,7 +105,7 @@ async def explain_proxy(
         )
     view = effective(await view_for(request, context))
     question = _question(request, context, view)
-    async with context.state(Queue).next():
+    async with context.services.get_or_create(Queue).next():
         body = await asyncio.to_thread(_build_response, question)
     # A commit may span meshes, and a policy in the wrong mesh is listed as passed over.
     for parent, field in ((body, "from"), (body, "passedOver"), (body.get("since"), "events")):

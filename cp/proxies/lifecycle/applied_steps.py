@@ -82,7 +82,9 @@ async def note_applied_steps(context: Context, key: None, view: View, now: float
     Returns:
         The time at which to run again, or None if no step is under way.
     """
-    meshes, connections, progress = MESH.list(view), context.get(Connections), context.get(Progress)
+    meshes = MESH.list(view)
+    connections = context.services.get(Connections)
+    progress = context.services.get(Progress)
     rollouts = {mesh.name: rollout for mesh in meshes if (rollout := rollout_of(view, mesh.name))}
     switches = {
         mesh.name: _Switch(token, target(mesh.spec))

@@ -6,18 +6,32 @@ import ast
 import re
 import subprocess
 import sys
+import tomllib
+from importlib import import_module
 from pathlib import Path
 
 import pytest
 
+from cp.process.extensions import EXTENSIONS
 from cp.process.worker import CONTROLLER_PACKAGES
 from cp.runtime.reconciliation.controller import discover
-from kube import components
-from kube.replicas import readiness
 from mesh.registry import POLICY_KINDS
 from tests.support.paths import ROOT
 
-PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "kube", "raftmesh", "chaos")
+PACKAGES = (
+    "raftmesh_api",
+    "mesh",
+    "raftstore",
+    "xds",
+    "kds",
+    "dp",
+    "cp",
+    "observe",
+    "kube",
+    "raftmesh",
+    "chaos",
+)
+DESIGN = ROOT / "docs/design/README.md"
 
 
 def modules() -> list[Path]:
@@ -35,6 +49,39 @@ def test_the_contracts_of_one_way_imports_hold() -> None:
     linter = Path(sys.executable).parent / "lint-imports"
     done = subprocess.run([linter, "--no-cache"], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_diagram_of_the_packages_is_their_import_contract() -> None:
+    diagram = DESIGN.read_text().split("## Packages")[1].split("```")[1]
+    rows = [line.split("  ")[0] for line in diagram.splitlines()[1:]]
+    contract = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"][0]
+    assert rows == contract["layers"]
+    assert sorted(" | ".join(rows).split(" | ")) == sorted(PACKAGES)
+
+
+def test_the_design_follows_a_write_through_at_most_fifteen_files() -> None:
+    steps = re.findall(r"(?m)^\d+\. \[`(.+?)`\]\(\.\./\.\./\1\):(.*)", DESIGN.read_text())
+    assert 0 < len(steps) == DESIGN.read_text().count(".py)") <= 15
+    for path, text in steps:
+        for name in re.findall(r"`(\w+)`", text):
+            assert re.search(rf"(?m)^(class|def|async def) {name}\b", (ROOT / path).read_text()), path
+
+
+def test_only_handlers_take_both_a_request_and_the_means_to_write() -> None:
+    """A handler parses its request once. An import contract keeps requests out of the packages that plan."""
+    writing = r"\b(plan|run_check|check_with_view|write_resources|resources\.write|submit|submit_and_wait)\("
+    offenders = []
+    for name in sorted(_modules_with(r"web\.Request\b", "cp/api", "observe/api")):
+        for node in ast.parse((ROOT / name).read_text()).body:
+            if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+                continue
+            is_handler = any("route(" in ast.unparse(decorator) for decorator in node.decorator_list)
+            parameters = ast.unparse(node.args)
+            if is_handler or "web.Request" not in parameters:
+                continue
+            if re.search(writing, ast.unparse(node)) or re.search(r"\b(Plan|Requester)\b", parameters):
+                offenders.append(f"{name}: {node.name}")
+    assert offenders == []
 
 
 @pytest.mark.slow
@@ -59,8 +106,8 @@ def test_internal_records_are_reached_through_their_declarations() -> None:
 
 
 def test_the_api_declarations_need_only_msgspec() -> None:
-    names = {name for path in (ROOT / "raftmesh/api").rglob("*.py") for name in imported(path)}
-    packages = {name.split(".")[0] for name in names if not name.startswith("raftmesh.api.")}
+    names = {name for path in (ROOT / "raftmesh_api").rglob("*.py") for name in imported(path)}
+    packages = {name.split(".")[0] for name in names if not name.startswith("raftmesh_api.")}
     assert packages - sys.stdlib_module_names == {"msgspec"}
 
 
@@ -68,7 +115,7 @@ def test_commands_use_the_declared_endpoints() -> None:
     """The response of `call` is untyped, so mypy would not notice a renamed field (ADR 176)."""
     declared = {
         route
-        for path in (ROOT / "raftmesh/api").glob("*.py")
+        for path in (ROOT / "raftmesh_api").glob("*.py")
         for route in re.findall(r'Endpoint\(\s*"(\w+) ([^"]+)"', path.read_text())
     }
     called = {
@@ -96,7 +143,7 @@ def test_commands_send_requests_only_through_the_client() -> None:
     ("call", "callers"),
     [
         (r"\bfirst_record\(", {"mesh/proxies/mtls_rollout.py", "mesh/write_hooks.py"}),
-        (r"\.stored_as\(", {"kds/apply/batch.py", "cp/zones/queries/ended_calls.py"}),  # which only predicts
+        (r"\.stored_as\(", {"kds/apply/batch.py", "observe/zones/ended_calls.py"}),  # which only predicts
         (r"\bis_suspicious\(", {"kds/apply/deletions.py"}),
         (r"\berror\.retry\b", {"kds/submission.py"}),
     ],
@@ -104,7 +151,7 @@ def test_commands_send_requests_only_through_the_client() -> None:
 )
 def test_writes_and_copies_take_one_path(call: str, callers: set[str]) -> None:
     """See ADR 87."""
-    paths = (path for package in ("mesh", "kds", "cp") for path in (ROOT / package).rglob("*.py"))
+    paths = (path for package in ("mesh", "kds", "cp", "observe") for path in (ROOT / package).rglob("*.py"))
     assert {str(path.relative_to(ROOT)) for path in paths if re.search(call, path.read_text())} == callers
 
 
@@ -138,7 +185,9 @@ def test_the_worker_finds_every_controller() -> None:
     declarations = sum(
         len(re.findall(r"^\S.*= Controller\(", path.read_text(), re.MULTILINE)) for path in modules()
     )
-    packages = (*CONTROLLER_PACKAGES, *components.CONTROLLER_PACKAGES, *readiness.CONTROLLER_PACKAGES)
+    packages = list(CONTROLLER_PACKAGES)
+    for name in EXTENSIONS:
+        packages += import_module(name).EXTENSION.controllers
     assert len({controller.name for controller in discover(packages)}) == declarations
 
 
@@ -146,6 +195,7 @@ def test_the_worker_finds_every_controller() -> None:
 def test_a_control_plane_without_kubernetes_imports_nothing_of_it() -> None:
     program = (
         "import sys, raftmesh.cli; from cp.process import worker; list(worker.discover(worker.CONTROLLER_PACKAGES));"
+        "from cp.process.extensions import all_routes; all_routes();"
         "print(sorted({name.split('.')[0] for name in sys.modules} & {'kube', 'lightkube', 'httpx2'}))"
     )
     assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True) == "[]\n"
@@ -173,7 +223,8 @@ SUBSCRIBERS = {
 
 def test_controllers_neither_subscribe_to_the_view_nor_poll_the_leadership() -> None:
     """Declare a Controller instead of writing a loop (ADR 85)."""
-    texts = {str(path.relative_to(ROOT)): path.read_text() for path in (ROOT / "cp").rglob("*.py")}
+    paths = (path for package in ("cp", "observe") for path in (ROOT / package).rglob("*.py"))
+    texts = {str(path.relative_to(ROOT)): path.read_text() for path in paths}
     assert {name for name, text in texts.items() if "live.subscribe(" in text} == set(SUBSCRIBERS)
     asking = {name for name, text in texts.items() if 'status.role == "leader"' in text}
     # A locked worker runs no components.
@@ -314,13 +365,15 @@ def test_the_api_has_only_declared_routes() -> None:
     adding = (
         r"web\.(get|put|post|delete|route|RouteDef|RouteTableDef)\b|\.add_(routes?|get|put|post|delete)\("
     )
-    assert _modules_with(adding, "cp/api") == {"cp/api/app.py"}
+    assert _modules_with(adding, "cp/api", "observe") == {"cp/api/app.py"}
 
 
 def test_the_control_plane_sends_requests_in_one_way() -> None:
     """cp/net/fetch.py has the limits, and follows no redirect. The client of our own API is for commands."""
     sending = r"ClientSession\(|\bsession\.(get|post|put|request)\(|urlopen\("
-    assert _modules_with(sending, "cp", "kds", "xds") - {"cp/net/api_client.py"} == {"cp/net/fetch.py"}
+    assert _modules_with(sending, "cp", "observe", "kds", "xds") - {"cp/net/api_client.py"} == {
+        "cp/net/fetch.py"
+    }
 
 
 def test_grpc_keepalives_have_the_timeout_that_takes_effect() -> None:
@@ -333,13 +386,15 @@ def test_envoys_counters_of_failures_are_interpreted_in_one_place() -> None:
     """The page and `doctor` once had a table each, and disagreed (ADR 91)."""
     counter = r"upstream_cx_connect_fail|rbac\\?\.denied|fail_verify_no_cert"
     scripts = {path.name for path in (ROOT / "cp/ui").rglob("*.js") if re.search(counter, path.read_text())}
-    assert _modules_with(counter, "mesh", "cp", "raftmesh") | scripts == {"mesh/analysis/counters.py"}
+    assert _modules_with(counter, "mesh", "cp", "observe", "raftmesh") | scripts == {
+        "mesh/analysis/counters.py"
+    }
 
 
 def test_settings_are_loaded_in_one_place() -> None:
     """The precedence of the two prefixes, and the conversion of variables, are in the loader (ADR 91)."""
     prefixes = r'"KUMA_?", "RAFTMESH|"RAFTMESH_?", "KUMA|environ\.get\(f?"KUMA_'
-    assert _modules_with(prefixes, "mesh", "cp", "dp", "raftmesh") == {"mesh/formats/settings.py"}
+    assert _modules_with(prefixes, "mesh", "cp", "observe", "dp", "raftmesh") == {"mesh/formats/settings.py"}
 
 
 def test_one_module_launches_replicas() -> None:

@@ -1,1 +1,0 @@
-"""From the reports of one worker's proxies to its counts."""

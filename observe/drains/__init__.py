@@ -1,0 +1,6 @@
+"""Predicts and counts the connections that close when Envoy drains a listener or a filter chain (ADR 148).
+
+proxies.py        finds the proxies that can have open connections, and their drain times
+announcements.py  words the warnings of `plan` and `apply`
+counts.py         counts the connections that were closed, for `doctor` and guards
+"""

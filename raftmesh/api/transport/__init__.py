@@ -1,1 +1,0 @@
-"""The HTTP-level conventions that the server and its clients share: limits, responses and credentials."""
