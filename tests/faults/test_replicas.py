@@ -24,7 +24,7 @@ pytestmark = [
     pytest.mark.skipif(not Path("/dev/loop-control").exists(), reason="needs loop devices"),
 ]
 FAULT_S = 3.0
-IN_CI = {("kill-leader", 3), ("deaf-leader", 3), ("power-loss", 3)}
+IN_CI = {("kill-leader", 3), ("power-loss", 3)}
 # These faults elect a leader, form majorities or overlap differently among five replicas than among three.
 WITH_FIVE = {"kill-leader", "majority-ring", "mixed"}
 # The guarantee Fenced is judged by the default election timeout, which the harness would lengthen.

@@ -13,6 +13,7 @@ from tests.support.packet_filters import needs_redirection
 
 @needs_redirection
 @pytest.mark.last
+@pytest.mark.long
 def test_the_guides_work_as_they_are_written(zone: Kubernetes, tmp_path: Path) -> None:
     with Machines(zone, tmp_path) as machines:
         for page in DEMO:

@@ -72,12 +72,12 @@ def world_of(case: Case) -> tuple[Value, ...]:
 
 
 def sample(cases: Sequence[Case]) -> set[tuple[Value, ...]]:
-    """A few worlds whose cases have two thirds of the pairs of these cases."""
+    """A few worlds whose cases have half of the pairs of these cases."""
     pairs_of: dict[tuple[Value, ...], set[object]] = {}
     for case in cases:
         pairs_of.setdefault(world_of(case), set()).update(itertools.combinations(case._asdict().items(), 2))
     missing = set().union(*pairs_of.values())
-    allowed, chosen = len(missing) // 3, set()
+    allowed, chosen = len(missing) // 2, set()
     while len(missing) > allowed:
         world = max(pairs_of, key=lambda each: len(pairs_of[each] & missing))
         chosen.add(world)

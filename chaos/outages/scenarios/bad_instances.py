@@ -75,7 +75,7 @@ async def _failures_until_ejected(rig: Rig, web: Proxy, bad: Proxy) -> int:
     return failed
 
 
-@scenario(BadInstancesAreAvoided, broken={"no-fallbacks": NO_FALLBACKS}, quick=True)
+@scenario(BadInstancesAreAvoided, broken={"no-fallbacks": NO_FALLBACKS})
 async def instances_respond_with_errors(rig: Rig) -> str:
     """Without a control plane, one of two instances responds with 500, and recovers. Then every third request fails
     at both, and then all do."""

@@ -158,7 +158,7 @@ async def _is_named(rig: Rig, cluster: Cluster, document: Json) -> None:
 NO_WATCHDOG = {"cp.isolation.watchdog:Watchdog._tick": lambda _: lambda *_: None}
 
 
-@scenario(TenantsAreApart, broken={"no-watchdog": NO_WATCHDOG}, quick=True)
+@scenario(TenantsAreApart, broken={"no-watchdog": NO_WATCHDOG})
 async def blocking_resource(rig: Rig) -> str:
     """A policy makes a derivation of a single process loop for ever. Another mesh takes changes meanwhile; the policy
     is named, quarantined and deleted."""

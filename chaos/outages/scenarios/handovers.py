@@ -126,7 +126,7 @@ async def _load_by_name(rig: Rig, caller: Proxy, server: Proxy) -> AsyncIterator
     rig.check(outcomes and not failures, f"{len(failures)} of {len(outcomes)} failed: {failures[:3]}")
 
 
-@scenario(UpgradesFailNoRequest, quick=True, needs_root=True)
+@scenario(UpgradesFailNoRequest, needs_root=True)
 async def envoy_upgrade_with_redirection(rig: Rig) -> str:
     """A caller and its server, both with transparent proxying and DNS, get a newer Envoy at the same time."""
     cluster = await rig.cluster(size=1)

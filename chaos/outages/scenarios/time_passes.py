@@ -45,7 +45,7 @@ async def mtls_switch_with_a_stalled_stream(rig: Rig) -> None:
         await rig.watch(5)
 
 
-@scenario(StepsAreAcknowledged, quick=True)
+@scenario(StepsAreAcknowledged)
 async def rotation_outlives_command_and_leader(rig: Rig) -> None:
     """During the first step of `rotate-ca`, the command is killed, and then the leader."""
     cluster = await rig.cluster()

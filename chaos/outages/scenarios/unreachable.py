@@ -103,7 +103,7 @@ async def _backends(rig: Rig, cluster: Cluster, *via: Any) -> list[Proxy]:
     return await asyncio.gather(*starts)
 
 
-@scenario(UnreachableIsNotDead, broken={"unreachable-proxies-deleted": DELETES}, quick=True)
+@scenario(UnreachableIsNotDead, broken={"unreachable-proxies-deleted": DELETES})
 async def most_servers_become_unreachable(rig: Rig) -> None:
     """One of four instances has died. Then two more lose their load balancer: they keep their shares of the requests,
     and the dead one gets none."""

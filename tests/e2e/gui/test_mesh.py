@@ -53,6 +53,7 @@ async def envoy_has(shop: Shop, text: str) -> None:
     await eventually(has, f"Envoy has {text}")
 
 
+@pytest.mark.long
 async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, browser: Browser) -> None:
     await user.open()
     await user.sees(user.main, "No problems detected")

@@ -103,6 +103,7 @@ def refusal(shell: Terminal, host: int, command: str) -> str:
     return done.stdout
 
 
+@pytest.mark.long
 def test_the_page_works_and_clients_of_the_first_replica_trust_all(shell: Terminal) -> None:
     follow_page(shell)
     for host in (1, 2, 3):

@@ -17,6 +17,7 @@ _AFTER = ORDER.index("rate-limits.md") + 1
 ORDER[_AFTER:_AFTER] = ["share-a-rate-limit.md", "require-tokens.md"]
 # They wait long for limits, guards, restarts and diagnoses, and none of the other pages depends on them.
 LONG = ("share-a-rate-limit.md", "guard-a-change.md", "upgrade.md", "why-a-request-fails.md")
+IN_CI = [page for page in ORDER[: ORDER.index("renew-tokens.md")] if page not in LONG]
 # What the guide to migration starts from. Without KUMA_CP, a second raftmesh is the source: it has Kuma's API.
 KUMA = """
 export KUMA_API_SERVER_HTTP_PORT=6681 KUMA_API_SERVER_HTTPS_PORT=6682 KUMA_DP_SERVER_PORT=6678
@@ -71,7 +72,7 @@ def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
 @pytest.mark.process
 @pytest.mark.envoy
 @pytest.mark.parametrize(
-    "page", [pytest.param(each, marks=[pytest.mark.long] * (each in LONG)) for each in ORDER]
+    "page", [pytest.param(each, marks=[pytest.mark.long] * (each not in IN_CI)) for each in ORDER]
 )
 def test_a_page_works_as_it_is_written(reader: Reader, page: str) -> None:
     reader.follow_up_to(page)

@@ -16,6 +16,7 @@ from tests.support.howto.pages import PAGES, steps, terminal
 
 @pytest.mark.process
 @pytest.mark.envoy
+@pytest.mark.long
 def test_the_page_works_as_it_is_written(tmp_path: Path) -> None:
     with terminal(tmp_path) as shell:
         install()

@@ -17,6 +17,7 @@ from tests.support.xds.model.identity.permissions import KIND, MESH, by_id, by_t
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 
+@pytest.mark.long
 async def test_denials_hold_with_either_certificate(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cp.proxies.lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
     with tempfile.TemporaryDirectory(prefix="denials-") as name:

@@ -160,9 +160,8 @@ PRODUCTS = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "documents", [PRODUCTS[0], *(pytest.param(product, marks=pytest.mark.long) for product in PRODUCTS[1:])]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("documents", PRODUCTS)
 def test_a_product_of_resources_is_sliced_or_ends_at_the_budget(documents: Any) -> None:
     added = view_of(documents(), ZONE)
     loop = Loop()

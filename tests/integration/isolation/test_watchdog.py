@@ -56,6 +56,7 @@ def run(activity: Path, end: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_it_interrupts_names_and_ends_and_the_successor_knows_the_mesh(tmp_path: Path) -> None:
     native = run(tmp_path / "activity", "native")
     assert native.stdout.splitlines() == [

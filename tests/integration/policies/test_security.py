@@ -195,6 +195,7 @@ async def test_meshfaultinjection_of_one_caller(mesh: Services) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_meshaccesslog_of_one_caller(mesh: Services) -> None:
     """Requests and connections, each in the file of the rule that is for its caller."""
     paths = [mesh.directory / "logs" / name for name in ("caller.log", "others.log")]

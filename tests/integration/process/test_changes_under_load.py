@@ -22,6 +22,7 @@ from tests.support.process.fixtures import add_probe
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.envoy]
 
 
+@pytest.mark.long
 async def test_no_request_fails_whatever_changes(cluster: LocalMesh, api: Api) -> None:
     first = cluster.replicas[0].api
     await cluster.declare_services(api)

@@ -33,6 +33,7 @@ async def output_of(command: list[str], cluster: LocalMesh, directory: Path) -> 
     return done.stdout
 
 
+@pytest.mark.long
 async def test_the_pages_work_and_the_client_outlives_its_replica(
     cluster: LocalMesh, api: Api, tmp_path: Path
 ) -> None:

@@ -50,6 +50,7 @@ async def service_is_generated(api: Api, replica: Replica, name: str) -> None:
     await eventually(has_address, f"the MeshService {name}", WITHIN_S)
 
 
+@pytest.mark.long
 async def test_controllers_follow_the_leadership(cluster: LocalMesh, api: Api) -> None:
     first = await the_leader(cluster.replicas)
     await service_is_generated(api, first, "before")

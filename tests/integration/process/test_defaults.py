@@ -32,6 +32,7 @@ async def written(api: Api, replica: Replica) -> Counter[tuple[str, str]]:
     return Counter((event["type"], event["name"]) for event in answer["items"])
 
 
+@pytest.mark.long
 async def test_defaults_are_created_once(cluster: LocalMesh, api: Api) -> None:
     first = cluster.replicas[0]
 

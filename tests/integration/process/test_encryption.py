@@ -236,6 +236,7 @@ async def zones(tmp_path: Path) -> AsyncIterator[tuple[Replica, Replica]]:
     await stop_all([top.process, east.process])
 
 
+@pytest.mark.long
 async def test_zones_have_their_own_keys_and_a_locked_global_changes_nothing(
     zones: tuple[Replica, Replica], api: Api, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -170,6 +170,7 @@ def at_backend(kind: str, default: Json) -> Json:
     )
 
 
+@pytest.mark.long
 async def test_a_bad_change_is_undone_without_its_client_and_its_leader_and_a_bad_canary_goes_back(
     tmp_path: Path,
 ) -> None:

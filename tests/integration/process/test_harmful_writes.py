@@ -227,6 +227,7 @@ async def a_mesh_without_mesh_services(world: World) -> None:
     await world.statuses_become(service=0, tag=200)
 
 
+@pytest.mark.long
 async def test_each_warning_is_true(world: World) -> None:
     await both_calls_are_seen(world)
     await a_subset_without_instances(world)

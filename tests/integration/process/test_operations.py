@@ -223,6 +223,7 @@ async def test_observers_do_not_count_for_the_quorum(
     assert await api.put(first.api, path("after"), timeout_policy("after"))
 
 
+@pytest.mark.long
 async def test_a_dead_replica_is_replaced_by_one_command(
     cluster: LocalMesh, api: Api, machines: Machines
 ) -> None:
@@ -353,6 +354,7 @@ async def test_a_log_is_read_offline(cluster: LocalMesh, api: Api, machines: Mac
     assert "not a data directory" in await fail("log", "dump", str(machines.directory("empty")))
 
 
+@pytest.mark.long
 async def test_a_corrupt_replica_says_so_and_is_rebuilt_by_a_flag(
     cluster: LocalMesh, api: Api, machines: Machines
 ) -> None:
@@ -456,6 +458,7 @@ async def test_what_backup_and_restore_refuse(cluster: LocalMesh, api: Api, mach
     assert [p.name for p in where.iterdir()] == ["mesh.backup"], "nothing half-done is left behind"
 
 
+@pytest.mark.long
 async def test_a_lost_quorum_goes_on_with_the_survivor(
     cluster: LocalMesh, api: Api, machines: Machines
 ) -> None:

@@ -43,6 +43,7 @@ def member_of_team(service: str, inbound: int, port: int, outbound: int) -> dict
     return document
 
 
+@pytest.mark.long
 async def test_selectors_that_are_written_later_find_only_what_a_token_contains(tmp_path: Path) -> None:
     free = iter(free_ports(9))
     cluster = Cluster(tmp_path, ["n1"], free)

@@ -92,6 +92,7 @@ async def test_proxies_that_are_cut_at_once_leave_nothing_behind(quick: LocalMes
         await each.close()
 
 
+@pytest.mark.long
 async def test_a_proxy_that_dies_with_its_replica_is_taken_away(quick: LocalMesh, api: Api) -> None:
     victim, *survivors = quick.replicas
     who = node("p")

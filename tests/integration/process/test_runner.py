@@ -48,6 +48,7 @@ def flags(mesh: LocalMesh, token: Path, *more: str) -> Sequence[str]:
     ]  # fmt: skip
 
 
+@pytest.mark.long
 async def test_what_a_runner_says_and_how_it_ends(mesh: LocalMesh, api: Api, tmp_path: Path) -> None:
     for replica in mesh.replicas:
         await replica.process.start()

@@ -98,6 +98,7 @@ def answered_by(traffic: Traffic, *versions: str) -> Callable[[], Awaitable[bool
     return check
 
 
+@pytest.mark.long
 async def test_only_services_that_answer_get_traffic(mesh: LocalMesh, api: Api) -> None:
     await start(mesh, api)
     first, second, _ = mesh.services
@@ -198,6 +199,7 @@ async def test_health_and_traffic_share_a_connection_and_leave_a_failed_replica(
     ]
 
 
+@pytest.mark.long
 async def test_reports_reach_the_last_replica_without_a_quorum(cluster: LocalMesh, api: Api) -> None:
     service = cluster.services[0]
     await cluster.start_service(service, api)

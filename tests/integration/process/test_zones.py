@@ -167,6 +167,7 @@ async def test_global_is_away(started: Running, traffic: Traffic) -> None:
     await eventually(lambda: started.has(global_, path), "Global has the policy of the zone")
 
 
+@pytest.mark.long
 async def test_a_replica_of_global_is_away(started: Running, traffic: Traffic) -> None:
     """Its zones connect to another one, which sends only what they lack."""
     global_, zone = started.zones.global_, started.zones.zones[0].cluster.replicas[0]
@@ -193,6 +194,7 @@ async def test_the_control_plane_of_a_zone_is_away(started: Running, traffic: Tr
     await eventually(lambda: started.has(zone, path), "the zone has the policy")
 
 
+@pytest.mark.long
 async def test_a_zone_is_cut_off_from_global(started: Running, traffic: Traffic) -> None:
     """Both sides say so; requests go on, and the zone gets later what was changed meanwhile."""
     zone, global_ = started.zones.zones[1], started.zones.global_
@@ -213,6 +215,7 @@ async def test_a_zone_is_cut_off_from_global(started: Running, traffic: Traffic)
     await eventually(lambda: started.has(zone.cluster, path), "the zone has the policy")
 
 
+@pytest.mark.long
 async def test_zones_are_cut_off_from_each_other(started: Running, traffic: Traffic) -> None:
     """Requests that need the other zone fail after their timeout, and succeed again once it is reached."""
     # Well below the 5 s after which the calling service and the client of this test give up.

@@ -44,6 +44,7 @@ def directory() -> Iterator[Path]:
         yield Path(name)
 
 
+@pytest.mark.long
 async def test_global_leads_both_zones_through_each_rollout(
     directory: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -11,6 +11,7 @@ from bench.peers import bench_many
 
 
 @pytest.mark.process
+@pytest.mark.long
 def test_a_change_reaches_the_proxies_of_both_workers(tmp_path: Path) -> None:
     report = Report("many", quick=True, results=tmp_path)
     bench_many.run(report)

@@ -82,6 +82,7 @@ def arrivals(host: Machine) -> list[int]:
     return found[0]
 
 
+@pytest.mark.long
 async def test_a_reload_of_firewalld_changes_nothing(host: Machine) -> None:
     async def redirect(*options: str) -> None:
         await host.run(*host.program, "install", "transparent-proxy", f"--kuma-dp-user={PROXY_UID}", *options)

@@ -164,6 +164,7 @@ def check(answer: tuple[int, str]) -> None:
 @pytest.mark.slow
 @FUZZ
 @given(document=documents, kind=st.sampled_from(KIND_PATHS), as_yaml=st.booleans())
+@pytest.mark.long
 def test_documents(served: Served, document: Any, kind: str, as_yaml: bool) -> None:
     try:
         text = yaml.safe_dump(document, allow_unicode=True)

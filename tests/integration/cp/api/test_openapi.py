@@ -60,6 +60,7 @@ async def test_each_kind_has_its_operations(api: Api) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_the_description_is_valid_openapi(api: Api) -> None:
     document = (await api.get("/openapi.json")).json
     assert [str(error) for error in OpenAPIV31SpecValidator(document).iter_errors()] == []

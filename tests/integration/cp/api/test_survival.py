@@ -142,6 +142,7 @@ async def survives(documents: dict[str, Json], directory: Path) -> None:
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
 @given(st.fixed_dictionaries({kind.name: valid_documents(kind, kind.name.lower()) for kind in WRITTEN}))
+@pytest.mark.long
 def test_what_is_written_comes_back(documents: dict[str, Json]) -> None:
     with tempfile.TemporaryDirectory() as directory:
         asyncio.run(survives(documents, Path(directory)))

@@ -125,6 +125,7 @@ async def test_embedded_survives_kill_and_stops_in_order(tmp_path: Path) -> None
         assert "Traceback" not in second.log.read_text()
 
 
+@pytest.mark.long
 async def test_three_replicas_then_two_then_one(tmp_path: Path) -> None:
     names = ["cp-1", "cp-2", "cp-3"]
     create_ca(tmp_path / "ca")

@@ -37,6 +37,7 @@ SELDOM = {
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_invariants_hold_under_random_faults_which_reach_the_expected_situations() -> None:
     reached = Coverage()
     for seed in range(12):
@@ -74,6 +75,7 @@ def test_a_seed_can_be_repeated_exactly_and_so_can_its_recording() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_result_does_not_depend_on_the_number_of_processes(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
