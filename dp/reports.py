@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from dp.control_plane import post_json, tls_context
+from dp.envoy import log_file
 from dp.envoy.admin import Admin
 from dp.errors import RunnerError
 from dp.http.client import Failed
@@ -42,9 +43,15 @@ PROBLEM_PAUSE_S_MAX: Final = 4.0
 FAILURES_MAX: Final = 3
 # After this time without a configuration, the runner asks why.
 START_S: Final = 5.0
+# After this time, an Envoy that has not connected is no longer just starting slowly.
+SLOW_START_S: Final = 60.0
 # The number of zones for which an omitted server name is reported.
 OMITTED_SNI_MAX: Final = 4
 _NO_REPORTS: Final = "Kuma and older releases of raftmesh do not accept reports"
+# The body of a 409 for a real conflict. Any other 409 means that Envoy's stream has not been registered.
+NAME_IN_USE: Final = (
+    "its name is in use by another machine; give this one its own name and token, or stop the other proxy"
+)
 REJECTED: Final = r"/stats?usedonly&type=Counters&filter=(\.[lcr]ds|config_discovery)\..*update_rejected$"
 
 
@@ -86,11 +93,17 @@ class Recorded(NamedTuple):
 
 
 class NotRecorded(Exception):
-    """No control plane took a report. may_succeed: one answered in a way that may change soon."""
+    """No control plane accepted a report.
 
-    def __init__(self, reason: str, *, may_succeed: bool) -> None:
+    Attributes:
+        may_succeed: Whether one responded in a way that may change soon.
+        awaits_envoy: Whether a control plane works, and only lacks the stream of this Envoy, as during a start.
+    """
+
+    def __init__(self, reason: str, *, may_succeed: bool, awaits_envoy: bool = False) -> None:
         super().__init__(reason)
         self.may_succeed = may_succeed
+        self.awaits_envoy = awaits_envoy
 
 
 class Reports:
@@ -193,9 +206,11 @@ class Reports:
                 reported = omitted
 
     async def _explain_start(self, admin: Admin) -> None:
-        """Return once Envoy has a configuration. If that takes long, log what the control planes say."""
-        clock, logged = asyncio.get_running_loop().time, ""
-        ask_at = clock() + START_S
+        """Return once Envoy has a configuration. Meanwhile, warn once of each obstacle to its start."""
+        clock = asyncio.get_running_loop().time
+        started_at = clock()
+        ask_at = started_at + START_S
+        logged = ""
         while True:
             await asyncio.sleep(RETRY_S)
             with contextlib.suppress(Failed):
@@ -206,9 +221,24 @@ class Reports:
             try:
                 await self._report(deregisters=False)
             except NotRecorded as error:
-                if logged != (logged := str(error)) and not logged.endswith(_NO_REPORTS):
-                    log.warning("control plane: has not registered this proxy yet: %s", logged)
+                warning = self._start_warning(error, clock() - started_at)
+                if warning and warning != logged:
+                    log.warning("%s", warning)
+                    logged = warning
             ask_at = clock() + ASK_PAUSE_S_MAX
+
+    def _start_warning(self, error: NotRecorded, waited_s: float) -> str:
+        """Return the warning for a report that failed during Envoy's start; "" if the start is normal."""
+        if str(error).endswith(_NO_REPORTS):
+            return ""
+        if not error.awaits_envoy:
+            return f"control plane: has not registered this proxy yet: {error}"
+        if waited_s < SLOW_START_S:
+            return ""
+        return (
+            f"envoy: has not connected to the control plane within {SLOW_START_S:g} s; "
+            f"check the load of this machine, and Envoy's log in {self._options.work_dir / log_file.NAME}"
+        )
 
     async def _report(self, *, deregisters: bool) -> Recorded:
         """Ask one control plane after the other, without waiting long for any. Raises NotRecorded."""
@@ -236,7 +266,13 @@ class Reports:
                 if isinstance(result, Recorded):
                     return result
                 errors.append(result)
-        raise NotRecorded("; ".join(map(str, errors)), may_succeed=any(each.may_succeed for each in errors))
+        reasons = "; ".join(map(str, errors))
+        raise NotRecorded(
+            reasons,
+            may_succeed=any(error.may_succeed for error in errors),
+            # One working replica is enough for a start, but a lagging one may not know of a conflict yet.
+            awaits_envoy=any(error.awaits_envoy for error in errors) and NAME_IN_USE not in reasons,
+        )
 
     async def _ask(self, address: str, report: Mapping[str, Any]) -> Recorded | NotRecorded:
         try:
@@ -254,7 +290,11 @@ class Reports:
         text = " ".join(response.text.split())[:200]
         if response.status in (404, 405):
             text = _NO_REPORTS
-        return NotRecorded(f"{address}: {text}", may_succeed=response.status in (409, 429, 503))
+        return NotRecorded(
+            f"{address}: {text}",
+            may_succeed=response.status in (409, 429, 503),
+            awaits_envoy=response.status == 409 and text != NAME_IN_USE,
+        )
 
 
 def _printable_name(name: str) -> str:

@@ -113,7 +113,7 @@ async def provide(context: Context, queued: Need, view: View, now: float) -> Non
         if problem.status in _OVERTAKEN:
             raise RetryLater(str(problem)) from problem
         raise
-    log.info("created %s, which was absent", need.name)
+    log.info("created %s", need.name)
 
 
 CONTROLLER = Controller(

@@ -95,9 +95,10 @@ def command_line(path: str, config: Path, options: Options) -> list[str]:
     levels = ["config:warning"] if options.envoy_log_level in ("error", "critical", "off") else []
     if levels := [*levels, *filter(None, [options.envoy_component_log_level])]:
         command += ["--component-log-level", ",".join(levels)]
-    if not options.concurrency:
-        return [*command, "--cpuset-threads"]
-    return [*command, "--concurrency", str(options.concurrency)]
+    if options.concurrency:
+        return [*command, "--concurrency", str(options.concurrency)]
+    # The bundled Envoy respects CPU limits by default, and warns of the flag that older ones need for that.
+    return command if path == bundled_envoy() else [*command, "--cpuset-threads"]
 
 
 def _environment() -> dict[str, str]:

@@ -20,6 +20,7 @@ from raftmesh.cli.command import Group, LazyCommands, report_usage_error
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.kuma.arguments import Refused, translate
 from raftmesh.cli.output import filtered_output
+from raftmesh.client.errors import with_remedy
 from raftmesh_api.version import version as installed_version
 
 PROGRAM = "raftmesh"
@@ -167,7 +168,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         except click.UsageError as error:
             return report_usage_error(error)
         except (CommandError, RunnerError) as error:
-            print(f"Error: {error}", file=sys.stderr)
+            print(f"Error: {with_remedy(error)}", file=sys.stderr)
             return error.exit_code if isinstance(error, RunnerError | HarmfulWrite) else 1
         except KeyboardInterrupt:
             return 130

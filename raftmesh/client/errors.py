@@ -16,7 +16,15 @@ class Error(Exception):
 
 
 class Unreachable(Error):
-    """No replica responded. If the request was a write, it was not applied."""
+    """No replica responded. If the request was a write, it was not applied.
+
+    Attributes:
+        remedy: What to do about this kind of failure, such as a timeout; "" if the text already says it.
+    """
+
+    def __init__(self, *args: object, remedy: str = "") -> None:
+        super().__init__(*args)
+        self.remedy = remedy
 
 
 class UnknownOutcome(Error):
@@ -62,6 +70,13 @@ class Conflict(ApiError):
 
 class Compacted(ApiError):
     """The requested index or time is older than the history that the replica keeps (410)."""
+
+
+def with_remedy(error: Exception) -> str:
+    """Return the text of an error, followed by the remedy if a replica is unreachable."""
+    if isinstance(error, Unreachable) and error.remedy:
+        return f"{error}; {error.remedy}"
+    return str(error)
 
 
 def api_error(status: int, body: Any) -> ApiError:

@@ -28,7 +28,16 @@ import msgspec
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.discovery import VERIFY_S, Discovery
 from raftmesh.client.errors import ApiError, Error, UnknownOutcome, Unreachable, api_error, decode_response
-from raftmesh.client.transport import NotSent, Request, RequestFailed, Response, Timeout, local_access, send
+from raftmesh.client.transport import (
+    CHECK_PORT,
+    NotSent,
+    Request,
+    RequestFailed,
+    Response,
+    Timeout,
+    local_access,
+    send,
+)
 from raftmesh_api.cluster import GET_ADDRESSES, ClusterAddresses
 from raftmesh_api.endpoint import Document, Endpoint, RequestT, ResponseT
 from raftmesh_api.headers import (
@@ -342,6 +351,7 @@ class Session:
         failures: list[str] = []
         unavailable: ApiResponse | None = None
         may_be_applied = False
+        remedy = ""
         for address in self._candidates(path):
             if may_be_applied:
                 if request.method == "POST" and path not in ("/transactions", "/guards", "/canaries"):
@@ -359,6 +369,7 @@ class Session:
                 raise Error(f"{error}; use --size and --offset") from None
             except RequestFailed as error:
                 failures.append(f"{address}: {error}")
+                remedy = remedy or error.remedy
                 log.info("%s %s%s: %s", request.method, address, path, error)
                 may_be_applied |= is_write and not isinstance(error, NotSent)
                 continue
@@ -377,7 +388,7 @@ class Session:
                 f"the write may or may not have been applied; {remedy}: {'; '.join(failures)}"
             )
         if unavailable is None:
-            raise Unreachable(f"cannot reach the control plane: {'; '.join(failures)}")
+            raise Unreachable(f"cannot reach the control plane: {'; '.join(failures)}", remedy=remedy)
         return unavailable
 
     def _candidates(self, path: str) -> list[str]:
@@ -451,6 +462,9 @@ class Session:
             error.args = (
                 f"{error if response.status == 403 else 'Authentication required'}: {self._target.problem}",
             )
+        # The API's errors are JSON, so this is another server, such as the one for diagnostics.
+        if response.status == 404 and not isinstance(response.body, dict):
+            error.args = (f"{error}; {CHECK_PORT}",)
         return error
 
 

@@ -12,7 +12,7 @@ import socket
 import ssl
 import time
 from collections.abc import Iterator, Mapping
-from http.client import HTTPException, IncompleteRead
+from http.client import BadStatusLine, HTTPException, IncompleteRead
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from urllib3.connection import HTTPConnection
 
 REDIRECTS_MAX = 10
+CHECK_PORT = "check that this is the address of the API (by default, http on port 5681, or https on 5682)"
 _REDIRECTS = (301, 302, 303, 307, 308)
 _REDIRECTS_OF_WRITES = (307, 308)  # the others would turn a write into a GET
 _CREDENTIALS = ("authorization", "cookie", "proxy-authorization")
@@ -38,7 +39,13 @@ _ALLOWED_IN_TARGET = "/?%!$&'()*+,;=:@"
 
 
 class RequestFailed(Exception):
-    """There is no complete response. The text is the reason, such as "Connection refused"."""
+    """There is no complete response. The text is the reason, such as "Connection refused".
+
+    Attributes:
+        remedy: What to do if the server is a replica; "" if the reason already says it.
+    """
+
+    remedy = ""
 
 
 class NotSent(RequestFailed):
@@ -169,7 +176,22 @@ def _failing_as(failure: type[RequestFailed]) -> Iterator[None]:
         cause: BaseException = error
         while isinstance(cause, HTTPError) and cause.__cause__:
             cause = cause.__cause__
-        raise failure(_reason(cause)) from None
+        failed = failure(_reason(cause))
+        failed.remedy = _remedy(cause)
+        raise failed from None
+
+
+def _remedy(error: BaseException) -> str:
+    if isinstance(error, ConnectionRefusedError):
+        return "start the replica with `raftmesh cp run`, wait until it has started, or correct the address"
+    if isinstance(error, TimeoutError):
+        return "check whether the replica is overloaded, its host is down, or a firewall drops the traffic"
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return ""
+    # This is how a port with TLS responds to plain HTTP, and the reverse.
+    if isinstance(error, ConnectionResetError | BadStatusLine | ssl.SSLError):
+        return f"{CHECK_PORT}; if it is, see the replica's log"
+    return "check the address and the network" if isinstance(error, OSError) else ""
 
 
 def _reason(error: BaseException) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import signal
 
 import aiohttp
@@ -59,7 +60,15 @@ async def serve(app: web.Application, host: str, port: int, stop_delay_s: float 
     app.on_response_prepare.append(close_if_stopping)
     runner = web.AppRunner(app, access_log=None)
     await runner.setup()
-    await web.TCPSite(runner, host, port).start()
+    try:
+        await web.TCPSite(runner, host, port).start()
+    except OSError as error:
+        await runner.cleanup()
+        if error.errno == errno.EADDRINUSE:
+            reason = "is in use; stop the process that has it, or choose another port"
+        else:
+            reason = f"cannot be used ({error.strerror}); choose another port or --host"
+        raise click.ClickException(f"--port: {host}:{port} {reason}") from None
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
     await stop.wait()

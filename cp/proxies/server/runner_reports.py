@@ -25,7 +25,7 @@ from cp.proxies.server.bootstrap import HTTP_STATUS, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.view.live import LiveView
-from dp.reports import OMITTED_SNI_MAX, PATH, run_id_of
+from dp.reports import NAME_IN_USE, OMITTED_SNI_MAX, PATH, run_id_of
 from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DiscoverySubscription
 from mesh.resource import ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
@@ -132,8 +132,8 @@ class RunnerReports:
 
 
 def _conflict(last: DiscoverySubscription | None) -> str:
-    """Why a report does not count. The runner logs it, whereas Envoy's log of a refused stream is off by default."""
+    """Return why a report is refused, for the runner's log. `last` is the proxy's newest stream, if it has one."""
     duplicate = last.duplicate if last is not None else None
     if duplicate is not None and duplicate.refused and duplicate.age_s(time.time()) <= DUPLICATE_VALID_S:
-        return "its name is in use by another machine; give this one its own name and token, or stop the other proxy"
-    return "the proxy's newest recorded stream is not that of this runner's Envoy"
+        return NAME_IN_USE
+    return "its Envoy has not connected yet, or another proxy with the same name has replaced it"

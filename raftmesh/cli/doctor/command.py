@@ -19,7 +19,9 @@ import sys
 import time
 from collections.abc import Iterator, Sized
 from dataclasses import replace
+from importlib.util import find_spec
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -34,8 +36,11 @@ from raftmesh.cli.output import Progress, is_terminal, pluralize, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, output_option
 from raftmesh.client.client import Client
 from raftmesh.client.contexts import ControlPlane
-from raftmesh.client.errors import Unreachable
+from raftmesh.client.errors import with_remedy
 from raftmesh_api.zones import GET_ZONE_NAME
+
+if TYPE_CHECKING:
+    from cp.runtime.settings.schema import Config
 
 PROXIES = {"dataplane": "Dataplane", "zoneingress": "ZoneIngress", "zoneegress": "ZoneEgress"}
 OF_SERVICES = ("service", "call")
@@ -227,12 +232,10 @@ def _with_fallback(connection: Connection, answered: Sized) -> Iterator[str]:
 
 
 def _unanswered(where: str, name: str, error: CommandError, status: Status = "error") -> CheckResult:
-    remedy = ""
-    if isinstance(error, Unreachable):
-        remedy = "; start the replica, or correct its address in the context"
-    elif error.status in (401, 403) and "local token" not in str(error):
-        remedy = "; run this on the machine of a replica, or with the token of an administrator"
-    return CheckResult(where, name, status, f"{error}{remedy}")
+    message = with_remedy(error)
+    if error.status in (401, 403) and "local token" not in message:
+        message += "; run this on the machine of a replica, or with the token of an administrator"
+    return CheckResult(where, name, status, message)
 
 
 def _of_zone_name(path: Path, client: Client) -> list[CheckResult]:
@@ -253,19 +256,26 @@ def _of_file(path: Path) -> tuple[str, list[CheckResult]]:
     environment takes precedence. Imports are late, because they load most of the server."""
     from cp.runtime.settings.loader import load
     from mesh.formats.settings import SettingsError
-    from mesh.view import View
-    from observe.diagnosis.inputs import Host
-    from observe.diagnosis.runner import analyze_host, to_check
 
     try:
         loaded = load(path, os.environ)
     except SettingsError as error:
         return "", [CheckResult(str(path), "settings", "error", each) for each in error.problems]
     results = [CheckResult(str(path), "settings", "warning", each) for each in loaded.warnings]
-    results += (
-        CheckResult(str(path), each.name, each.status, each.message)
-        for each in map(to_check, analyze_host(Host(loaded.config, View.empty())))
-    )
+    results += _of_host(path, loaded.config)
     http = loaded.config.api_server.http
     host = "localhost" if http.interface in ("", "auto", "0.0.0.0", "::") else http.interface
     return f"http://[{host}]:{http.port}" if ":" in host else f"http://{host}:{http.port}", results
+
+
+def _of_host(path: Path, config: Config) -> list[CheckResult]:
+    """Return the checks of the certificates, the disk and the access that valid settings describe."""
+    if find_spec("observe") is None:
+        message = "certificates and disk are not checked, because the package observe is not installed"
+        return [CheckResult(str(path), "host", "unknown", message)]
+    from mesh.view import View
+    from observe.diagnosis.inputs import Host
+    from observe.diagnosis.runner import analyze_host, to_check
+
+    checks = map(to_check, analyze_host(Host(config, View.empty())))
+    return [CheckResult(str(path), check.name, check.status, check.message) for check in checks]

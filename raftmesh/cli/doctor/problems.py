@@ -52,8 +52,9 @@ def _status(problem: Diagnostic) -> Status:
 
 
 def _lines(problem: Diagnostic, now: str) -> Iterator[str]:
-    yield f"{headline(problem)}."
-    if unnamed := [name for name in problem.instances if name not in headline(problem)]:
+    summary = headline(problem)
+    yield summary if summary.endswith("?") else f"{summary}."
+    if unnamed := [name for name in problem.instances if name not in summary]:
         more = f" and {len(unnamed) - INSTANCES_SHOWN_MAX} more" if len(unnamed) > INSTANCES_SHOWN_MAX else ""
         yield f"Instances: {', '.join(unnamed[:INSTANCES_SHOWN_MAX])}{more}."
     if calls := problem.calls:

@@ -19,6 +19,7 @@ from raftmesh.cli.parameters import DURATION, output_option, reason_option
 from raftmesh.client.client import Client
 from raftmesh.client.errors import NotFound
 from raftmesh_api.transactions import Put
+from raftmesh_api.zones import GET_GLOBAL_LINK
 
 _PERMISSION = "allow-all"
 _ALLOWED = f'The MeshTrafficPermission "{_PERMISSION}" lets all services of this zone call each other.'
@@ -59,7 +60,8 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     mode = client.call("GET", "/config").body["mode"]
     if allow_all and mode == "global":
         raise CommandError(
-            "--allow-all: each zone has a trust domain of its own; on Global, write a permission for them"
+            "--allow-all: does not apply to a global control plane, because each zone has its own trust domain; "
+            "omit it here, and run this command with it in each zone"
         )
     documents: list[dict[str, Any]] = []
     try:
@@ -76,10 +78,11 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
             if allow_all and _allow_all(client, mesh, reason):
                 show(output, {"written": True}, _ALLOWED)
             else:
-                show(output, {"written": False}, f'nothing to do: mesh "{mesh}" has a MeshIdentity')
+                show(output, {"written": False}, f'nothing to do: mesh "{mesh}" already has mTLS')
             return
         _require_unused(client, stored)
     spec, domain = _identity_spec(client, mesh)
+    advice = _trust_advice(client, mode, mesh)
     # A zone that has joined Global requires this label.
     labels = {ORIGIN: mode}
     documents.append({"type": "MeshIdentity", "mesh": mesh, "name": "main", "labels": labels, "spec": spec})
@@ -87,12 +90,24 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     client.transact(creations, reason=reason or "initialization of the mesh")
     if allow_all:
         _allow_all(client, mesh, reason)
-    message = (
-        f'mesh "{mesh}" has mTLS; its services are spiffe://{domain}/service/NAME\n'
-        f"{_ALLOWED if allow_all else _DENIED}\n"
-        f"For zones without a join token, run `raftmesh mesh trust-zones --mesh {mesh}` on Global."
-    )
-    show(output, {"written": True}, message)
+    lines = [
+        f'mesh "{mesh}" has mTLS; its services are spiffe://{domain}/service/NAME',
+        _ALLOWED if allow_all else _DENIED,
+    ]
+    if advice:
+        lines.append(advice)
+    show(output, {"written": True}, "\n".join(lines))
+
+
+def _trust_advice(client: Client, mode: str, mesh: str) -> str:
+    """Return how to make other zones trust the new CA; "" if there are none, or if that happens by itself."""
+    command_line = f"`raftmesh mesh trust-zones --mesh {mesh}`"
+    if mode == "global":
+        return f"If a zone is connected without `raftmesh zone join`, run {command_line} to share its CA."
+    # Global shares the CA of a zone that has joined with a token.
+    if client.request(GET_GLOBAL_LINK).by == "settings":
+        return f"To make other zones trust this zone's CA, run {command_line} at the global control plane."
+    return ""
 
 
 def _wait_until_ready(client: Client, wait_s: float) -> None:
@@ -169,7 +184,7 @@ def _require_unused(client: Client, mesh: dict[str, Any]) -> None:
     if not all(map(_is_held, client.items(f"/meshes/{name}/dataplanes/_overview"))):
         raise CommandError(
             f'mesh "{name}" has proxies, whose calls would fail; '
-            f"enable mTLS in steps (docs/howto/switch-mtls-on.md), then {migrate}"
+            f"enable mTLS in steps (`raftmesh docs howto/switch-mtls-on`), then {migrate}"
         )
 
 

@@ -313,7 +313,7 @@ def user_token(
         output,
     )
     if ADMIN_GROUP not in groups and not builtin_roles.is_limited(User(name, tuple(groups))):
-        print(f"\n{WITHOUT_ROLE}" if is_terminal(sys.stdout) else WITHOUT_ROLE, file=sys.stderr)
+        print(WITHOUT_ROLE, file=sys.stderr)
 
 
 def _sign(
@@ -340,7 +340,11 @@ def _sign(
 
 def _print_token(token: str, output: str) -> None:
     """Print a token without a newline, as kumactl does: the output is often put straight into a file."""
-    sys.stdout.write(token if output == "text" else render({"token": token}, output))
+    if output != "text":
+        sys.stdout.write(render({"token": token}, output))
+        return
+    # On a terminal, the shell's prompt would be copied with the token.
+    print(token, end="\n" if is_terminal(sys.stdout) else "")
 
 
 def _parts(given: Sequence[str]) -> list[str]:

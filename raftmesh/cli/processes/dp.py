@@ -320,7 +320,7 @@ def run_proxy(service: str | None, described: ServiceFlags, flags: RunFlags, log
     """Bootstrap and supervise one Envoy.
 
     With SERVICE, flags describe the proxy, and its token comes from a join token or from the API.
-    So it is with `--proxy-type ingress` and no file.
+    The same applies to `--proxy-type ingress` without a file.
     """
     try:
         start_logging(log_flags)

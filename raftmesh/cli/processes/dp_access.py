@@ -199,7 +199,8 @@ def _trusted_client() -> Client:
     addresses = tuple(filter(None, map(trusted_url, selected.addresses)))
     if not addresses:
         raise Unreachable(
-            f"cannot reach the control plane: nothing listens at {', '.join(selected.addresses)}"
+            f"cannot reach the control plane: nothing listens at {', '.join(selected.addresses)}",
+            remedy=f"start one with `raftmesh cp run`, or, if it is on another machine, {_USE_JOIN_TOKEN}",
         )
     return Client(replace(selected, addresses=addresses), timeout_s=API_TIMEOUT_S)
 
@@ -207,7 +208,7 @@ def _trusted_client() -> Client:
 def _ask_api(connected_to: Callable[[Sequence[str], str], Options], wait_s: float) -> Options:
     """Return the options with a new token. Raises NoControlPlane, BootstrapRefused, BadInput."""
     # A runner that has its token does not pay for these imports.
-    from raftmesh.client.errors import Error, Unreachable
+    from raftmesh.client.errors import Error, Unreachable, with_remedy
     from raftmesh_api.cluster import GET_ADDRESSES
     from raftmesh_api.zones import GET_GLOBAL_LINK
 
@@ -236,11 +237,10 @@ def _ask_api(connected_to: Callable[[Sequence[str], str], Options], wait_s: floa
             # A new replica responds with 404 until it has created the mesh `default`.
             if not (is_unreachable or error.status in (404, 503)) or time.monotonic() >= deadline:
                 if is_unreachable:
-                    remedy = f"start one with `raftmesh cp run`, or, if it is on another machine, {_USE_JOIN_TOKEN}"
-                    raise NoControlPlane(f"{error}; {remedy}") from None
+                    raise NoControlPlane(with_remedy(error)) from None
                 remedy = f"; or {_USE_JOIN_TOKEN}" if error.status in (401, 403) else ""
                 raise BootstrapRefused(f"the API issued no token for this proxy: {error}{remedy}") from None
             if not is_logged:
-                log.warning("token: waiting up to %g s for the API: %s", wait_s, error)
+                log.info("token: waiting up to %g s for the control plane to start (%s)", wait_s, error)
             is_logged = True
         time.sleep(API_PAUSE_S)

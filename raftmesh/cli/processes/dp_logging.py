@@ -56,6 +56,9 @@ def start_logging(flags: LogFlags) -> None:
     )
     if level == logging.DEBUG:
         logging.getLogger("raftmesh.dp").setLevel(level)
+    else:
+        # The client logs each of its requests at the info level.
+        logging.getLogger("raftmesh.client").setLevel(logging.WARNING)
 
 
 def _handler(flags: LogFlags) -> logging.Handler:

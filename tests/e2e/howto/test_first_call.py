@@ -63,6 +63,17 @@ def test_the_first_call_succeeds_only_with_mtls(shell: Terminal) -> None:
 
 @pytest.mark.process
 @pytest.mark.envoy
+def test_a_normal_start_logs_no_warning_and_a_second_one_names_the_port(shell: Terminal) -> None:
+    for name in ("backend.log", "web.log"):
+        log = (shell.directory / name).read_text()
+        assert "warning" not in log.lower()
+        assert "status 200" not in log
+    second = shell.run("python3 -m raftmesh.demo.service --name backend --port 8080")
+    assert second.stdout.startswith("Error: --port: 127.0.0.1:8080 is in use; stop the process")
+
+
+@pytest.mark.process
+@pytest.mark.envoy
 def test_the_first_call_works_without_observe_and_guards_are_refused(tmp_path: Path) -> None:
     core = tmp_path / "core"
     core.mkdir()
@@ -81,6 +92,9 @@ def test_the_first_call_works_without_observe_and_guards_are_refused(tmp_path: P
         refused = shell.run("raftmesh apply -f timeout.json --guard 1m")
         assert refused.returncode and "without the package observe" in refused.stdout
         assert "long-connect" not in shell.follow(Step("raftmesh get meshtimeouts", None))
+
+        (tmp_path / "settings.yaml").touch()
+        assert "disk are not checked" in shell.run("raftmesh doctor --config settings.yaml").stdout
 
         assert "web" in shell.run("raftmesh plan -f timeout.json").stdout
         shell.follow(Step("raftmesh apply -f timeout.json", None))

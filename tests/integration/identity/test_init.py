@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cli.running import Cli
-from tests.support.cp.worker import Api
+from tests.support.cp.worker import Api, ApiFactory
 from tests.support.identity.documents import MTLS, permission
 from tests.support.identity.harness import apply, command, presented
 from tests.support.identity.traffic import Migrating
@@ -39,6 +39,23 @@ async def test_a_mesh_is_created_once(api: Api, cli: Cli) -> None:
     assert "has mTLS" in (await cli("mesh", "init", "--mesh=shop", api=api)).out
     assert (await api.get("/meshes/shop/meshidentities")).json["total"] == 1
     assert "nothing to do" in (await cli("mesh", "init", "--mesh=shop", api=api)).out
+
+
+@pytest.mark.parametrize(
+    ("settings", "advice"),
+    [
+        ({}, ""),
+        ({"RAFTMESH_MULTIZONE_ZONE_NAME": "east"}, ""),
+        ({"RAFTMESH_MODE": "global"}, "If a zone is connected without `raftmesh zone join`"),
+    ],
+)
+async def test_other_zones_are_mentioned_only_where_they_can_exist(
+    make_api: ApiFactory, cli: Cli, settings: dict[str, str], advice: str
+) -> None:
+    ran = await cli("mesh", "init", "--mesh=shop", api=await make_api(**settings))
+    assert ran.status == 0, ran.err
+    assert advice in ran.out
+    assert ("trust-zones" in ran.out) == bool(advice)
 
 
 async def test_a_mesh_in_use_is_refused(api: Api, cli: Cli) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import json
+import socket
 from pathlib import Path
 
 import pytest
@@ -55,6 +56,26 @@ async def test_what_is_open_and_what_is_denied(make_api: ApiFactory, cli: Cli) -
 async def test_a_replica_that_does_not_answer_is_an_error(api: Api, cli: Cli) -> None:
     found = await checks(cli, api, "--cp-address", "http://127.0.0.1:9", status=1)
     assert "http://127.0.0.1:9" in found["replicas", "error"]
+    assert "start the replica" in found["replicas", "error"]
+
+
+@pytest.mark.parametrize("command", ["doctor", "get meshes"])
+async def test_a_replica_that_times_out_is_not_taken_for_a_stopped_one(cli: Cli, command: str) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        address = f"http://127.0.0.1:{frozen.getsockname()[1]}"
+        ran = await cli(*command.split(), "--cp-address", address, "--api-timeout", "100ms")
+    assert "timed out; check whether the replica is overloaded" in ran.out + ran.err
+    assert "start the replica" not in ran.out + ran.err
+
+
+@pytest.mark.parametrize(
+    ("scheme", "setting"),
+    [("http", "dpServer.port"), ("https", "apiServer.http.port"), ("http", "diagnostics.serverPort")],
+)
+async def test_a_wrong_port_or_scheme_is_named(api: Api, cli: Cli, scheme: str, setting: str) -> None:
+    ran = await cli("doctor", "--cp-address", f"{scheme}://127.0.0.1:{api.worker.ports[setting]}")
+    assert "check that this is the address of the API" in ran.out
+    assert "start the replica" not in ran.out
 
 
 async def test_a_settings_file_is_checked_before_the_first_start(cli: Cli, tmp_path: Path) -> None:

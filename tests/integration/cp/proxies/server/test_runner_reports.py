@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -73,6 +74,50 @@ async def test_nobody_deregisters_for_another_proxy(
 class LiveEnvoy(Admin):
     async def request(self, method: str, path: str) -> tuple[int, str]:
         return 200, "LIVE" if path == "/ready" else ""
+
+
+class SlowEnvoy(LiveEnvoy):
+    """Is initialized only after the runner has asked the control plane several times."""
+
+    polls = 0
+
+    async def is_initialized(self) -> bool:
+        self.polls += 1
+        return self.polls > 3
+
+
+async def start_warnings(
+    options: Options, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> list[str]:
+    """Return the warnings of a runner whose new Envoy has not connected."""
+    for name in ("START_S", "RETRY_S", "ASK_PAUSE_S_MAX"):
+        monkeypatch.setattr(f"dp.reports.{name}", 0.0)
+    with_new_run_id({}, options.work_dir)
+    await Reports(options)._explain_start(SlowEnvoy(Address()))
+    return [record.getMessage() for record in caplog.records if record.name == "raftmesh.dp"]
+
+
+async def test_a_slow_start_causes_a_warning_only_if_it_lasts(
+    make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    _, options = await connected(make_api, tmp_path, "sidecar")
+    assert await start_warnings(options, monkeypatch, caplog) == []
+    monkeypatch.setattr("dp.reports.SLOW_START_S", 0.0)
+    (warning,) = await start_warnings(options, monkeypatch, caplog)
+    assert f"Envoy's log in {tmp_path}/envoy.log" in warning
+
+
+async def test_a_name_conflict_is_logged_once_with_its_remedy(
+    make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    api, options = await connected(make_api, tmp_path, "sidecar")
+    duplicate = {"address": "10.0.0.2", "time": datetime.now(UTC).isoformat(), "refused": True}
+    stream = {"id": "cp-9/0/1", "connectTime": "2026-01-01T00:00:00Z", "duplicate": duplicate}
+    await store(
+        api, {"type": "DataplaneInsight", "mesh": "default", "name": "web", "subscriptions": [stream]}
+    )
+    (warning,) = await start_warnings(options, monkeypatch, caplog)
+    assert "in use by another machine; give this one its own name" in warning
 
 
 async def test_an_omitted_server_name_is_a_problem_only_for_other_zones(
