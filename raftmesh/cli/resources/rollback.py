@@ -7,6 +7,7 @@ changed since the plan. The control plane decides what is written (cp/api/resour
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from http import HTTPStatus
 
 import click
 import msgspec
@@ -157,7 +158,14 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> CommitSummary:
 
 def _expect_no_later_canary(client: Client, index: int, mesh: str, actor: str) -> None:
     """Raise CommandError if a canary to a version is a later change than this index. The history does not list it."""
-    for guard in client.guards(mesh=mesh):
+    try:
+        guards = client.guards(mesh=mesh)
+    except CommandError as error:
+        # A control plane without the package observe has no list of guards, and runs no canaries.
+        if error.status == HTTPStatus.METHOD_NOT_ALLOWED:
+            return
+        raise
+    for guard in guards:
         canary = guard.canary
         if canary is None or guard.resources or guard.index < index or actor not in ("", guard.author):
             continue

@@ -99,6 +99,8 @@ def test_the_first_call_works_without_observe_and_guards_are_refused(tmp_path: P
         assert "web" in shell.run("raftmesh plan -f timeout.json").stdout
         shell.follow(Step("raftmesh apply -f timeout.json", None))
         assert "long-connect" in shell.follow(Step("raftmesh get meshtimeouts", None))
+        assert "rolled back" in shell.run("raftmesh undo --yes").stdout
+        assert "without the package observe" in shell.run("raftmesh top").stdout
 
 
 @pytest.mark.long

@@ -69,3 +69,8 @@ assert cluster is raftmesh_api.cluster
 assert raftmesh.api.guards.Guard is raftmesh.Guard
 """
     subprocess.run([sys.executable, "-c", program], check=True, timeout=120)
+
+
+def test_the_former_name_of_the_declarations_needs_no_import_of_its_own() -> None:
+    program = "import raftmesh; assert raftmesh.api.guards.Guard is raftmesh.Guard"
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=120)
