@@ -363,7 +363,8 @@ def verify(
             )
         claims = _signed_claims(token, pems)
     except (jwt.PyJWTError, ValueError) as error:
-        raise InvalidToken(f"the token is not valid: {error}{_wrong_type_hint(token, keys)}") from error
+        remedy = _wrong_type_hint(token, keys) or "; check that it is complete, and from this control plane"
+        raise InvalidToken(f"the token is not valid: {error}{remedy}") from error
     _check_type(claims, keys)
     if not ignore_expiry:
         _check_times(claims, now_s)

@@ -16,7 +16,10 @@ from mesh.reader import Reader
 from mesh.resource import Resource
 
 PERMISSION = "MeshTrafficPermission"
-_OWN_DOMAIN = "; if a MeshIdentity sets spiffeID.trustDomain, use that as the prefix"
+_OWN_DOMAIN = (
+    "; if a MeshIdentity sets spiffeID.trustDomain, use that as the prefix, "
+    "as `raftmesh mesh init --allow-all` does"
+)
 
 
 @analyzer(

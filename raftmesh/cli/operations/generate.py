@@ -339,7 +339,7 @@ def _sign(
 
 
 def _print_token(token: str, output: str) -> None:
-    """Print a token without a newline, as kumactl does: the output is often put straight into a file."""
+    """Print a token. A file or a pipe gets it without a newline, as from kumactl."""
     if output != "text":
         sys.stdout.write(render({"token": token}, output))
         return

@@ -49,6 +49,9 @@ Body = Callable[[], Coroutine[Any, Any, int]]
 )
 def up(script: bool, given_directory: str, ports: str | None, zones_count: int | None) -> int:
     """Run a demo on this machine: control planes, services and their Envoys."""
+    # These belong to the user's own replica, and would override the settings of all replicas of the demo.
+    for variable in ("RAFTMESH_RAFT_DATA_DIR", "RAFTMESH_JOIN_TOKEN"):
+        os.environ.pop(variable, None)
     is_fixed = ports == "fixed" or (ports is None and not script)
     directory = (
         Path(given_directory) if given_directory else default_directory("fixed" if is_fixed else "auto")

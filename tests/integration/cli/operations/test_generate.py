@@ -47,6 +47,16 @@ async def test_tokens_from_the_control_plane(make_api: ApiFactory, cli: Cli) -> 
     assert verify(api.worker.live.view, USER, ran.out, time.time())["Groups"] == ["ops"]
 
 
+@pytest.mark.parametrize("is_terminal", [True, False])
+async def test_a_token_ends_its_line_only_on_a_terminal(
+    make_api: ApiFactory, cli: Cli, monkeypatch: pytest.MonkeyPatch, is_terminal: bool
+) -> None:
+    monkeypatch.setattr("raftmesh.cli.operations.generate.is_terminal", lambda stream: is_terminal)
+    ran = await cli("generate", "user-token", "--name", "jane", *DAY, api=await make_api(**ISSUERS))
+    assert ran.status == 0, ran.err
+    assert ran.out.endswith("\n") == is_terminal
+
+
 async def test_a_token_that_is_signed_here(cli: Cli, tmp_path: Path) -> None:
     key = tmp_path / "key"
     for form in ("pem", "pem-base64"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import subprocess
 import sys
@@ -9,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.waiting import eventually
 from raftmesh.cli.processes.up import default_directory
 from raftmesh.demo.local import LocalMesh, UpError
 from raftmesh.demo.zones import LocalZones
@@ -43,6 +45,21 @@ def test_a_reader_that_closes_the_output_leaves_no_process_behind(tmp_path: Path
         running.wait(60)
     arguments = [path.read_bytes() for path in Path("/proc").glob("[0-9]*/cmdline") if path.exists()]
     assert not [found for found in arguments if bytes(tmp_path) in found]
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_the_demo_leaves_the_data_directory_of_the_user_alone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAFTMESH_RAFT_DATA_DIR", str(tmp_path / "own"))
+    command = [sys.executable, "-m", "raftmesh.cli", "up", "--script", "--dir", str(tmp_path / "mesh")]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as running:
+        try:
+            asyncio.run(eventually(lambda: list(tmp_path.glob("mesh/*/data")), within_s=120))
+        finally:
+            running.terminate()
+    assert not (tmp_path / "own").exists()
 
 
 def test_replicas_of_all_zones_have_known_ports(tmp_path: Path) -> None:

@@ -131,6 +131,7 @@ async def test_localhost_need_not_be_the_administrator(make_api: ApiFactory) -> 
     assert (await api.get("/who-am-i")).status == 401
     refused = await api.get("/meshes", headers={"Authorization": "Bearer nonsense"})
     assert (refused.status, refused.json["title"]) == (401, "Invalid authentication data")
+    assert "check that it is complete" in refused.json["detail"]
 
 
 @pytest.mark.parametrize("body", ["", "{", "[]", "null"])
