@@ -17,6 +17,8 @@ from pathlib import Path
 from random import Random
 from typing import IO, Any, NamedTuple, TypeVar, cast
 
+# A worker would import this during the first simulation, and its modules would keep that one's clocks and patches.
+import observe.extension  # noqa: F401
 from chaos.memory.store import MemoryStore
 from chaos.proxies.processes import BEGIN_S, Machine, Process, now, true_time
 from chaos.trials import Patches, returns

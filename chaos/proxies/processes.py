@@ -215,7 +215,7 @@ def _clock_name(value: Any) -> str:
 @cache
 def _with_clocks() -> list[FunctionType]:
     """The functions and methods of the control plane that have a clock among their defaults."""
-    modules = [each for name, each in sys.modules.items() if name.startswith(("cp.", "xds."))]
+    modules = [each for name, each in sys.modules.items() if name.startswith(("cp.", "observe.", "xds."))]
     members = [each for module in modules for each in vars(module).values()]
     members += [each for owner in members if isinstance(owner, type) for each in vars(owner).values()]
     functions = dict.fromkeys(each for each in members if isinstance(each, FunctionType))

@@ -6,6 +6,7 @@ import asyncio
 import copy
 import subprocess
 import sys
+import time
 from collections import Counter
 from random import Random
 
@@ -20,6 +21,7 @@ from chaos.proxies.world import World
 from chaos.trials import apply
 from chaos.workloads.dimensions import Workload
 from chaos.workloads.features import POLICIES, RESOURCES
+from observe.traffic.service import Traffic
 
 
 def test_a_dead_stream_does_not_undo_the_deregistration_of_its_successor() -> None:
@@ -77,3 +79,14 @@ def test_the_trace_of_a_seed_repeats() -> None:
     )
     assert "restored from a backup" in first
     assert first == second
+
+
+def test_the_extension_reads_the_clock_of_the_current_simulation() -> None:
+    async def error_of_clock_s(later_s: float) -> float:
+        await asyncio.sleep(later_s)
+        world = World(plain(), Random(0), 1, 1, Counter(), [])
+        await world.prepare(instances=1)
+        return world.cluster.workers[0].services.get(Traffic).clock() - time.time()
+
+    with apply(WITHOUT_SOCKETS):
+        assert [processes.run(error_of_clock_s(later_s)) for later_s in (0, 1000)] == [0, 0]
