@@ -14,11 +14,11 @@ import re
 import shutil
 import sys
 import sysconfig
-import tomllib
 from importlib.metadata import distribution, distributions
 from pathlib import Path
 
 from chaos.commands import run
+from raftmesh.compose.image import PACKAGES
 from tests.support.kubernetes.cluster import START_S, Kubernetes
 from tests.support.paths import ROOT
 
@@ -57,9 +57,7 @@ async def build(cluster: Kubernetes) -> None:
         dependencies = _dependencies(requirements)
         await _compile(dependencies)
         await cluster.image(base, _python(cluster.directory / "image") | dependencies | iptables())
-    patterns = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"]["find"]
-    folders = [ROOT / each.rstrip("*") for each in patterns["include"]]
-    own = {f"{_SITE}/{each.name}": str(each) for each in folders}
+    own = {f"{_SITE}/{package}": str(ROOT / package) for package in PACKAGES}
     await _compile(own)
     await cluster.image(RAFTMESH, own | _installed("raftmesh", ".dist-info"), ["raftmesh"], base, "5678")
     service = ["python", "-m", "raftmesh.demo.service", "--host=0.0.0.0", f"--port={APP_PORT}", "--name=app"]
