@@ -15,12 +15,12 @@ from msgspec import structs
 
 from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_KEYS, TAGGED_SERVICES
+from chaos.trials import apply
 from chaos.workload.history import KIND, told_by_log
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from cp.write.writer import ResourceWriter
 from raftstore.port import Checksum, Status, Store
 from raftstore.state.records import Requests
 from raftstore.types import Bookmark, Commit, FeedItem, Outcome, Put, Txn
@@ -156,10 +156,9 @@ class SkippingWorker(Worker):
     live_type: type[LiveView] = SkippingLive
 
     def __init__(self, config: Config, store: Store) -> None:
-        super().__init__(config, store)
-        self.live = self.live_type(store, self.metrics)
-        self.resources = ResourceWriter(store, self.live, config, self.metrics)
-        self.context = replace(self.context, live=self.live, resources=self.resources)
+        # The constructor hands the view to all parts of the worker, so it cannot be replaced afterwards.
+        with apply({"cp.process.worker:LiveView": lambda _: self.live_type}):
+            super().__init__(config, store)
 
 
 class ForgetfulWorker(SkippingWorker):
