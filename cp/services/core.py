@@ -33,12 +33,12 @@ from kds.link_status import epoch_of
 from mesh.admission.admit import complete
 from mesh.documents.codec import encode_value
 from mesh.hostnames import SELECTORS
-from mesh.kinds.common import EmptySpec
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
 from mesh.kinds.proxies import pods
 from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.kinds.services.others import Workload
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.unreachable import LAST_RESORT, with_unreachable_label
 from mesh.resource import (
@@ -361,7 +361,7 @@ class Generators:
             status = self._of(key.mesh).engine.get(wanted_workload, key.mesh, key.name)
             if status is None:
                 return None
-            resource = replace(resource, spec=EmptySpec(), status=status)
+            resource = replace(resource, spec=Workload(), status=status)
         else:
             return stored
         if stored is None:

@@ -1,4 +1,6 @@
-"""The interface through which the API's writes are reviewed and guarded, and the write that uses it.
+"""Commit a write of the API, warn about its consequences (its review), and start a guard if the client asks for one.
+
+A guard watches the calls between services after the change, and undoes the change if they get worse.
 
 The core's Reviewer needs only the view. The extension `observe` replaces it with one that also knows the traffic.
 """

@@ -116,7 +116,3 @@ class Vip(Model):
     """
 
     ip: str | None = None
-
-
-class EmptySpec(Model):
-    """A workload: the Dataplanes that share a `kuma.io/workload` label. Its spec is empty; it only has a status."""

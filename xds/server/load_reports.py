@@ -73,7 +73,9 @@ class LoadSink(Protocol):
 class _Stream:
     """The state of one LRS stream.
 
-    Without a handle, the proxy is told to report nothing. It is not refused, because Envoy would retry every 5 seconds.
+    Attributes:
+        handle: Receives the proxy's load reports. If traffic is not collected, it is None, and the proxy is told to
+            report nothing. The stream is not refused, because Envoy would retry every 5 seconds.
     """
 
     def __init__(self, call: Call) -> None:

@@ -156,7 +156,7 @@ class Departures:
     # --- events ---------------------------------------------------------------------------
 
     def start(self, view: View, wall_ms: int) -> None:
-        """Enqueue every proxy that has an insight.
+        """Schedule the first check of every proxy that has an insight, for whether to mark or delete it.
 
         Args:
             view: A view that a quorum has confirmed to be current.

@@ -11,10 +11,14 @@ from mesh.errors import FieldError
 from mesh.kinds import checks
 from mesh.kinds.base import Int32, Kds, Kind, Model, Port, default
 from mesh.kinds.checks import Errors
-from mesh.kinds.common import Condition, EmptySpec
+from mesh.kinds.common import Condition
 from mesh.limits import NAME_CHARS_MAX
 from mesh.reader import Reader
 from mesh.resource import Resource
+
+
+class Workload(Model):
+    """A workload: the Dataplanes that share a `kuma.io/workload` label. Its spec is empty; it only has a status."""
 
 
 class WorkloadProxies(Model):
@@ -139,7 +143,7 @@ WORKLOAD = Kind(
     short="wl",
     singular="Workload",
     plural="Workloads",
-    spec_type=EmptySpec,
+    spec_type=Workload,
     status_type=WorkloadStatus,
     kds=Kds.ZONE_TO_GLOBAL,
     validate=validate_workload,
