@@ -215,8 +215,8 @@ def _check_dataplane(reader: Reader, join: Join, dataplane: Resource) -> None:
     """Check it as its stream will be, so that a mistake costs no use; its name as for a token that has none."""
     if not f"{dataplane.name}-".startswith(join.name_prefix):
         raise CannotEnroll(
-            f"the name {dataplane.name!r} must begin with {join.name_prefix!r}; change it, or generate a join token "
-            "with another --name-prefix"
+            f"the name {dataplane.name!r} must begin with {join.name_prefix!r}; use a join token for this service, "
+            "change --name, or generate a join token with another --name-prefix"
         )
     binding = join.claims["Binding"]
     try:

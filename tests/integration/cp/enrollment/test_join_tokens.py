@@ -124,7 +124,7 @@ async def test_a_refusal_costs_no_use(plane: Plane) -> None:
     for reason, document in (
         ("another machine has joined", dataplane("web-1")),
         ("already exists", dataplane("web-2")),
-        ("must begin with 'web-'", dataplane("payments-1")),
+        ("must begin with 'web-'; use a join token for this service", dataplane("payments-1")),
         ("belongs to another service", dataplane("web-admin-2")),
         ("tags", dataplane("web-3", "payments")),
         ("labels", dataplane("web-3", labels={"app": "payments"})),
