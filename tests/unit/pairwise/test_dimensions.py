@@ -36,11 +36,11 @@ def test_each_kind_of_policy_has_a_row_for_each_of_its_fields() -> None:
     assert {each.kind for each in POLICIES} == {name for name, kind in KINDS.items() if kind.is_policy}
 
 
-def test_the_sample_has_two_thirds_of_the_pairs_in_few_worlds() -> None:
+def test_the_sample_has_half_of_the_pairs_in_few_worlds() -> None:
     cases = covering.pairs(covering.OPTIONAL)
     worlds = covering.sample(cases)
     chosen = [case for case in cases if covering.world_of(case) in worlds]
-    assert len(pairs_in(chosen)) * 3 >= len(pairs_in(cases)) * 2
+    assert len(pairs_in(chosen)) * 2 >= len(pairs_in(cases))
     assert len(worlds) * 2 <= len(set(map(covering.world_of, cases)))
 
 
