@@ -32,6 +32,7 @@ from kube.webhooks.resources import ResourceWebhooks
 from kube.webhooks.reviews import Request
 from mesh import records
 from mesh.analysis.registry import Category, Needs, select
+from mesh.analysis.runner import load_analyzers
 from mesh.analysis.status import statuses
 from mesh.documents.codec import decode
 from mesh.documents.kubernetes import to_kubernetes
@@ -43,6 +44,7 @@ from mesh.records.links import LinkStatus
 from mesh.records.tokens import IssuedToken
 from mesh.records.values import GENERATORS, Failure, JoinTokenUses
 from mesh.resource import PROXYLESS, Resource, ResourceKey
+from observe.diagnosis import analyzers
 from raftmesh.cli.resources.lint import lint_documents
 from raftstore.port import Member, Status
 from tests.support.cli.running import Cli
@@ -481,6 +483,8 @@ EXAMPLES = {
         "zones", "auth.type is none", environ=GLOBAL | {"RAFTMESH_MULTIZONE_GLOBAL_KDS_AUTH_TYPE": "none"}
     ),
 }
+# No worker has loaded the extension yet.
+load_analyzers(analyzers)
 ANALYZERS = {analyzer.name: analyzer for analyzer in select(*Needs)}
 
 
