@@ -95,14 +95,14 @@ async def test_what_the_command_does_is_told_when_asked(
 @pytest.mark.parametrize(
     ("address", "said"),
     [
-        ("http://127.0.0.1:1", "http://127.0.0.1:1: Connection refused\n"),
+        ("http://127.0.0.1:1", "http://127.0.0.1:1: Connection refused; start the replica with"),
         ("nonsense", "address 'nonsense': must be a URL such as http://localhost:5681\n"),
     ],
 )
 async def test_nobody_there_is_told_in_the_words_of_the_system(cli: Cli, address: str, said: str) -> None:
     for command in (("get", "meshes"), ("watch",), ("cluster", "members")):
         ran = await cli(*command, "--cp-address", address)
-        assert (ran.status, ran.err.endswith(said)) == (1, True), ran.err
+        assert (ran.status, said in ran.err) == (1, True), ran.err
 
 
 @pytest.mark.parametrize(
