@@ -17,7 +17,7 @@ from chaos.waiting import eventually
 from dp.proxyless.probes import Endpoint, client_context, probe
 from mesh.registry import POLICY_KINDS
 from tests.support.policies.harness import HOST, MESH
-from tests.support.proxyless.harness import MTLS, PORT, PUT, TOOLS, GrpcMesh, xds
+from tests.support.proxyless.harness import MTLS, PORT, PUT, TOOLS, GrpcMesh, inbound, xds
 
 pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 LONG = [pytest.mark.slow, pytest.mark.long]
@@ -91,10 +91,20 @@ async def test_a_server_refuses_a_client_without_a_certificate(mesh: GrpcMesh) -
 
 
 async def test_a_client_refuses_a_server_with_another_identity(mesh: GrpcMesh) -> None:
-    for name, identity in (("true", "backend"), ("false", "bank")):
-        await mesh.service(name, {"version": "v1"}, identities=[{"type": "ServiceTag", "value": identity}])
-    await mesh.web.sees(xds("true"), "v1")
-    assert await mesh.web.calls(xds("false")) == {"UNAVAILABLE": 1}
+    """The only instance of `bank` is registered at the address of a server that has the identity of `backend`."""
+    networking = {"address": HOST, "inbound": [inbound("bank", mesh.ports["v1"])]}
+    await mesh.put("dataplanes", "Dataplane", "bank", networking=networking, labels=dict(mesh.labels))
+    await mesh.service("bank", {"kuma.io/service": "bank"})
+
+    async def is_available() -> bool:
+        service = await mesh.call("GET", f"/meshes/{MESH}/meshservices/bank")
+        return service["spec"].get("state") == "Available"
+
+    # Without an endpoint, the call would fail for another reason.
+    await eventually(is_available)
+    await mesh.web.sees(xds("v1"), "v1")
+    assert await mesh.web.calls(xds("bank")) == {"UNAVAILABLE": 1}
+    await mesh.call("DELETE", f"/meshes/{MESH}/dataplanes/bank")
 
 
 async def test_a_denial_by_identity_holds_at_both_kinds_of_servers(mesh: GrpcMesh) -> None:
