@@ -164,6 +164,8 @@ class Churn:
 
 def _allocated_blocks() -> int:
     """Return the number of memory blocks in use, without the function caches that have a maximum size."""
+    # The tests freeze the objects of imported modules, which would hide their caches from `get_objects`.
+    gc.unfreeze()
     cache_type = type(functools.lru_cache(int))
     for candidate in gc.get_objects():
         if type(candidate) is cache_type and candidate.cache_info().maxsize is not None:
