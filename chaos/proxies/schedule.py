@@ -89,6 +89,8 @@ class Schedule:
         handlers, level, disabled = root.handlers, root.level, root.manager.disable
         root.handlers = [world]
         root.setLevel(logging.INFO if self._logs else logging.ERROR)
+        # The audit log has a level of its own, and its random token IDs would make each trace different.
+        world.setLevel(root.level)
         logging.disable(logging.NOTSET)
         try:
             yield
