@@ -53,7 +53,7 @@ def test_the_contracts_of_one_way_imports_hold() -> None:
 
 def test_the_diagram_of_the_packages_is_their_import_contract() -> None:
     diagram = DESIGN.read_text().split("## Packages")[1].split("```")[1]
-    rows = [line.split("  ")[0] for line in diagram.splitlines()[1:]]
+    rows = [line.split("  ")[0].replace("/", "") for line in diagram.splitlines()[1:]]
     contract = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"][0]
     assert rows == contract["layers"]
     assert sorted(" | ".join(rows).split(" | ")) == sorted(PACKAGES)
