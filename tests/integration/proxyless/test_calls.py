@@ -92,9 +92,10 @@ async def test_a_server_refuses_a_client_without_a_certificate(mesh: GrpcMesh) -
 
 async def test_a_client_refuses_a_server_with_another_identity(mesh: GrpcMesh) -> None:
     """The only instance of `bank` is registered at the address of a server that has the identity of `backend`."""
+    # After the Dataplane, the control plane would generate a MeshService of this name.
+    await mesh.service("bank", {"kuma.io/service": "bank"})
     networking = {"address": HOST, "inbound": [inbound("bank", mesh.ports["v1"])]}
     await mesh.put("dataplanes", "Dataplane", "bank", networking=networking, labels=dict(mesh.labels))
-    await mesh.service("bank", {"kuma.io/service": "bank"})
 
     async def is_available() -> bool:
         service = await mesh.call("GET", f"/meshes/{MESH}/meshservices/bank")
