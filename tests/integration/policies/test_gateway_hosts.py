@@ -42,12 +42,13 @@ class Gateway(World):
     async def _service(self, name: str) -> None:
         """A service whose endpoint is the application itself."""
         app = await self.app(name)
-        tags = {"kuma.io/service": name, "kuma.io/protocol": "http"}
-        networking = {"address": HOST, "inbound": [{"port": app.port, "tags": tags}]}
-        await self.put("dataplanes", "Dataplane", name, networking=networking)
         selector = {"dataplaneTags": {"kuma.io/service": name}}
         ports = [{"port": PORT, "targetPort": app.port, "appProtocol": "http"}]
         await self.put("meshservices", "MeshService", name, spec={"selector": selector, "ports": ports})
+        # The Dataplane comes second, or the control plane might generate a MeshService of this name first.
+        tags = {"kuma.io/service": name, "kuma.io/protocol": "http"}
+        networking = {"address": HOST, "inbound": [{"port": app.port, "tags": tags}]}
+        await self.put("dataplanes", "Dataplane", name, networking=networking)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
