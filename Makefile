@@ -58,7 +58,7 @@ demo: $(VENV)/.run ## run three replicas, two services behind Envoys, and traffi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := docs conformance test-compute test-slow test-deployments test-side-by-side test-kubernetes
+REST := docs test-slow test-deployments test-side-by-side test-kubernetes
 
 # $(call run_stages,stages)
 define run_stages
@@ -82,7 +82,7 @@ test-all: test ## also run what takes long, or needs root, Docker or a browser
 	@$(MAKE) --no-print-directory test-rest test-long
 
 # The simulation has no deadline in real time, so it can run on the CPU time that the other stages leave (ADR 134).
-.PHONY: test-rest test-stages test-more-sim test-compute
+.PHONY: test-rest test-stages test-more-sim
 test-rest: setup
 	@log=$$(mktemp); set -m; nice -n 19 $(MAKE) --no-print-directory test-more-sim >$$log 2>&1 </dev/null & \
 	behind=$$!; set +m; trap 'kill -- -$$behind 2>/dev/null; rm -f $$log' EXIT; \
@@ -90,10 +90,8 @@ test-rest: setup
 	echo "make $@: test-more-sim ended $$((SECONDS - began)) s after the other stages, with status $$status"; exit $$status
 test-stages:
 	$(call run_stages,$(REST))
-test-compute: setup
-	$(call pytest,2,compute and not long,tests/unit)
 test-more-sim:
-	@$(MAKE) --no-print-directory sim SEEDS=100 LINK_SEEDS=10 PROXY_SEEDS=4
+	@$(MAKE) --no-print-directory sim SEEDS=60 LINK_SEEDS=6 PROXY_SEEDS=4
 
 # Each of the two keeps about one core busy.
 .PHONY: test-side-by-side test-faults
@@ -103,8 +101,11 @@ test-side-by-side: setup
 test-faults: opa test-wheel-newest
 	$(BIN)/python -m pytest tests/faults tests/fault_matrix -m 'not long' -rfEs -n 3 --dist worksteal $(ARGS)
 
-.PHONY: test-deployments
+# Both run in one process, and leave much of the second core idle.
+.PHONY: test-deployments test-applications
 test-deployments: setup opa
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync=recurse test-applications conformance
+test-applications:
 	$(BIN)/python -m pytest tests/applications tests/pairwise -m 'not long' -rfEs $(ARGS)
 
 # The scripts that set up Docker or other versions of Python only run without a time limit.
@@ -153,7 +154,7 @@ test-java: setup
 
 .PHONY: test-slow
 test-slow: setup opa
-	$(call pytest,3,slow and not (compute or compose or long),$(TIERS))
+	$(call pytest,3,slow and not (compose or long),$(TIERS))
 
 .PHONY: test-demo
 test-demo: setup

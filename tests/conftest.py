@@ -43,7 +43,7 @@ if "MUTANT_UNDER_TEST" in os.environ:
     settings.load_profile("mutants")
 
 
-_WITH_PROCESSES = {"process", "envoy", "compose"}
+_NOT_UNIT = {"slow", "process", "envoy", "compose"}
 _IO_EVENTS = {"socket.bind", "socket.connect", "subprocess.Popen"}
 _io_seen: set[str] = set()
 _DATA_DIR = Config().raft.data_dir
@@ -74,7 +74,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker("slow")
     elif item.path.is_relative_to(ROOT / "tests/unit"):
         markers = {marker.name for marker in item.iter_markers()}
-        item.add_marker("slow" if markers & _WITH_PROCESSES else "compute" if "slow" in markers else "unit")
+        item.add_marker("slow" if markers & _NOT_UNIT else "unit")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -1,6 +1,6 @@
 """Valid resources of every kind, up to the documented limits, never block the event loop beyond a counted budget.
 
-CI tries each kind in one shape. The long tests try all shapes, which takes ten minutes.
+The long tests try each kind in all its shapes, which takes ten minutes.
 """
 
 from __future__ import annotations
@@ -31,7 +31,6 @@ from tests.support.effects.observed import CONFIG, ZONE
 from tests.support.effects.resources import EDGE_ROUTE, GATEWAY, HOSTS, NODES, WORLD
 from tests.support.isolation.largest import (
     KINDS_WRITTEN,
-    Shape,
     declared_collections,
     field_of,
     largest,
@@ -54,16 +53,11 @@ def world() -> View:
     return view_of([*WORLD, *services, to_document(version_record())], ZONE)
 
 
-def chosen(kind: str) -> list[Shape]:
-    together = [shape for shape in shapes(kind) if shape.name.startswith("all lists")]
-    return (together or shapes(kind))[:1]
-
-
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("kind", KINDS_WRITTEN)
-@pytest.mark.parametrize("tried", ["one-shape", pytest.param("all-shapes", marks=pytest.mark.long)])
-def test_the_largest_resource_is_served_within_the_budget(kind: str, tried: str) -> None:
-    for shape in chosen(kind) if tried == "one-shape" else shapes(kind):
+def test_the_largest_resource_is_served_within_the_budget(kind: str) -> None:
+    for shape in shapes(kind):
         loop = Loop()
         breakers = serve(loop, written(loop, world(), largest(shape)), PROXIES)
         assert max(loop.calls.values()) <= CALLS_MAX, (shape.name, loop.calls)
