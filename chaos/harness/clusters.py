@@ -44,7 +44,7 @@ class Replica(Machine):
 
     @property
     def url(self) -> str:
-        return f"http://{self.address}:{API_PORT}"
+        return f"http://{self.host}:{API_PORT}"
 
     @property
     def data_dir(self) -> Path:
@@ -121,21 +121,22 @@ class Cluster:
         files = self.ca_path.parent / replica.name
         raft: dict[str, Any] = {"nodeId": replica.name, "dataDir": str(replica.data_dir)}
         if others := [each for each in self.replicas if each is not replica]:
-            peers = [f"{each.name}={each.address}:{RAFT_PORT}" for each in others]
+            peers = [f"{each.name}={each.host}:{RAFT_PORT}" for each in others]
             raft |= {
-                "listen": f"{replica.address}:{RAFT_PORT}",
+                "listen": f"{replica.host}:{RAFT_PORT}",
                 "peers": peers,
                 "tlsDir": str(self._peers_dir),
             }
             raft["electionTimeout"] = "1500ms"  # the machines share a few cores
+        everywhere = "::" if self.network.is_ipv6_only else "0.0.0.0"
         return {
             "general": {"tlsCertFile": f"{files}.pem", "tlsKeyFile": f"{files}.key"},
             "raft": raft,
             "apiServer": {
-                "http": {"interface": "0.0.0.0"},
+                "http": {"interface": everywhere},
                 "authn": {"tokens": {"validator": {"publicKeys": [{"kid": "rig", "key": public_key}]}}},
             },
-            "diagnostics": {"interface": "0.0.0.0"},
+            "diagnostics": {"interface": everywhere},
         }
 
     def _issue_for_peers(self) -> None:

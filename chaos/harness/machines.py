@@ -13,7 +13,7 @@ from pathlib import Path
 from chaos.commands import COMMAND_S, run
 from chaos.fault_proxy import FaultProxy
 from chaos.harness.isolation import with_mounts
-from chaos.harness.namespaces import CLIENT_ADDRESS_V6, DEVICE, Network
+from chaos.harness.namespaces import CLIENT_ADDRESS_V6, DEVICE, PREFIX_V6, Network, bracketed
 from chaos.waiting import eventually
 from raftmesh.demo.launcher import THIS_BUILD
 from raftmesh.demo.processes import Process
@@ -38,7 +38,8 @@ class Machine:
     ) -> None:
         self.name, self.network, self.number = name, network, number
         self.address = network.address(number)
-        self.address_v6 = f"fd77::{number}"
+        self.address_v6 = f"{PREFIX_V6}{number}"
+        self.hostname = ""  # of its future processes; by default that of the test
         self.directory = directory / name
         self.directory.mkdir()
         self.program: Sequence[str] = THIS_BUILD
@@ -49,10 +50,21 @@ class Machine:
         self._mounts: dict[str, Path] = {}
         self._is_unplugged = False
 
+    @property
+    def host(self) -> str:
+        """Its address as it is written in a URL or before a port."""
+        return bracketed(self.address)
+
+    async def renumber(self, hostname: str = "") -> None:
+        """Give it a new address at once, as DHCP may, and another host name for its future processes."""
+        await self.network.renumber(self.number)
+        self.address = self.network.address(self.number)
+        self.hostname = hostname or self.hostname
+
     def inside(self, command: Sequence[str]) -> list[str]:
         """Return the command that runs `command` on this machine."""
-        if self._mounts:
-            command = with_mounts(self._mounts, command)
+        if self._mounts or self.hostname:
+            command = with_mounts(self._mounts, command, hostname=self.hostname)
         return self.network.inside(self.number, command)
 
     def entered(self) -> contextlib.AbstractContextManager[None]:

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from chaos.harness.clusters import KDS_PORT, POLL_S, PROXY_PORT, START_S, Cluster, Replica
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.machines import LoadBalancer, Machine
-from chaos.harness.namespaces import Network
+from chaos.harness.namespaces import Network, bracketed
 from chaos.harness.proxies import Proxy, border, dataplane, inbound_of
 from chaos.harness.traffic import Sender, Traffic, request
 from chaos.trials import RigFailed, merged
@@ -137,7 +137,7 @@ class MeshHarness:
         """A cluster that connects to Global with a token, under its own name or as `zone`."""
         token = self.directory / f"{name}.token"
         token.write_text(await _token(global_, "zone", zone=zone or name, scope=["cp"]))
-        address = ",".join(f"grpcs://{each.address}:{KDS_PORT}" for each in global_.replicas)
+        address = ",".join(f"grpcs://{each.host}:{KDS_PORT}" for each in global_.replicas)
         kds = {"rootCaFile": str(global_.ca_path), "auth": {"tokenPath": str(token)}}
         link = {"multizone": {"zone": {"name": zone or name, "globalAddress": address, "kds": kds}}}
         cluster = await self.cluster(name, size, merged(link, settings or {}), start=start)
@@ -248,7 +248,8 @@ class MeshHarness:
         """Return a machine for a proxy of the cluster. It needs a document and a token before it can start."""
         proxy = await self.machine(Proxy, name)
         proxy.options = [
-            f"--cp-address=https://{server.address}:{PROXY_PORT}" for server in via or cluster.replicas
+            f"--cp-address=https://{bracketed(server.address)}:{PROXY_PORT}"
+            for server in via or cluster.replicas
         ]
         proxy.options += [f"--ca-cert-file={cluster.ca_path}", "--concurrency=1", "--drain-time=3s"]
         return proxy

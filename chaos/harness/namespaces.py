@@ -31,7 +31,8 @@ DEVICE = "eth0"
 SUBNET = f"10.77.{os.getpid() % 250}"
 # The addresses of the test's own machine. See `Machine.add_default_routes` for IPv6.
 CLIENT_ADDRESS = f"{SUBNET}.254"
-CLIENT_ADDRESS_V6 = "fd77::254"
+PREFIX_V6 = "fd77::"
+CLIENT_ADDRESS_V6 = f"{PREFIX_V6}254"
 CLIENT_NAMESPACE = "/proc/1/ns/net"  # only in an isolated test
 
 
@@ -43,9 +44,31 @@ class Network:
         self.tag = f"{PREFIX}{os.getpid()}"
         self.subnet = subnet
         self.client_address = f"{self.subnet}.254"
+        self.is_ipv6_only = False
+        self._renumbered: dict[int, int] = {}  # the last part of the address, by namespace
+        self._unused = itertools.count(253, -1)
 
     def address(self, number: int) -> str:
-        return f"{self.subnet}.{number}"
+        last = self._renumbered.get(number, number)
+        return f"{PREFIX_V6}{last}" if self.is_ipv6_only else f"{self.subnet}.{last}"
+
+    async def use_only_ipv6(self) -> None:
+        """Give namespaces no IPv4 address but that of their loopback. Call it before the first one is added."""
+        assert self.size == 0
+        self.is_ipv6_only = True
+        self.client_address = CLIENT_ADDRESS_V6
+        await run("ip", "addr", "add", *_on_device(self.client_address, self.tag))
+
+    async def renumber(self, number: int) -> None:
+        """Replace the address of a namespace by one that was never used. A `cut` does not follow it."""
+        ip = ("ip", "-n", self.namespace(number))
+        had_default_route = await run(*ip, "route", "show", "default")
+        await run(*ip, "addr", "del", *_on_device(self.address(number)))
+        self._renumbered[number] = next(self._unused)
+        await run(*ip, "addr", "add", *_on_device(self.address(number)))
+        # IPv4 routes go away with the last address.
+        if had_default_route:
+            await run(*ip, "route", "replace", "default", "via", self.client_address)
 
     def namespace(self, number: int) -> str:
         return f"{self.tag}-{number}"
@@ -131,7 +154,7 @@ class Network:
 
     async def redirect(self, sender: int, receiver: int, port: int) -> None:
         """Redirect Raft from `sender` to `receiver` to `port` at the client's address, until `heal`."""
-        target = f"{self.client_address}:{port}"
+        target = f"{bracketed(self.client_address)}:{port}"
         await self._rule(
             *(sender, "-t", "nat", "-A", "OUTPUT", "-p", "tcp", "-d", self.address(receiver)),
             *("--dport", RAFT_PORT, "-j", "DNAT", "--to-destination", target),
@@ -153,7 +176,8 @@ class Network:
         return range(1, self.size + 1)
 
     async def _rule(self, number: int, *rule: str) -> str:
-        return await run(*self.inside(number, ["iptables", "-w", *rule]))
+        program = "ip6tables" if self.is_ipv6_only else "iptables"
+        return await run(*self.inside(number, [program, "-w", *rule]))
 
     # --- making and removing ----------------------------------------------------------------------
 
@@ -176,12 +200,24 @@ class Network:
         end = ["type", "veth", "peer", "name", DEVICE, "netns", name]
         await run("ip", "-n", hub, "link", "add", f"v{number}", *end)
         await run("ip", "-n", hub, "link", "set", f"v{number}", "master", "br0", "up")
-        await run("ip", "-n", name, "addr", "add", f"{self.address(number)}/24", "dev", DEVICE)
+        await run("ip", "-n", name, "addr", "add", *_on_device(self.address(number)))
         await run("ip", "-n", name, "link", "set", DEVICE, "up")
         await run("ip", "-n", name, "link", "set", "lo", "up")
 
     async def _remove(self) -> None:
         await remove(self.tag)
+
+
+def bracketed(address: str) -> str:
+    """Return an IP address as it is written before a port."""
+    return f"[{address}]" if ":" in address else address
+
+
+def _on_device(address: str, device: str = DEVICE) -> list[str]:
+    """Return the arguments of `ip addr` for an address that can be used at once."""
+    if ":" in address:
+        return [f"{address}/64", "dev", device, "nodad"]
+    return [f"{address}/24", "dev", device]
 
 
 @contextlib.contextmanager
