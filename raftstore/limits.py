@@ -79,6 +79,12 @@ REDIAL_SOON_S = 0.05
 # All others. A restart takes about a second, and until all replicas are connected again, the next failure may
 # cause the loss of the quorum. So connect three times a second; each attempt costs a refused connection.
 REDIAL_S = 0.3
+# The replica with the lower ID dials less often, so that two connections seldom cross. Seeds are dialed as often.
+SEARCH_S = 1.5
+# The addresses of one DNS name that are dialed.
+SEED_ADDRESSES_MAX = 64
+# A replica that is not a member is reported until it has not connected for this long.
+NON_MEMBER_REPORTED_S = 10.0
 # A connection that ends sooner was refused by the other side, or breaks repeatedly.
 REDIAL_LASTED_S = 1.0
 # A start is delayed by this long if the replica's own address drops packets, as a pod's former address does.

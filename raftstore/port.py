@@ -21,6 +21,7 @@ class Member:
     wanted: the role of a pending membership change (voter or removed), or "".
     release, version: of its build, and the newest cluster version that this supports; "" and 0 if it is not connected.
     duplicate: the hosts of a second process with its ID that was refused within the last hour, and of the first one.
+    failure: why the last connection to it failed or was refused; "" while it is connected.
     """
 
     id: str
@@ -32,6 +33,7 @@ class Member:
     release: str = ""
     version: int = 0
     duplicate: tuple[str, str] | None = None
+    failure: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +51,8 @@ class Status:
     has_quorum: bool
     members: tuple[Member, ...]
     read_only_reason: str = ""  # e.g. "disk full"; "" when writes are possible
+    # The ID and the host of each replica that keeps connecting, although it is not a member.
+    non_members: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

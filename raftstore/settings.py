@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any
 
@@ -14,6 +14,8 @@ from raftstore.errors import StoreError
 from raftstore.net.certificates import BadCertificate, check_node_id
 
 DEFAULT_PORT = 5683
+# All addresses of IPv4 and IPv6.
+DEFAULT_LISTEN = f":{DEFAULT_PORT}"
 ELECTION_S_MIN = 0.1
 # Entries applied in one event-loop iteration. Each may contain ENTRY_TXNS_MAX transactions of some 30 microseconds.
 APPLY_BATCH = 8
@@ -29,6 +31,7 @@ class StoreConfig:
 
     peers: node id -> "host:port" of all initial voters; this replica may be omitted. Empty: a cluster with one
         replica. Later changes are in the log and take precedence.
+    seeds: further "host:port" at which any peer may be found, such as a DNS name of all replicas.
     tls_dir: the directory with ca.pem, <node_id>.pem and <node_id>.key; optional only without peers.
     cluster_id: by default that of the CA (raftstore/net/certificates.py), or without TLS the node id.
     join: this replica is not an initial voter; it waits until it is added.
@@ -41,8 +44,9 @@ class StoreConfig:
 
     node_id: str
     data_dir: str
-    listen: str = f"0.0.0.0:{DEFAULT_PORT}"
+    listen: str = DEFAULT_LISTEN
     peers: Mapping[str, str] = field(default_factory=dict)
+    seeds: Sequence[str] = field(default_factory=list)
     tls_dir: str = ""
     cluster_id: str = ""
     join: bool = False
@@ -65,6 +69,8 @@ class StoreConfig:
         parse_address("listen", self.listen)
         for node_id, address in self.peers.items():
             parse_address(f"peers[{node_id}]", address)
+        for seed in self.seeds:
+            parse_address("seeds", seed)
         if self.others() and not self.tls_dir:
             raise BadConfig(
                 "tls_dir: must be set, because replicas use mutual TLS; create certificates with `raftmesh cert`"
@@ -130,6 +136,7 @@ _TYPES: dict[str, tuple[type, ...]] = {
     "int": (int,),
     "float": (int, float),
     "Mapping[str, str]": (dict,),
+    "Sequence[str]": (list,),
 }
 
 
@@ -137,6 +144,8 @@ def _check_type(name: str, wanted: str, value: object) -> None:
     right = isinstance(value, _TYPES[wanted]) and (wanted == "bool" or not isinstance(value, bool))
     if right and isinstance(value, dict):
         right = all(isinstance(item, str) for item in value.values())
+    if right and isinstance(value, list):
+        right = all(isinstance(item, str) for item in value)
     if not right:
         raise BadConfig(f"{name}: {value!r:.60} is not of type {wanted}")
 
@@ -149,3 +158,8 @@ def parse_address(name: str, text: str) -> Address:
     if not colon or not port.isascii() or not port.isdigit() or int(port) > 65535:
         raise BadConfig(f"{name}: {text!r} is not HOST:PORT")
     return host.strip("[]"), int(port)
+
+
+def host_port(host: str, port: int) -> str:
+    """Return HOST:PORT, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

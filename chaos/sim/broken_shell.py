@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from functools import partial
 
 from chaos.sim.world.replica import Build, ObservedCore, SmallChunks
+from raftstore.consensus.filters.messages import Message
 from raftstore.consensus.leader_steps import POLL_S, LeaderSteps
 from raftstore.log.group_commit import GroupCommit
+from raftstore.membership.addresses import Addresses
+from raftstore.membership.positions import Positions
+from raftstore.net.frames import Value
 from raftstore.requests.forwarding import OnOutcome
 from raftstore.requests.reads_and_writes import Requests
 
@@ -58,6 +63,37 @@ class _VotesAfterDiskLoss(ObservedCore):
         super().start()
 
 
+class _BelievesRevertedDisk(ObservedCore):
+    """A replica whose disk was reverted takes part in elections."""
+
+    def _takes_part(self, message: Message) -> bool:
+        return not self.rejoin.silent
+
+
+class _UnboundedPositions(Positions):
+    def allows(self, message: Message) -> bool:
+        return not self.problem()
+
+
+class _VotesForAnyLog(ObservedCore):
+    """Once all voters have reported, a reverted replica compares a candidate's log only with its own."""
+
+    positions_type = _UnboundedPositions
+
+
+class _FixedAddresses(Addresses):
+    def received(self, peer: str, known: Mapping[str, Value], is_gone: Callable[[str], bool]) -> None:
+        super().received(
+            peer, {node_id: known[node_id] for node_id in known if node_id not in self.known}, is_gone
+        )
+
+
+class _KeepsFirstAddress(ObservedCore):
+    """A member's address is never updated."""
+
+    addresses_type = _FixedAddresses
+
+
 class _AnswersBeforeApplying(Requests):
     """A write is answered when it is committed, even if this replica has not applied it."""
 
@@ -74,5 +110,8 @@ SHELLS: tuple[Build, ...] = (
     Build("transfer-resumes-at-the-wrong-offset", sender=_WrongOffset),
     Build("deletes-a-snapshot-that-is-being-sent", sender=_DeletesSentSnapshot),
     Build("votes-after-disk-loss", core=_VotesAfterDiskLoss),
+    Build("believes-a-reverted-disk", core=_BelievesRevertedDisk),
+    Build("reverted-disk-votes-for-any-log", core=_VotesForAnyLog),
+    Build("keeps-the-first-address", core=_KeepsFirstAddress),
     Build("answers-before-applying", requests=_AnswersBeforeApplying),
 )

@@ -19,6 +19,7 @@ from kube.replicas.formation import Holds, Record, Start, start_with_data, why_n
 from kube.replicas.pod import Pod
 from mesh.tasks.concurrency import race
 from raftstore.errors import StoreError
+from raftstore.log.data_directory import discard
 from raftstore.net.certificates import BadCertificate
 from raftstore.replica.offline_recovery import new_cluster
 from raftstore.service.client import SocketStore
@@ -104,7 +105,7 @@ async def _keeps_data(pod: Pod, cluster_id: str) -> bool:
             await asyncio.sleep(RETRY_S)
     if start is Start.DISCARD:
         log.warning("the data of this volume is outdated: the replica was removed, or its cluster replaced")
-        volume.discard(Path(raft.data_dir))
+        discard(Path(raft.data_dir))
         return False
     if start is Start.RECOVER:
         log.warning("recovering the cluster from this replica alone; writes that it lacks are lost")

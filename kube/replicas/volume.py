@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 import logging
-import shutil
 from collections.abc import Mapping
 from pathlib import Path
 
 from kube.replicas.formation import Holds
 from raftstore.errors import Corrupt
 from raftstore.limits import RESTORE_EPOCH_GAP
-from raftstore.log.data_directory import DataDir, read_meta
-from raftstore.private_files import sync_dir
+from raftstore.log.data_directory import DataDir, discard, read_meta
 from raftstore.replica.offline_recovery import start_from, verify
 from raftstore.state.records import State
 from raftstore.state.snapshot import header_of
 
 log = logging.getLogger(__name__)
 
-DISCARDED = "discarded"
 # Above the first entry of an empty log, so that a replica that joins gets the snapshot.
 _FIRST_INDEX = 2
 
@@ -37,26 +34,6 @@ def examine(path: Path) -> tuple[Holds, str]:
         return Holds.DAMAGED, ""
     # Every log begins with a snapshot (`found_cluster`). Without one, a rebuild was interrupted.
     return (Holds.MEMBER, found.cluster_id) if found.snapshots else (Holds.EMPTY, "")
-
-
-def discard(path: Path) -> None:
-    """Empty a directory. If it has a snapshot, its content replaces that of its folder `discarded`. Raises OSError."""
-    aside, is_kept = path / DISCARDED, any(path.glob("snapshots/*"))
-    if is_kept:
-        shutil.rmtree(aside, ignore_errors=True)
-        aside.mkdir(mode=0o700)
-        log.warning("the earlier data of this replica is kept in %s", aside)
-    # meta.json first: whatever an interruption leaves is then not taken for intact data.
-    for name in ("meta.json", "wal", "snapshots", "addresses.json"):
-        entry = path / name
-        if entry.exists() and is_kept:
-            entry.rename(aside / name)
-        elif entry.is_dir():
-            shutil.rmtree(entry)
-        else:
-            entry.unlink(missing_ok=True)
-    if path.exists():
-        sync_dir(path)
 
 
 def found_cluster(path: Path, cluster_id: str, name: str, earlier_clusters: int) -> None:

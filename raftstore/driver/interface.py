@@ -8,7 +8,7 @@ run one at a time.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
 from typing import Protocol, TypeVar
 
@@ -23,6 +23,7 @@ class Lane(StrEnum):
     COMPACTION = "compaction"
     SENDING = "sending"  # snapshots to followers
     RECEIVING = "receiving"  # a snapshot from the leader
+    CHECKPOINTS = "checkpoints"
 
 
 class Driver(Protocol):
@@ -58,8 +59,8 @@ class Driver(Protocol):
 class Links(Protocol):
     """The connections to other replicas. Their events are passed to the core's peer_up, frame and peer_down."""
 
-    def set_peers(self, addresses: Mapping[str, Address]) -> None:
-        """Connect to these peers from now on, at these addresses."""
+    def set_peers(self, addresses: Mapping[str, Address], seeds: Sequence[Address] = ()) -> None:
+        """Connect to these peers from now on. While one is missing, also look for it at the seeds."""
         ...
 
     def connected(self, peer: str) -> bool: ...
@@ -78,7 +79,7 @@ class Links(Protocol):
 class NoLinks:
     """The links of a cluster with one replica."""
 
-    def set_peers(self, addresses: Mapping[str, Address]) -> None:
+    def set_peers(self, addresses: Mapping[str, Address], seeds: Sequence[Address] = ()) -> None:
         """Nothing to connect to."""
 
     def connected(self, peer: str) -> bool:

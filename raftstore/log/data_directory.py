@@ -5,8 +5,10 @@
     <data>/wal/         the log's segments
     <data>/snapshots/   complete snapshots, and chunks of one that is being received
     <data>/addresses.json   addresses of the replicas, a cache (raftstore/membership/addresses.py)
+    <data>/checkpoints.json how far the logs of the peers have been (raftstore/membership/positions.py)
     <data>/DUPLICATE        exists if the replica was found running elsewhere (raftstore/net/duplicates.py)
     <data>/admin.token      not of the store: the local token of the control plane (ADR 60)
+    <data>/discarded/       the log that the replica had before it was last removed
     <data>/set-aside-N/     the content before a rebuild or a recovery (raftstore/replica/offline_recovery.py)
 
 If the wrong node replays a log, that node votes twice; two processes that append to one
@@ -20,18 +22,22 @@ import fcntl
 import json
 import logging
 import os
+import shutil
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Any
+
+import msgspec
 
 from raftstore.build import OLDEST_VERSION, check_not_obsolete, check_supported
 from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
 from raftstore.log.inspect import verify
-from raftstore.private_files import sync_dir
+from raftstore.private_files import remove_unfinished, sync_dir, write_private
 
 _LOCK, _META, _WAL, _SNAPSHOTS, _ADDRESSES = "LOCK", "meta.json", "wal", "snapshots", "addresses.json"
 _DUPLICATE = "DUPLICATE"
+DISCARDED = "discarded"
+_CHECKPOINTS = "checkpoints.json"
 
 log = logging.getLogger(__name__)
 
@@ -43,12 +49,14 @@ class Meta:
     format: the cluster version of its log (raftstore/state/cluster_version.py).
     recovering: the log was set aside and is being rebuilt from the peers. A replica that lost its
     vote must neither vote nor count for a quorum before it has caught up.
+    outdated: a peer has known this replica with a later log, so the same applies.
     """
 
     cluster_id: str
     node_id: str
     format: int = OLDEST_VERSION
     recovering: bool = False
+    outdated: bool = False
 
 
 class DataDir:
@@ -85,6 +93,7 @@ class DataDir:
                 _write_meta(path, meta)
             for name in (_WAL, _SNAPSHOTS):
                 (path / name).mkdir(mode=0o700, exist_ok=True)
+            remove_unfinished(path / _CHECKPOINTS)
             sync_dir(path)
         except BaseException:
             os.close(lock)
@@ -96,7 +105,7 @@ class DataDir:
 
         Returns that directory, or None when there was nothing. Sets meta.recovering until recovered().
         """
-        self.meta = replace(self.meta, recovering=True)
+        self.meta = replace(self.meta, recovering=True, outdated=False)
         _write_meta(self.path, self.meta)  # first: an interrupted rebuild must not vote either
         (self.path / _DUPLICATE).unlink(missing_ok=True)
         if not any(self.wal_path.iterdir()) and not any(self.snapshot_path.iterdir()):
@@ -112,7 +121,12 @@ class DataDir:
 
     def recovered(self) -> None:
         """Record that the replica has caught up with its peers and may vote again."""
-        self.meta = replace(self.meta, recovering=False)
+        self.meta = replace(self.meta, recovering=False, outdated=False)
+        _write_meta(self.path, self.meta)
+
+    def mark_as_outdated(self) -> None:
+        """Set `outdated` until recovered(). Raises OSError."""
+        self.meta = replace(self.meta, outdated=True)
         _write_meta(self.path, self.meta)
 
     def mark_as_duplicate(self, reason: str) -> None:
@@ -142,13 +156,26 @@ class DataDir:
         """Whether the log is being rebuilt from the peers."""
         return self.meta.recovering
 
-    def addresses(self) -> dict[str, str]:
-        """Return the last known addresses by replica; empty when there is no usable cache."""
+    @property
+    def outdated(self) -> bool:
+        """Whether the disk was found to be reverted, and the replica has not been readmitted since."""
+        return self.meta.outdated
+
+    def checkpoints(self) -> dict[str, tuple[int, int, int]]:
+        """Return the saved checkpoint of each peer; none if the file is missing or unreadable."""
         try:
-            addresses: Any = json.loads((self.path / _ADDRESSES).read_text())
-        except (OSError, ValueError):
+            saved = (self.path / _CHECKPOINTS).read_bytes()
+            return msgspec.json.decode(saved, type=dict[str, tuple[int, int, int]])
+        except (OSError, msgspec.DecodeError):
             return {}
-        return {str(k): str(v) for k, v in addresses.items()} if isinstance(addresses, dict) else {}
+
+    def save_checkpoints(self, checkpoints: Mapping[str, tuple[int, int, int]]) -> None:
+        """Replace the checkpoints durably. Raises OSError."""
+        write_private(self.path / _CHECKPOINTS, msgspec.json.encode(checkpoints))
+
+    def addresses(self) -> dict[str, str]:
+        """See `read_addresses`."""
+        return read_addresses(self.path)
 
     def remember_addresses(self, known: Mapping[str, str]) -> None:
         """Only a cache: if it cannot be written, for example on a full disk, the replica continues without it."""
@@ -172,6 +199,35 @@ class DataDir:
         self.close()
 
 
+def discard(path: Path) -> None:
+    """Empty the directory of a stopped replica. A log replaces the content of the folder DISCARDED. Raises OSError."""
+    aside = path / DISCARDED
+    is_kept = _has_log(path)
+    if is_kept:
+        shutil.rmtree(aside, ignore_errors=True)
+        aside.mkdir(mode=0o700)
+        log.warning("the earlier data of this replica is kept in %s", aside)
+    # meta.json first: whatever an interruption leaves is then not taken for intact data.
+    for name in (_META, _WAL, _SNAPSHOTS, _ADDRESSES, _CHECKPOINTS, _DUPLICATE):
+        entry = path / name
+        if entry.exists() and is_kept:
+            entry.rename(aside / name)
+        elif entry.is_dir():
+            shutil.rmtree(entry)
+        else:
+            entry.unlink(missing_ok=True)
+    if path.exists():
+        sync_dir(path)
+
+
+def read_addresses(path: Path | str) -> dict[str, str]:
+    """Return the last known HOST:PORT of each replica; none if there is no usable cache. Takes no lock."""
+    try:
+        return msgspec.json.decode((Path(path) / _ADDRESSES).read_bytes(), type=dict[str, str])
+    except (OSError, msgspec.DecodeError):
+        return {}
+
+
 def read_meta(path: Path | str) -> Meta | None:
     """Return the identity of a data directory, or None for a new one. Takes no lock. Raises Corrupt, WrongDataDir."""
     file = Path(path) / _META
@@ -181,7 +237,13 @@ def read_meta(path: Path | str) -> Meta | None:
         # Release 0.3.0 writes format 2 until its log tells it the cluster version.
         if data["format"] < OLDEST_VERSION and _has_log(Path(path)):
             check_not_obsolete(data["format"], str(path))
-        return Meta(str(data["cluster_id"]), str(data["node_id"]), data["format"], bool(data["recovering"]))
+        return Meta(
+            cluster_id=str(data["cluster_id"]),
+            node_id=str(data["node_id"]),
+            format=data["format"],
+            recovering=bool(data["recovering"]),
+            outdated=bool(data.get("outdated")),
+        )
     except FileNotFoundError:
         return None
     except (ValueError, KeyError, TypeError) as error:

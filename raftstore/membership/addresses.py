@@ -1,8 +1,8 @@
-"""The addresses of the other replicas.
+"""The addresses of the replicas (ADR 241).
 
-Consensus knows members only by id. Their addresses come from the membership record in the log
-(raftstore/state/membership_record.py), or else from the configuration. Replicas exchange all addresses that they
-know whenever a connection is made, and store them in the data directory.
+Consensus knows members only by ID. The one source of an address is its replica, which states it on each connection.
+Addresses from the settings, from the membership record and from third replicas are hints: they fill a gap, and are
+otherwise dialed in addition, because the certificate shows who answers. The data directory has a cache.
 """
 
 from __future__ import annotations
@@ -19,57 +19,98 @@ from raftstore.state.storage import Directory
 
 log = logging.getLogger(__name__)
 
+# The sources of hints other than replicas. No node ID has a space.
+_SETTINGS, _CACHE, RECORD = "the settings", "the cache", "the record"
+
 
 class Addresses:
-    """The addresses that one replica knows. `known`: id -> "host:port", including its own.
+    """The addresses that one replica knows, each as HOST:PORT.
 
-    former: addresses of removed members, as far as this replica knows; its information may be outdated, and such a
-    replica may be a member again and even lead. retried: those of them to connect to nevertheless.
+    Attributes:
+        known: The address of each member by its ID, including this replica.
+        former: The addresses of replicas that are not members according to this replica's log. That log may be
+            outdated, so such a replica may be a member, and even lead.
+        retried: The IDs in `former` to connect to nevertheless.
     """
 
     def __init__(self, config: StoreConfig, directory: Directory, links: Links) -> None:
+        self._id = config.node_id
+        self._seeds = config.seeds
         self._directory = directory
         self._links = links
-        self.known: dict[str, str] = directory.addresses() | dict(config.peers)
-        self.known.setdefault(config.node_id, config.listen)
+        cached, configured = directory.addresses(), dict(config.peers)
+        # The peers of a replica that has joined are only those of that moment.
+        self.known: dict[str, str] = configured | cached if config.join else cached | configured
+        # Without a configured address it states none: its peers may reach it through a translated one.
+        self._is_stated = self._id in configured
+        self.known[self._id] = configured.get(self._id) or cached.get(self._id, config.listen)
+        self._hints: dict[str, dict[str, str]] = {_SETTINGS: configured, _CACHE: cached}
         self.former: dict[str, str] = {}
         self.retried: tuple[str, ...] = ()
 
-    def received(self, known: Mapping[str, Value], is_gone: Callable[[str], bool]) -> None:
-        """Add the addresses that a peer knows. Raises BadCertificate, BadConfig for an invalid id or address."""
+    def received(self, peer: str, known: Mapping[str, Value], is_gone: Callable[[str], bool]) -> None:
+        """Take a peer's own address, and its hints. Raises BadCertificate, BadConfig for an invalid ID or address."""
+        members: dict[str, str] = {}
         for node_id, address in known.items():
-            if is_gone(node_id):
-                parse_address(check_node_id(node_id), str(address))
-                self.former[node_id] = str(address)
-            elif is_anywhere(self.known.get(node_id)):
-                self.learn(check_node_id(node_id), str(address))
+            parse_address(check_node_id(node_id), str(address))
+            (self.former if is_gone(node_id) else members)[node_id] = str(address)
+        has_moved = peer in members and self.known.get(peer) != members[peer]
+        if has_moved:
+            self.learn(peer, members[peer])
+            # If the others have moved, too, they find each other through this replica.
+            for other in sorted(self.known.keys() - {self._id, peer}):
+                self.share(other)
+        self.suggest(peer, members)
+
+    def suggest(self, source: str, addresses: dict[str, str]) -> None:
+        """Replace the hints of one source. Raises BadConfig for an invalid address."""
+        self._hints[source] = {peer: where for peer, where in addresses.items() if not is_anywhere(where)}
+        for node_id, address in self._hints[source].items():
+            if is_anywhere(self.known.get(node_id)):
+                self.learn(node_id, address)
+        self.dial()
 
     def learn(self, node_id: str, address: str) -> None:
-        """Raises BadConfig for an invalid address."""
+        """Set a member's address. Raises BadConfig for an invalid one."""
         parse_address(node_id, address)
-        if self.known.get(node_id) == address or len(self.known) >= MEMBERS_MAX:
+        if self.known.get(node_id) == address or len({*self.known, node_id}) > MEMBERS_MAX:
             return
         self.known[node_id] = address
         self.former.pop(node_id, None)
         log.info("address of %s: %s", node_id, address)
-        self._directory.remember_addresses(self.known)
+        self.save()
         self.dial()
 
     def forget(self, gone: Iterable[str]) -> None:
+        """Move removed replicas to `former`."""
         for node_id in gone:
             self.former[node_id] = self.known.pop(node_id)
+            self._hints.pop(node_id, None)
+        self.save()
+
+    def save(self) -> None:
+        """Write the cache."""
         self._directory.remember_addresses(self.known)
 
-    def to_share(self) -> dict[str, str]:
-        """Return the addresses that are useful to other replicas."""
-        return {node_id: where for node_id, where in self.known.items() if not is_anywhere(where)}
+    def share(self, peer: str) -> None:
+        """Send a peer this replica's address, and those of the others as hints."""
+        usable = {node_id: where for node_id, where in self.known.items() if not is_anywhere(where)}
+        if not self._is_stated:
+            usable.pop(self._id, None)
+        self._links.send(peer, ("addresses", usable))
 
     def dial(self) -> None:
         """Connect to all known replicas, and to the `retried` ones."""
         retried = {node_id: self.former[node_id] for node_id in self.retried if node_id in self.former}
-        addresses = {**retried, **self.known}
+        peers = retried | self.known
+        seeds = set(self._seeds)
+        for hints in self._hints.values():
+            for node_id in hints.keys() & peers.keys() - {self._id}:
+                if hints[node_id] != peers[node_id]:
+                    seeds.add(hints[node_id])
         self._links.set_peers(
-            {node_id: parse_address(node_id, where) for node_id, where in addresses.items()}
+            {node_id: parse_address(node_id, where) for node_id, where in peers.items()},
+            [parse_address("seeds", seed) for seed in sorted(seeds)],
         )
 
 

@@ -17,7 +17,7 @@ from raftstore.consensus.node import Node
 from raftstore.driver.interface import Driver, Links
 from raftstore.driver.procedures import Procedure, Procedures
 from raftstore.errors import StoreError, Unavailable
-from raftstore.membership.addresses import Addresses, is_anywhere
+from raftstore.membership.addresses import RECORD, Addresses, is_anywhere
 from raftstore.requests.reads_and_writes import Requests
 from raftstore.settings import BadConfig, parse_address
 from raftstore.state import membership_record
@@ -114,6 +114,10 @@ class Membership:
         wanted = Wanted.VOTER if voter else Wanted.OBSERVER
 
         def change(record: MembershipRecord, voters: tuple[str, ...]) -> MembershipRecord:
+            for other, taken in self._addresses.known.items():
+                is_leaving = other == replaces or self.role_of(other) is Wanted.REMOVED
+                if taken == address and other != node_id and not is_leaving:
+                    raise Refused(f"{address} is already the address of {other}; remove that replica first")
             if replaces:
                 return membership_record.replaced(record, voters, replaces, node_id, address)
             return membership_record.added(record, voters, node_id, address, wanted)
@@ -126,10 +130,9 @@ class Membership:
 
     async def remove(self, node_id: str) -> str:
         """Remove a member. If it is the leader, leadership is transferred first. Returns and raises as add."""
-        address = self._addresses.known.get(node_id, "")
 
         def change(record: MembershipRecord, voters: tuple[str, ...]) -> MembershipRecord:
-            changed = membership_record.removed(record, voters, node_id, address)
+            changed = membership_record.removed(record, voters, node_id)
             present = [voter for voter in voters if voter == self._node.id or self._links.connected(voter)]
             if node_id in voters and not membership_record.is_spared(voters, node_id, present):
                 left = ", ".join(voter for voter in voters if voter != node_id)
@@ -206,9 +209,8 @@ class Membership:
     def follow(self) -> None:
         """Connect to all members, and disconnect removed replicas once they have had time to learn of it."""
         addresses = self._addresses
-        for node_id, line in self.record.items():
-            if line.wanted is not Wanted.REMOVED:
-                addresses.learn(node_id, line.address)
+        present = membership_record.present(self.record)
+        addresses.suggest(RECORD, {node_id: line.address for node_id, line in present.items()})
         gone = [n for n in addresses.known if n not in self.leaving and self.is_gone(n)]
         if self._node.id in gone:
             log.warning("%s was removed from the cluster: stop it", self._node.id)

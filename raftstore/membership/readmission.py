@@ -17,6 +17,8 @@ which its lost acknowledgement had committed. So it returns as a new member woul
 This requires a quorum of the other replicas, because with fewer, nobody can know what the
 lost disk contained.
 
+A replica whose disk was reverted keeps its log. It asks for readmission only if a voter is away (positions.py).
+
 The leader's side learns of each step by callbacks, in the event-loop iteration that applies it: so
 nothing else can happen between the commit of a removal and the next step.
 """
@@ -33,6 +35,7 @@ from raftstore.consensus.node import Fate, Node, ProposeResult
 from raftstore.driver.interface import Send
 from raftstore.errors import DiskFull
 from raftstore.log import Wal
+from raftstore.membership.positions import Positions
 from raftstore.net.frames import Value
 from raftstore.state.membership_record import Wanted
 from raftstore.state.storage import Directory
@@ -40,6 +43,8 @@ from raftstore.state.storage import Directory
 log = logging.getLogger(__name__)
 
 ASK_S = 0.5
+# How long an outdated replica waits for all voters, which needs no membership change.
+ALL_VOTERS_WAIT_S = 2.0
 # The role that operators want a replica to have.
 RoleOf = Callable[[str], Wanted]
 
@@ -104,6 +109,7 @@ class Rejoin:
         node: Node,
         wal: Wal,
         directory: Directory,
+        positions: Positions,
         peers: Callable[[], Iterable[str]],
         role_of: RoleOf,
         send: Send,
@@ -113,6 +119,7 @@ class Rejoin:
         self._node = node
         self._wal = wal
         self._directory = directory
+        self._positions = positions
         self._peers = peers
         self._role_of = role_of
         self._send = send
@@ -120,12 +127,15 @@ class Rejoin:
         self.silent = directory.recovering
         self.wanted = self.silent  # until this replica has its role again
         self._asked_at = float("-inf")
+        self._excluded_since: float | None = None
         self._readmission = Readmission(node, role_of, self._tell)
 
     def tick(self, now: float) -> None:
         """Repeat the request until this replica has its role, according to the log that the others sent."""
         node = self._node
-        if self.wanted and not self.silent:
+        if self._positions.is_outdated:
+            self._readmit_outdated(now)
+        if self.wanted and not self.silent and not self._positions.problem():
             votes = node.id in node.voters
             if votes or self._role_of(node.id) is Wanted.OBSERVER:
                 self.wanted = False
@@ -149,23 +159,39 @@ class Rejoin:
                 return False
         return True
 
+    def _readmit_outdated(self, now: float) -> None:
+        node = self._node
+        if self._positions.problem():
+            self._excluded_since = self._excluded_since or now
+            self.wanted = self.wanted or now - self._excluded_since >= ALL_VOTERS_WAIT_S
+        if node.leader is None or not self._positions.has_caught_up():
+            return
+        # It may have forgotten a vote of this term, so it must not have one left.
+        if node.is_leader or promise(node, self._wal, node.leader, node.term):
+            self._finish(node.leader)
+
     def _tell(self, peer: str, frame: tuple[object, ...]) -> None:
         self._send(peer, frame)
         self._wake()
 
     def _readmitted(self, leader: str, term: int) -> None:
-        if not self.silent or term < self._node.term:
+        if not (self.silent or self._positions.problem()) or term < self._node.term:
             return
         if not promise(self._node, self._wal, leader, term):
             log.warning("cannot vote for %s in term %d yet", leader, term)
             return
+        self._finish(leader)
+
+    def _finish(self, leader: str) -> None:
         self._directory.recovered()
         self.silent = False
-        log.info("readmitted by leader %s in term %d", leader, term)
+        self._positions.is_outdated = False
+        self._excluded_since = None
+        log.info("readmitted by leader %s in term %d", leader, self._node.term)
 
 
 def promise(node: Node, wal: Wal, leader: str, term: int) -> bool:
-    """Vote for `leader` in `term`, durably and without sending it. Returns whether that was possible."""
+    """Vote for `leader` in `term`, durably and without sending it. Returns whether the term's vote is spent."""
     end = NUMBER_MAX
     vote = {
         "type": "request_vote",
@@ -178,4 +204,5 @@ def promise(node: Node, wal: Wal, leader: str, term: int) -> bool:
     with contextlib.suppress(DiskFull):
         wal.flush()
     node.drain_outbox()
-    return (wal.getCurrentTerm(), wal.getVotedForNodeId()) == (term, leader) and wal.hard_state_durable
+    # A reverted disk may still have its vote for another candidate.
+    return wal.getCurrentTerm() == term and wal.getVotedForNodeId() is not None and wal.hard_state_durable

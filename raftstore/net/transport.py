@@ -1,16 +1,20 @@
 """Connections between replicas: one mutual-TLS port, one live connection per peer.
 
-Of two replicas, the one with the greater id connects, so there is only one connection. After a disconnect it
-connects again, with back-off and jitter. Both sides begin with one hello frame:
+Both replicas dial until they are connected, so one that has moved finds the other. While a peer is missing, the seeds
+are dialed, too, at which any member may answer. Both sides begin with one hello frame:
 
-    {"protocol": the cluster version, "cluster": id, "node": id of the sender, "to": id of the expected peer (client
-     side only), "release": of the sender's build, "version": the newest cluster version that it supports,
-     "process": a random ID of the sender's process, which 0.3.0 omits}
+    {"protocol": the cluster version, "cluster": id, "node": id of the sender, "to": id of the receiver,
+     "release": of the sender's build, "version": the newest cluster version that it supports,
+     "process": a random ID of the sender's process, "member": whether the sender knows the receiver as a peer,
+     "greeting": a value for the receiver's owner}
+
+Release 0.3.0 omits the last three.
 
 The certificate identifies a replica (raftstore/net/certificates.py), and the hello must match it. A connection is
 refused, with one log line that names the reason, if the certificate is not issued by the cluster's CA, if the
 node or cluster is not the expected one, if either side does not support the cluster version that the other knows, or if
-the bytes are not valid frames. A replica that learns in this way that it is too old ends.
+the bytes are not valid frames. A replica that learns in this way that it is too old ends. A refused hello is
+answered with ("refused", the reason).
 
 A connection only replaces that of the same process. Another process is refused while the older connection lasts. If
 that proves to be alive, the refused process gets ("duplicate", the other's host, its link's age in ms), and ends.
@@ -31,19 +35,21 @@ import logging
 import random
 import secrets
 import socket
-import ssl
-from collections.abc import Iterable, Mapping
-from typing import Any, Protocol, cast
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Protocol
 
 from raftstore import build, limits
 from raftstore.driver.interface import Address as Address
-from raftstore.errors import StoreError, WrongDataDir
-from raftstore.net.certificates import BadCertificate, peer_identity
+from raftstore.errors import WrongDataDir
+from raftstore.net.certificates import BadCertificate
 from raftstore.net.duplicates import Duplicate, DuplicateReplica, is_running_at
-from raftstore.net.frames import FrameDecoder, FrameError, Value, encode
+from raftstore.net.frames import FrameError, Value, encode
+from raftstore.net.link import Link
 from raftstore.net.slots import Slots
+from raftstore.net.sockets import host_of, listening_socket, printable, reason_of, resolve
 from raftstore.net.throttled_log import ThrottledLog
 from raftstore.net.tls import Tls
+from raftstore.settings import host_port
 
 log = logging.getLogger(__name__)
 
@@ -51,12 +57,16 @@ log = logging.getLogger(__name__)
 RENEWAL_S = 60.0
 
 
-class AddressInUse(StoreError):
-    """The address to listen on cannot be bound."""
-
-
 class Owner(Protocol):
     """The user of the transport. All methods are called on the event loop and must return quickly."""
+
+    def greeting(self) -> Value:
+        """Return a small value for the hello."""
+        ...
+
+    def check_greeting(self, peer: str, address: str, greeting: Value) -> str:
+        """Return why a peer, which probably listens at this HOST:PORT, must not connect; or ""."""
+        ...
 
     def peer_up(self, peer: str) -> None: ...
 
@@ -75,115 +85,6 @@ class Owner(Protocol):
         ...
 
 
-class Link(asyncio.Protocol):
-    """One TLS connection."""
-
-    def __init__(self, transport: Transport, expected: str | None) -> None:
-        self._owner = transport
-        self._decoder = FrameDecoder(limits.HELLO_BYTES_MAX)
-        self._out: list[bytes] = []
-        self.expected = expected  # the peer that this replica connects to
-        self.peer: str | None = None  # set after a valid hello
-        self.claimed: str | None = None  # the node id of the certificate
-        self.build = ("", 0)  # the release of the peer, and the newest cluster version that it supports
-        self.process = ""  # the random ID in the peer's hello
-        self.opened_at = self.received_at = self.sent_at = 0.0
-        self.contested_at: dict[
-            tuple[str, str], float
-        ] = {}  # first claims of the peer's ID, by host and process
-        self.closed = asyncio.Event()
-        self.where = "?"
-        self.local = "?"
-        self._wire: asyncio.Transport | None = None
-        self.socket: socket.socket | None = None  # of an accepted connection
-
-    # --- asyncio.Protocol -----------------------------------------------------------------
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._wire = cast(asyncio.Transport, transport)
-        self.where = _printable(transport.get_extra_info("peername"))
-        self.local = _printable(transport.get_extra_info("sockname"))
-        self.opened_at = self.received_at = self.sent_at = self._owner.now()
-        self._owner.opened(self)
-        try:
-            self._identify(transport.get_extra_info("ssl_object"))
-        except BadCertificate as error:
-            self.refuse(str(error))
-            return
-        self._wire.write(encode(self._owner.hello(self.expected), limits.HELLO_BYTES_MAX))
-
-    def data_received(self, data: bytes) -> None:
-        self._decoder.feed(data)
-        try:
-            while (item := self._decoder.next()) is not None:
-                if not self._take(item[0]):
-                    return
-        except FrameError as error:
-            self.refuse(str(error))
-            return
-        if self.peer is not None:  # before that, single bytes of a hello must not extend its time limit
-            self.received_at = self._owner.now()
-            self._owner.owner.batch_end()
-
-    def connection_lost(self, error: Exception | None) -> None:
-        self._wire = None
-        self.closed.set()
-        self._owner.lost(self, error)
-
-    # --- used by Transport ----------------------------------------------------------------
-
-    def refuse(self, why: str, verb: str = "refused") -> None:
-        self._owner.refused(self.where, f"{verb} {self.claimed or 'peer'} at {self.where}", why)
-        self.abort()
-
-    def abort(self) -> None:
-        if self._wire is not None:
-            self._wire.abort()
-        elif self.socket is not None:  # during the handshake, which then fails
-            with contextlib.suppress(OSError):
-                self.socket.shutdown(socket.SHUT_RDWR)
-
-    def append(self, frame: bytes) -> None:
-        self._out.append(frame)
-
-    def flush(self) -> None:
-        if self._out and self._wire is not None:
-            self.sent_at = self._owner.now()
-            self._wire.write(b"".join(self._out))
-        self._out.clear()
-
-    def backlog_bytes(self) -> int:
-        return 0 if self._wire is None else self._wire.get_write_buffer_size()
-
-    # --- inside ---------------------------------------------------------------------------
-
-    def _identify(self, session: ssl.SSLObject | None) -> None:
-        certificate = session.getpeercert() if session is not None else None
-        if not certificate:
-            raise BadCertificate("it has no certificate")
-        identity = peer_identity(cast(Mapping[str, Any], certificate))
-        self.claimed = identity.node_id
-        self._owner.check_identity(identity.cluster_id, identity.node_id, self)
-
-    def _take(self, value: Value) -> bool:
-        """Deliver one value. Returns False if the link was closed because of it."""
-        if self.peer is None:
-            reason = self._owner.hello_error(value, self)
-            if reason:
-                self.refuse(reason)
-                return False
-            self._decoder.bytes_max = limits.PEER_FRAME_BYTES_MAX
-            self.peer = self.claimed
-            self._owner.up(self)
-        elif not self._owner.is_live(self):
-            return False
-        elif isinstance(value, tuple) and value[:1] == ("duplicate",):
-            self._owner.refused_as_duplicate(value)
-        elif value is not None:
-            self._owner.owner.frame(self.peer, value)
-        return self._wire is not None
-
-
 class Transport:
     """All links of one replica."""
 
@@ -195,6 +96,9 @@ class Transport:
         self._rng = rng or random.Random()
         self._loop = asyncio.get_running_loop()
         self._addresses: dict[str, Address] = {}
+        self._seeds: Sequence[Address] = ()
+        self._failures: dict[str, str] = {}  # by peer
+        self._non_members: dict[tuple[str, str], float] = {}  # the last attempt, by ID and host
         self._links: dict[str, Link] = {}
         self._dirty: set[Link] = set()
         self._pending: set[Link] = set()  # without a valid hello yet
@@ -214,13 +118,14 @@ class Transport:
     async def start(self, own_addresses: Iterable[Address] = ()) -> None:
         """Listen for peers. Raises AddressInUse, or DuplicateReplica if this replica runs at one of its addresses."""
         # A predecessor that still has the port is no copy, and the next attempt may succeed.
-        _listening_socket(self._listen).close()
+        listening_socket(self._listen).close()
         for host, port in own_addresses:
             if await is_running_at((host, port), self._tls):
                 raise DuplicateReplica(self._me.node_id, host)
-        self._socket = _listening_socket(self._listen)
+        self._socket = listening_socket(self._listen)
         self._spawn(self._accept(self._socket))
         self._spawn(self._watch())
+        self._spawn(self._search())
 
     async def close(self) -> None:
         for task in [*self._tasks, *self._dialling.values()]:
@@ -242,17 +147,18 @@ class Transport:
         assert self._socket is not None, "start() comes first"
         return int(self._socket.getsockname()[1])
 
-    def set_peers(self, addresses: Mapping[str, Address]) -> None:
-        """Set the peers: node id to (host, port). Links to other replicas are closed."""
+    def set_peers(self, addresses: Mapping[str, Address], seeds: Sequence[Address] = ()) -> None:
+        """Set the (host, port) of each peer, and the seeds. Links to other replicas are closed."""
         self._addresses = {peer: where for peer, where in addresses.items() if peer != self._me.node_id}
-        for peer in [p for p in self._dialling if p not in self._addresses]:
+        self._seeds = seeds
+        for peer in self._dialling.keys() - self._addresses.keys():
             self._dialling.pop(peer).cancel()
-        for peer in [p for p in self._links if p not in self._addresses]:
+            self._failures.pop(peer, None)
+        for peer in self._links.keys() - self._addresses.keys():
             self._links[peer].abort()
-        for peer in self._addresses:
-            if self._me.node_id > peer and peer not in self._dialling:
-                self._dialling[peer] = self._loop.create_task(self._dial(peer))
-                self._dialling[peer].add_done_callback(self._ended)
+        for peer in self._addresses.keys() - self._dialling.keys():
+            self._dialling[peer] = self._loop.create_task(self._dial(peer))
+            self._dialling[peer].add_done_callback(self._ended)
 
     def require(self, version: int) -> None:
         """Set the cluster version. Peers that do not support it are disconnected and refused."""
@@ -271,6 +177,15 @@ class Transport:
         if duplicate is None or self.now() - duplicate.refused_at > limits.DUPLICATE_REPORTED_S:
             return None
         return duplicate.host, duplicate.kept_host
+
+    def failure_of(self, peer: str) -> str:
+        """Return why the last connection to a peer failed or was refused; "" while it is connected."""
+        return "" if self.connected(peer) else self._failures.get(peer, "")
+
+    def non_members(self) -> tuple[tuple[str, str], ...]:
+        """Return the ID and the host of each replica that has just been refused because it is not a member."""
+        since = self.now() - limits.NON_MEMBER_REPORTED_S
+        return tuple(sorted(replica for replica, at in self._non_members.items() if at > since))
 
     # --- sending --------------------------------------------------------------------------
 
@@ -316,11 +231,29 @@ class Transport:
             "release": build.RELEASE,
             "version": build.VERSION,
             "process": self._process,
+            "member": to in self._addresses,
+            "greeting": self.owner.greeting(),
         }
+
+    def is_needless(self, link: Link) -> bool:
+        """Return whether this replica has dialed itself, or a peer that is connected already."""
+        return link.socket is None and (link.claimed == self._me.node_id or link.claimed in self._links)
+
+    def record_failure(self, link: Link, why: str) -> None:
+        peer = link.expected or link.claimed
+        if peer is not None and peer in self._addresses:
+            self._failures[peer] = why
+
+    def _record_non_member(self, node_id: str, link: Link) -> None:
+        if len(self._non_members) >= limits.HANDSHAKES_MAX:
+            self._non_members.clear()
+        self._non_members[node_id, host_of(link.where)] = self.now()
 
     def check_identity(self, cluster_id: str, node_id: str, link: Link) -> None:
         """Check the identity of a verified certificate. Raises BadCertificate with the reason."""
         if cluster_id != self._me.cluster_id:
+            # Its CA has our key, so it is a replica from before or after a restore.
+            self._record_non_member(node_id, link)
             raise BadCertificate(
                 f"its certificate belongs to cluster {cluster_id}, and this is cluster {self._me.cluster_id}"
             )
@@ -328,9 +261,9 @@ class Transport:
             raise BadCertificate(
                 f"its certificate names {node_id}, but {link.expected} is configured at this address"
             )
-        if node_id == self._me.node_id:
-            # It is another process: if this one dials itself, it hangs up above, before the handshake is complete.
-            self._duplicates[node_id] = Duplicate(_host(link.where), _host(link.local), self.now())
+        if node_id == self._me.node_id and link.socket is not None:
+            # It is another process: if this one dials itself, it hangs up before the handshake is complete.
+            self._duplicates[node_id] = Duplicate(host_of(link.where), host_of(link.local), self.now())
             raise BadCertificate(f"its certificate names {node_id}, which is this replica")
 
     def hello_error(self, value: Value, link: Link) -> str | None:
@@ -345,19 +278,30 @@ class Transport:
             return f"it claims to be {value.get('node')!r}, but its certificate names {link.claimed!r}"
         if value.get("to") not in (None, self._me.node_id):
             return f"it expects {value['to']!r}, and this is {self._me.node_id!r}"
-        if link.claimed not in self._addresses:
-            return f"{link.claimed} is not a peer of this replica"
+        assert link.claimed is not None
+        if why := self._membership_error(link.claimed, value, link):
+            return why
         link.process = f"{value.get('process', '')!s:.64}"
         return self._versions_error(value, link) or self._duplicate_error(link.claimed, link)
+
+    def _membership_error(self, peer: str, hello: Mapping[str, Value], link: Link) -> str:
+        if hello.get("member") is False:
+            return f"{peer} does not list {self._me.node_id} as a member; it was removed, or is not added yet"
+        address = host_port(host_of(link.where), self.port)
+        why = self.owner.check_greeting(peer, address, hello.get("greeting"))
+        if peer not in self._addresses:
+            self._record_non_member(peer, link)
+            return f"{peer} is not a peer of this replica"
+        return why
 
     def _duplicate_error(self, peer: str, link: Link) -> str | None:
         """Return why a link must not replace the peer's current one, or None."""
         current = self._links.get(peer)
         if current is None:
             return None
-        host = _host(current.where)
+        host = host_of(current.where)
         # The host counts too, because a clone of a running machine has the same process.
-        claimant = (_host(link.where), link.process)
+        claimant = (host_of(link.where), link.process)
         if claimant == (host, current.process):
             return None
         if len(current.contested_at) >= limits.HANDSHAKES_MAX:
@@ -365,7 +309,7 @@ class Transport:
         contested_at = current.contested_at.setdefault(claimant, self.now())
         # A peer that has restarted or moved just retries: its former link is closed before this time has passed.
         if current.received_at - contested_at > limits.SILENCE_S:
-            self._duplicates[peer] = Duplicate(_host(link.where), host, self.now())
+            self._duplicates[peer] = Duplicate(host_of(link.where), host, self.now())
             age_ms = int(1000 * (self.now() - current.opened_at))
             link.append(encode(("duplicate", host, age_ms), limits.HELLO_BYTES_MAX))
             link.flush()
@@ -412,7 +356,7 @@ class Transport:
 
     def refused(self, where: str, what: str, why: str) -> None:
         """Log a refusal, at most once a minute: a refused peer retries, each time from another port."""
-        self._throttled.warning((_host(where), what.partition(" at ")[0], why), f"{what}: {why}")
+        self._throttled.warning((host_of(where), what.partition(" at ")[0], why), f"{what}: {why}")
 
     def opened(self, link: Link) -> None:
         self._pending.add(link)
@@ -421,7 +365,9 @@ class Transport:
         assert link.peer is not None
         self._pending.discard(link)
         self._slots.release(link)
-        self._seen_at[link.peer] = _host(link.where)
+        self._seen_at[link.peer] = host_of(link.where)
+        self._non_members.pop((link.peer, host_of(link.where)), None)
+        self._failures[link.peer] = "the connection was closed"
         old = self._links.pop(link.peer, None)
         if old is not None:  # the peer reconnected before the old connection was found dead
             old.abort()
@@ -442,8 +388,11 @@ class Transport:
             log.info("disconnected from %s at %s%s", link.peer, link.where, f": {error}" if error else "")
             self.owner.peer_down(link.peer)
             self.owner.batch_end()
-        elif link.peer is None and error is not None:
-            self.refused(link.where, f"refused by {link.expected or 'peer'} at {link.where}", _reason(error))
+        elif link.peer is None and error is not None and not self.connected(link.claimed or ""):
+            self.record_failure(link, reason_of(error))
+            self.refused(
+                link.where, f"refused by {link.expected or 'peer'} at {link.where}", reason_of(error)
+            )
 
     # --- tasks ----------------------------------------------------------------------------
 
@@ -468,7 +417,7 @@ class Transport:
                 await asyncio.sleep(0.1)
                 continue
             link = Link(self, None)
-            link.socket, link.where = sock, _printable(address)
+            link.socket, link.where = sock, printable(address)
             self._take_slot(link)
             self._spawn(self._handshake(sock, link))
             await asyncio.sleep(
@@ -477,7 +426,7 @@ class Transport:
 
     def _take_slot(self, link: Link) -> None:
         members = {self._seen_at.get(peer, host) for peer, (host, _) in self._addresses.items()}
-        evicted = self._slots.add(link, _host(link.where), members)
+        evicted = self._slots.add(link, host_of(link.where), members)
         if evicted is not None:
             evicted.refuse("too many connections without a hello; the oldest is closed", "disconnected")
 
@@ -493,32 +442,59 @@ class Transport:
             if isinstance(error, ConnectionResetError):
                 # This side refused nothing. A replica that is about to join checks the port in this way.
                 text = f"peer at {link.where} left without completing TLS, as a port probe does"
-                self._throttled.log(logging.INFO, (_host(link.where), "left"), text)
+                self._throttled.log(logging.INFO, (host_of(link.where), "left"), text)
             else:
-                self.refused(link.where, f"refused peer at {link.where}", _reason(error))
+                self.refused(link.where, f"refused peer at {link.where}", reason_of(error))
 
     async def _dial(self, peer: str) -> None:
+        is_first = self._me.node_id > peer
+        pause_s = 0.0 if is_first else limits.REDIAL_S
         while True:
-            link, dialed_at = Link(self, peer), self.now()
-            try:
-                await self._connect(peer, link)
-                await link.closed.wait()
-            except (OSError, ValueError) as error:  # ValueError: an invalid host name
-                log.debug("cannot reach %s at %s: %s", peer, self._addresses[peer], _reason(error))
-            # A short connection is a failure: this side accepts the hello before it learns that the peer refused.
-            lasted = link.peer and self.now() - dialed_at >= limits.REDIAL_LASTED_S
-            pause_s = limits.REDIAL_SOON_S if lasted else limits.REDIAL_S
             await asyncio.sleep(pause_s * self._rng.uniform(0.5, 1.5))
+            began_at = self.now()
+            link = self._links.get(peer) or await self._connect(self._addresses[peer], peer)
+            if link is not None:
+                await link.closed.wait()
+            # A short connection is a failure: this side accepts the hello before it learns that the peer refused.
+            lasted = link and link.peer and self.now() - began_at >= limits.REDIAL_LASTED_S
+            if is_first:
+                pause_s = limits.REDIAL_SOON_S if lasted else limits.REDIAL_S
+            else:
+                pause_s = limits.SEARCH_S
 
-    async def _connect(self, peer: str, link: Link) -> None:
-        host, port = self._addresses[peer]
-        async with asyncio.timeout(limits.HANDSHAKE_S):
-            wire, _ = await self._loop.create_connection(lambda: link, host, port, ssl=self._tls.client)
-        sock = wire.get_extra_info("socket")
-        if sock is None:
-            return  # the connection was reset right after the handshake
-        with contextlib.suppress(OSError):
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    async def _search(self) -> None:
+        """Dial the seeds while a peer is missing."""
+        await asyncio.sleep(limits.REDIAL_S * self._rng.uniform(0.5, 1.5))
+        while True:
+            if self._addresses.keys() - self._links.keys():
+                await asyncio.gather(*map(self._dial_seed, self._seeds))
+            await asyncio.sleep(limits.SEARCH_S * self._rng.uniform(0.5, 1.5))
+
+    async def _dial_seed(self, seed: Address) -> None:
+        name, port = seed
+        try:
+            hosts = await resolve(name)
+        except (OSError, ValueError) as error:
+            self._throttled.warning(name, f"cannot resolve {name}: {reason_of(error)}")
+            return
+        addresses = {(host, port) for host in hosts[: limits.SEED_ADDRESSES_MAX]}
+        addresses -= {where for peer, where in self._addresses.items() if self.connected(peer)}
+        await asyncio.gather(*(self._connect(address, None) for address in addresses))
+
+    async def _connect(self, address: Address, expected: str | None) -> Link | None:
+        link = Link(self, expected)
+        host, port = address
+        try:
+            async with asyncio.timeout(limits.HANDSHAKE_S):
+                wire, _ = await self._loop.create_connection(lambda: link, host, port, ssl=self._tls.client)
+        except (OSError, ValueError) as error:  # ValueError: an invalid host name
+            self.record_failure(link, reason_of(error))
+            return None
+        # There is no socket if the connection was reset right after the handshake.
+        if (sock := wire.get_extra_info("socket")) is not None:
+            with contextlib.suppress(OSError):
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return link
 
     async def _watch(self) -> None:
         """Ping idle links; close those from which nothing was received for too long; use renewed certificates."""
@@ -550,51 +526,3 @@ class Transport:
                 log.info("using the renewed certificate of %s", self._me.node_id)
         except BadCertificate as error:
             self._throttled.warning("renewal", f"the renewed certificate cannot be used: {error}")
-
-
-def _listening_socket(listen: Address) -> socket.socket:
-    host, port = listen
-    try:
-        family, kind, protocol, _, address = socket.getaddrinfo(
-            host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )[0]
-        sock = socket.socket(family, kind, protocol)
-    except OSError as error:
-        raise AddressInUse(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
-    try:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        sock.bind(address)
-        sock.listen(128)
-        sock.setblocking(False)
-    except OSError as error:
-        sock.close()
-        raise AddressInUse(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
-    return sock
-
-
-def _printable(address: object) -> str:
-    return f"{address[0]}:{address[1]}" if isinstance(address, tuple) and len(address) >= 2 else "?"
-
-
-def _host(where: str) -> str:
-    return where.rpartition(":")[0]
-
-
-_REASONS = {
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it has no certificate",
-    "CERTIFICATE_VERIFY_FAILED": "its certificate is not issued by this cluster's CA, or has expired",
-    "WRONG_VERSION_NUMBER": "it does not use TLS",
-    "HTTP_REQUEST": "it uses HTTP, not TLS",
-    "UNSUPPORTED_PROTOCOL": "it does not support TLS 1.3",
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a certificate",
-    "TLSV1_ALERT_UNKNOWN_CA": "it does not trust this replica's CA",
-}
-
-
-def _reason(error: BaseException) -> str:
-    if isinstance(error, TimeoutError):
-        return "no TLS handshake within the time limit"
-    name = getattr(error, "reason", None)
-    if isinstance(name, str):
-        return f"{_REASONS.get(name, 'TLS handshake failed')} ({name})"
-    return str(error) or type(error).__name__

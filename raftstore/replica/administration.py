@@ -41,7 +41,6 @@ class Admin:
         self._membership = membership
         self._compactor = compactor
         self._steps = steps
-        self._send = send
         self._calls = Calls(driver, procedures, send, wake, self._do)
 
     async def transfer(self, to: str) -> None:
@@ -72,9 +71,6 @@ class Admin:
 
     # --- peers --------------------------------------------------------------------------------
 
-    def peer_up(self, peer: str) -> None:
-        self._send(peer, ("addresses", self._addresses.to_share()))
-
     def frame(self, peer: str, name: str, frame: tuple[Value, ...]) -> bool:
         """Handle a frame if it belongs to administration. Raises ValueError for a malformed one."""
         if name != "addresses":
@@ -82,7 +78,7 @@ class Admin:
         match frame:
             case (_, dict(known)) if len(known) <= MEMBERS_MAX:
                 try:
-                    self._addresses.received(known, self._membership.is_gone)
+                    self._addresses.received(peer, known, self._membership.is_gone)
                 except StoreError as error:
                     raise ValueError(str(error)) from error
             case _:

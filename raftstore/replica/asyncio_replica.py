@@ -77,6 +77,7 @@ class Replica:
         self._subscriptions = Subscriptions(self.core.feed)
         # The core handles all events of the transport.
         self.peer_up, self.peer_down = self.core.peer_up, self.core.peer_down
+        self.greeting, self.check_greeting = self.core.greeting, self.core.check_greeting
         self.batch_end, self.fail = self.core.batch_end, self.core.fail
 
     def frame(self, peer: str, value: Value) -> None:
@@ -112,9 +113,14 @@ class Replica:
         status = self._versions.completed(self.core.status_reporter.status(self._driver.clock()))
         if self.transport is None:
             return status
-        duplicate_of = self.transport.duplicate_of
-        members = (replace(member, duplicate=duplicate_of(member.id)) for member in status.members)
-        return replace(status, members=tuple(members))
+        transport = self.transport
+        members = tuple(
+            replace(
+                member, duplicate=transport.duplicate_of(member.id), failure=transport.failure_of(member.id)
+            )
+            for member in status.members
+        )
+        return replace(status, members=members, non_members=transport.non_members())
 
     async def run(self, steps: Steps[T]) -> T:
         """The result of a procedure of the core. The procedure continues if the caller is cancelled. Raises Unavailable

@@ -31,6 +31,7 @@ from raftstore.driver.procedures import Procedures
 from raftstore.log.group_commit import GroupCommit
 from raftstore.membership.addresses import Addresses
 from raftstore.membership.controller import Membership
+from raftstore.membership.positions import Checkpoint, Positions, parse
 from raftstore.membership.readmission import Rejoin
 from raftstore.net.frames import FrameError, Value
 from raftstore.replica import garbage_collection
@@ -72,6 +73,8 @@ class ReplicaCore:
     receiver_type = Receiver
     disk_type = GroupCommit
     steps_type = LeaderSteps
+    addresses_type = Addresses
+    positions_type = Positions
     feed_commits_max = limits.FEED_COMMITS_MAX
     idle_tick_s = IDLE_TICK_S
 
@@ -134,13 +137,14 @@ class ReplicaCore:
     def _make_members(self) -> None:
         """Create the parts for membership and administration."""
         node, storage, driver, procedures = self.node, self.storage, self._driver, self.procedures
-        self.addresses = addresses = Addresses(self.config, storage.directory, self.links)
+        self.addresses = addresses = self.addresses_type(self.config, storage.directory, self.links)
         self.steps = steps = self.steps_type(node, driver, procedures, self.wake)
         self.membership = Membership(
             node, self.machine, self.requests, addresses, self.links, driver, procedures, steps
         )
+        self.positions = self.positions_type(node, storage, self.links, driver)
         self.status_reporter = StatusReporter(
-            storage, node, self.disk, self.membership, addresses, self.links
+            storage, node, self.disk, self.membership, addresses, self.positions, self.links
         )
         self.quorum_log = QuorumLog(node.has_quorum, self.status_reporter.why_no_leader)
         self.compactor = self.compactor_type(
@@ -152,7 +156,7 @@ class ReplicaCore:
             *(driver, procedures, self.links.send, self.wake),
         )
         self.rejoin = Rejoin(
-            *(node, storage.wal, storage.directory, lambda: addresses.known),
+            *(node, storage.wal, storage.directory, self.positions, lambda: addresses.known),
             *(self.membership.role_of, self.links.send, self.wake),
         )
 
@@ -168,6 +172,9 @@ class ReplicaCore:
     def start(self) -> None:
         """Start to take part in the cluster."""
         self.membership.follow()
+        # A copy of this disk looks for its original at the cached address.
+        if self.id in self.config.peers:
+            self.addresses.save()
         if self.node.voters == (self.id,):
             self.node.election_deadline = 0.0  # the only voter need not wait for another candidate
         self._on_timer()
@@ -187,9 +194,31 @@ class ReplicaCore:
 
     # --- the links' owner -----------------------------------------------------------------------
 
+    def greeting(self) -> Value:
+        """Return the part of a hello that the peer passes to `check_greeting`."""
+        return tuple(self.positions.checkpoint())
+
+    def check_greeting(self, peer: str, address: str, greeting: Value) -> str:
+        """Return why a peer that counts this replica as a member must not connect, or "".
+
+        Args:
+            address: The HOST:PORT at which the peer probably listens.
+            greeting: None from release 0.3.0.
+        """
+        try:
+            checkpoint = None if greeting is None else parse(greeting, Checkpoint)
+        except ValueError as error:
+            return str(error)
+        is_ahead = checkpoint is not None and checkpoint.commit_index > self.node.commit_index
+        # All members that this replica knows may have been replaced since its last entry.
+        if is_ahead and peer not in self.addresses.known:
+            self.addresses.former.setdefault(peer, address)
+        return self.positions.refusal(peer, checkpoint)
+
     def peer_up(self, peer: str) -> None:
+        self.positions.peer_up(peer)
         self.node.peer_up(peer)
-        self.admin.peer_up(peer)
+        self.addresses.share(peer)
         self.requests.expect_leader(self._driver.clock())
         self.wake()
 
@@ -197,6 +226,7 @@ class ReplicaCore:
         self.outbound.drop(peer)
         self.node.peer_down(peer)
         self.transfers.peer_down(peer)
+        self.positions.peer_down(peer)
         self.wake()
 
     def frame(self, peer: str, value: Value) -> None:
@@ -216,8 +246,11 @@ class ReplicaCore:
         if isinstance(value, dict):
             self._raft_message(peer, value)
         elif isinstance(value, tuple) and value and isinstance(value[0], str):
-            self._work = True
             try:
+                # These frames need no iteration: the next tick acts on them.
+                if self.positions.frame(peer, value[0], value):
+                    return
+                self._work = True
                 known = any(part.frame(peer, value[0], value) for part in self._parts())
             except ValueError as error:
                 raise FrameError(f"{value[0]:.20}: {error}") from error
@@ -258,7 +291,7 @@ class ReplicaCore:
 
     def _raft_message(self, peer: str, message: dict[str, Any]) -> None:
         too_much = self.disk.problem and self.wal.pending_bytes > limits.UNWRITTEN_BYTES_MAX
-        if self.rejoin.silent or (too_much and message.get("entries")):
+        if not self._takes_part(message) or (too_much and message.get("entries")):
             return
         bad = self.node.receive(peer, message)
         if bad is not None:
@@ -267,6 +300,10 @@ class ReplicaCore:
             message["type"] == "next_node_idx" and not message["reset"]
         )
         self._work = self._work or not plain
+
+    def _takes_part(self, message: dict[str, Any]) -> bool:
+        """Return whether a Raft message may pass, although this replica's disk may have been lost or reverted."""
+        return self.positions.allows(message) if self.positions.is_outdated else not self.rejoin.silent
 
     # --- the node's machine and callbacks ---------------------------------------------------
 
@@ -342,6 +379,7 @@ class ReplicaCore:
         if now >= self._upkeep_at:
             self._upkeep_at = now + UPKEEP_S
             self.feed.expire(int(now * 1000))
+            self.positions.tick(now, self.addresses.known)
             for part in (self.compactor, self.transfers, self.rejoin, self.membership, self.quorum_log):
                 part.tick(now)
             self.purging.tick(now)
@@ -408,8 +446,9 @@ class ReplicaCore:
         messages = self.node.drain_outbox()
         if self.ended:
             return
-        for peer, message in messages if not self.rejoin.silent else ():
-            self.outbound.put(peer, message)
+        for peer, message in messages:
+            if self._takes_part(message):
+                self.outbound.put(peer, message)
         if self.wal.hard_state_durable:
             self.outbound.pump()
         self.links.flush()

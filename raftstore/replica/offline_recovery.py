@@ -7,12 +7,10 @@
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
 from raftstore.consensus.entry_types import REGULAR
 from raftstore.errors import Corrupt, DiskFailed, WrongDataDir
@@ -23,6 +21,7 @@ from raftstore.log.data_directory import DataDir, read_meta
 from raftstore.log.entries import LogEntries
 from raftstore.log.recovery import recover
 from raftstore.private_files import sync_dir
+from raftstore.settings import DEFAULT_LISTEN
 from raftstore.state import membership_record
 from raftstore.state.cluster_version import version_of
 from raftstore.state.machine import StateMachine
@@ -122,7 +121,7 @@ def new_cluster(path: Path | str) -> Found:
         )
     with DataDir.open(path, cluster_id=report.cluster_id, node_id=report.node_id) as directory:
         state, term = _replayed(directory)
-        state = _alone(state, report.node_id, path)
+        state = _alone(state, report.node_id)
         header = header_of(
             state,
             term=state.term,
@@ -133,7 +132,8 @@ def new_cluster(path: Path | str) -> Found:
         directory.set_aside()
         start_from(directory, header, state, term=term)
         directory.recovered()
-        (path / "addresses.json").unlink(missing_ok=True)
+        own_address = directory.addresses().get(report.node_id)
+        directory.remember_addresses({report.node_id: own_address} if own_address else {})
     return report
 
 
@@ -221,23 +221,12 @@ def _position_after(log: LogEntries, index: int, term: int) -> int:
     return len(log) if stale else max(0, at + 1)
 
 
-def _alone(state: State, node_id: str, path: Path) -> State:
+def _alone(state: State, node_id: str) -> State:
     """The state with this replica as the only member, so that it connects to no replica of the old cluster, even if
     one is configured."""
     stored = state.get(RECORD_KEY)
-    line = membership_record.decode(stored.value if stored else None).get(node_id)
-    address = line.address if line else _remembered(path).get(node_id, "")
-    record = {ALL_OTHERS: Entry("", Wanted.REMOVED)}
-    if address:
-        record[node_id] = Entry(address, Wanted.VOTER)
+    # The replica states its address itself.
+    record = {ALL_OTHERS: Entry("", Wanted.REMOVED), node_id: Entry(DEFAULT_LISTEN, Wanted.VOTER)}
     created_ms = stored.created_ms if stored else state.log_time_ms
     kept = Record(RECORD_KEY, membership_record.encode(record), state.index, created_ms, state.log_time_ms)
     return replace(state, records=state.records.put(kept))
-
-
-def _remembered(path: Path) -> dict[str, str]:
-    try:
-        addresses: Any = json.loads((path / "addresses.json").read_text())
-    except (OSError, ValueError):
-        return {}
-    return {str(k): str(v) for k, v in addresses.items()} if isinstance(addresses, dict) else {}

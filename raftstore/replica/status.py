@@ -7,6 +7,7 @@ from raftstore.driver.interface import Links
 from raftstore.log.group_commit import GroupCommit
 from raftstore.membership.addresses import Addresses
 from raftstore.membership.controller import Membership
+from raftstore.membership.positions import Positions
 from raftstore.port import Member, Status
 from raftstore.state.membership_record import Wanted
 from raftstore.state.storage import Storage
@@ -22,6 +23,7 @@ class StatusReporter:
         disk: GroupCommit,
         membership: Membership,
         addresses: Addresses,
+        positions: Positions,
         links: Links,
     ) -> None:
         self._storage = storage
@@ -29,6 +31,7 @@ class StatusReporter:
         self._disk = disk
         self._membership = membership
         self._addresses = addresses
+        self._positions = positions
         self._links = links
 
     def status(self, now: float) -> Status:
@@ -46,7 +49,7 @@ class StatusReporter:
             durable_index=self._storage.wal.durable_index,
             has_quorum=has_quorum,
             members=tuple(self._member(peer) for peer in self._present()),
-            read_only_reason=self._disk.problem or self._membership.excluded,
+            read_only_reason=self._disk.problem or self._membership.excluded or self._positions.problem(),
         )
 
     def why_no_leader(self) -> str:
@@ -54,6 +57,8 @@ class StatusReporter:
         node, me = self._node, self._node.id
         if self._membership.excluded:
             return self._membership.excluded
+        if problem := self._positions.problem():
+            return f"{me} has no leader: {problem}"
         reached = [peer for peer in node.voters if peer == me or self._links.connected(peer)]
         if 2 * len(reached) <= len(node.voters):
             others = " or ".join(peer for peer in node.voters if peer not in reached)

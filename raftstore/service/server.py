@@ -39,7 +39,7 @@ from typing import Any, cast
 from raftstore import codec, limits
 from raftstore.errors import StoreError
 from raftstore.net.frames import FrameDecoder, FrameError, Value, encode
-from raftstore.net.transport import AddressInUse
+from raftstore.net.sockets import AddressInUse
 from raftstore.port import Checksum, Status
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.backup import stream

@@ -22,7 +22,7 @@ import uvloop
 
 from raftstore.errors import Corrupt, DataDirInUse, DiskFailed, DiskFull, StoreError, WrongDataDir
 from raftstore.net.certificates import BadCertificate
-from raftstore.net.transport import AddressInUse
+from raftstore.net.sockets import AddressInUse
 from raftstore.replica import garbage_collection
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.server import Service

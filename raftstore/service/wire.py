@@ -52,8 +52,7 @@ def error_from_wire(name: object, message: object, details: object) -> StoreErro
 
 def status_to_wire(status: Status) -> tuple[object, ...]:
     """Encode a replica's status as a tuple of its fields, with a nested tuple for each member."""
-    *plain, members, reason = astuple(status)
-    return (*plain, tuple(tuple(member) for member in members), reason)
+    return astuple(status)
 
 
 def status_from_wire(wire: object) -> Status:

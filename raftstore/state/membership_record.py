@@ -1,6 +1,6 @@
 """The membership record: what operators want of each replica, stored in the log, and the next step towards it.
 
-One record of the log contains the address and the wanted role of each replica:
+One record of the log contains the wanted role of each replica:
 
     observer   receives the log, serves reads and proxies, has no vote
     voter      votes as soon as it has caught up
@@ -52,7 +52,11 @@ class Wanted(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """The entry of one replica. address: "host:port" of its raft port."""
+    """The entry of one replica.
+
+    Attributes:
+        address: The HOST:PORT at which it was added. It is only a hint for the first connection.
+    """
 
     address: str
     wanted: Wanted
@@ -87,7 +91,7 @@ def encode(record: MembershipRecord) -> bytes:
 def added(
     record: MembershipRecord, voters: Collection[str], node_id: str, address: str, wanted: Wanted
 ) -> MembershipRecord:
-    """Add a replica, or change the address of a member. Raises Refused."""
+    """Add a replica, or change the wanted role of a member. Raises Refused."""
     try:
         check_node_id(node_id)
     except BadCertificate as error:
@@ -95,9 +99,6 @@ def added(
     _refuse_two_at_a_time(record, voters, node_id)
     if wanted is Wanted.OBSERVER and node_id in voters:
         raise Refused(f"{node_id} is a voter; to make it an observer, remove it and add it again")
-    taken = [other for other, line in _present(record).items() if line.address == address]
-    if taken and taken != [node_id]:
-        raise Refused(f"{address} is already the address of {taken[0]}; remove that replica first")
     if wanted is Wanted.VOTER and node_id not in voters and len(voters) >= VOTERS_MAX:
         raise Refused(f"the cluster already has {len(voters)} voters; the limit is {VOTERS_MAX}")
     changed = {**_without_old_tombstones(record, node_id), node_id: Entry(address, wanted)}
@@ -112,21 +113,19 @@ def promoted(record: MembershipRecord, voters: Collection[str], node_id: str) ->
     if node_id in voters:
         raise Refused(f"{node_id} is already a voter")
     if line is None or line.wanted is Wanted.REMOVED:
-        known = ", ".join(sorted(other for other in _present(record) if other not in voters))
+        known = ", ".join(sorted(other for other in present(record) if other not in voters))
         raise Refused(f"{node_id} is not an observer; the observers are: {known or 'none'}")
     return added(record, voters, node_id, line.address, Wanted.VOTER)
 
 
-def removed(
-    record: MembershipRecord, voters: Collection[str], node_id: str, address: str
-) -> MembershipRecord:
+def removed(record: MembershipRecord, voters: Collection[str], node_id: str) -> MembershipRecord:
     """Remove a replica. Raises Refused when it is not a member, or the only voter."""
     _refuse_two_at_a_time(record, voters, node_id)
-    if node_id not in voters and node_id not in _present(record):
+    if node_id not in voters and node_id not in present(record):
         raise Refused(f"{node_id} is not a member of this cluster")
     if set(voters) == {node_id}:
         raise Refused(f"{node_id} is the only voter, so it cannot be removed")
-    return {**record, node_id: Entry(address, Wanted.REMOVED)}
+    return {**record, node_id: Entry("", Wanted.REMOVED)}
 
 
 def replaced(
@@ -138,9 +137,11 @@ def replaced(
             f"{old} cannot be replaced by a replica with the same name: choose another raft.nodeId, or restore "
             f"{old} itself with `raftmesh cp run --recover-from-peers`"
         )
+    # Otherwise two voters that choose the same successor would both be removed.
+    if node_id in voters:
+        raise Refused(f"{node_id} is already a voter, so it cannot replace {old}")
     left = [voter for voter in voters if voter != old]
-    line = record.get(old)
-    gone = removed(record, voters, old, line.address if line else "")
+    gone = removed(record, voters, old)
     return {**gone, node_id: added(gone, left, node_id, address, Wanted.VOTER)[node_id]}
 
 
@@ -160,7 +161,8 @@ def _refuse_two_at_a_time(record: MembershipRecord, voters: Collection[str], nod
         raise Refused(f"only one change at a time: {why}; wait for it, or remove that replica")
 
 
-def _present(record: MembershipRecord) -> dict[str, Entry]:
+def present(record: MembershipRecord) -> dict[str, Entry]:
+    """Return the entries of the replicas that are not removed."""
     return {node_id: line for node_id, line in record.items() if line.wanted is not Wanted.REMOVED}
 
 
@@ -168,7 +170,7 @@ def _without_old_tombstones(record: MembershipRecord, node_id: str) -> dict[str,
     """At the limit, drop the tombstones of removed replicas to make room."""
     if len({*record, node_id}) <= MEMBERS_MAX:
         return dict(record)
-    return {other: line for other, line in record.items() if other == ALL_OTHERS or other in _present(record)}
+    return {other: line for other, line in record.items() if other == ALL_OTHERS or other in present(record)}
 
 
 def is_gone(record: MembershipRecord, voters: Collection[str], node_id: str) -> bool:
@@ -215,10 +217,10 @@ def next_step(
     return None
 
 
-def is_spared(voters: Collection[str], node_id: str, present: Collection[str]) -> bool:
-    """Whether the voters would still have a majority without `node_id`. present: the voters that can be reached."""
+def is_spared(voters: Collection[str], node_id: str, reachable: Collection[str]) -> bool:
+    """Whether the voters would still have a majority without `node_id`."""
     left = [voter for voter in voters if voter != node_id]
-    return 2 * len([voter for voter in left if voter in present]) > len(left)
+    return 2 * len([voter for voter in left if voter in reachable]) > len(left)
 
 
 def _stays(record: MembershipRecord, node_id: str) -> bool:

@@ -20,6 +20,23 @@ class Directory(Protocol):
         """Whether the log is being rebuilt from the peers: the replica is silent until it is readmitted."""
         ...
 
+    @property
+    def outdated(self) -> bool:
+        """Whether the disk was found to be reverted, and the replica has not been readmitted since."""
+        ...
+
+    def mark_as_outdated(self) -> None:
+        """Set `outdated`; durable on return."""
+        ...
+
+    def checkpoints(self) -> dict[str, tuple[int, int, int]]:
+        """Return the saved checkpoint of each peer (raftstore/membership/positions.py)."""
+        ...
+
+    def save_checkpoints(self, checkpoints: Mapping[str, tuple[int, int, int]]) -> None:
+        """Replace the checkpoints. It blocks until they are durable."""
+        ...
+
     def recovered(self) -> None:
         """Record the readmission; durable on return."""
         ...

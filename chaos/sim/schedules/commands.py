@@ -29,6 +29,8 @@ Hosts are letters, times are virtual seconds:
     corrupt A 1234                flip this bit on A's disk, if A is stopped
     slow A [0.1]  |  fast A       a sync of A's disk takes up to so many seconds (default: 5), or milliseconds
     fill A 500    |  free A       A's disk has 500 bytes left, or no limit
+    copy A        |  revert A     copy A's disk; stop A and give it that copy, if its peers can detect that
+    move A [B ...]                stop these hosts, and give them other addresses, which a DNS name lists
 
     timers before | after | never timers wait for an event, and fire in its event-loop iteration, immediately
                                   before or after it; `never`: they fire when they are due
@@ -59,7 +61,7 @@ from chaos.sim.world.disk import KINDS
 from chaos.sim.world.driver import TimerOrder
 from chaos.sim.world.host import DiskSpeed
 from chaos.sim.world.network import LinkConditions
-from chaos.sim.world.replica import REAL, Build, address_of
+from chaos.sim.world.replica import DNS_NAME, REAL, Build, address_of
 from raftstore.consensus.node import Fate, ProposeResult
 
 STALLED_S = 5.0
@@ -114,6 +116,9 @@ class Commands:
             "crash": self._crash,
             "start": lambda host_id: self.cluster.start(host_id),
             "corrupt": self._corrupt,
+            "copy": lambda host_id: self.cluster.hosts[host_id].copy_disk(),
+            "revert": self._revert,
+            "move": self._move,
             "slow": self._slow,
             "fast": self._fast,
             "fill": lambda host_id, free_bytes: self.cluster.hosts[host_id].fill_disk(int(free_bytes)),
@@ -193,6 +198,15 @@ class Commands:
         if not host.up and self.cluster.can_lose_disk(host):
             self.cluster.trace(f"{host_id}: flipped {host.flip_bit(int(bit))}")
 
+    def _revert(self, host_id: str) -> None:
+        if self.cluster.can_detect_revert(self.cluster.hosts[host_id]):
+            self.cluster.revert(host_id)
+
+    def _move(self, *host_ids: str) -> None:
+        for host_id in host_ids:
+            self.cluster.move(host_id)
+            self.cluster.hosts[host_id].seeds = [DNS_NAME]
+
     def _slow(self, host_id: str, seconds: str = "") -> None:
         at_most = float(seconds or STALLED_S)
         self.cluster.hosts[host_id].speed = DiskSpeed(0.0005 if seconds else at_most, at_most)
@@ -249,7 +263,9 @@ class Commands:
     def _may_change(self, op: str, arguments: tuple[object, ...]) -> bool:
         """As for `remove`. The documentation tells operators to wait for the readmission, too."""
         removes = op == "remove" or len(arguments) > 3
-        return not (removes and any(host.recovering or host.corrupt for host in self.cluster.hosts.values()))
+        return not (
+            removes and any(host.has_forgotten or host.corrupt for host in self.cluster.hosts.values())
+        )
 
     def _count_outcome(self, command: str) -> Callable[[ProposeResult], None]:
         cluster = self.cluster

@@ -10,6 +10,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass
 
+from chaos.sim.schedules import directed_hosts
 from chaos.sim.schedules.directed_disks import (
     corrupt_log,
     rejoin_with_snapshot,
@@ -382,6 +383,7 @@ SCENARIOS: dict[str, Scenario] = {
         snapshot_superseded_while_sent,
         full_disk_is_retried,
         write_through_a_delayed_follower,
+        *directed_hosts.SCENARIOS,
     )
 }
 

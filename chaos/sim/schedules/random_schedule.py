@@ -50,6 +50,8 @@ class Parameters:
     supersede: float = 0.1
     transfer: float = 0.008
     membership: float = 0.0
+    revert: float = 0.0
+    move: float = 0.0
     write: float = 0.4
     read: float = 0.2
     watch: float = 0.004
@@ -58,7 +60,8 @@ class Parameters:
 
 def parameters_of(seed: int) -> Parameters:
     """Two thirds of the clusters have 3 voters, half have observers, and a third change their members. A quarter
-    have slow disks and frequent crashes, partly of several hosts at once."""
+    have slow disks and frequent crashes, partly of several hosts at once. In three of ten, hosts are reverted
+    and moved."""
     rng = random.Random(f"plan {seed}")  # the text is part of the seed: it must not change
     parameters = Parameters(
         voters=rng.choice([3, 3, 5]),
@@ -72,6 +75,9 @@ def parameters_of(seed: int) -> Parameters:
         parameters = replace(
             parameters, membership=0.02, spares=max(parameters.spares, 1 - parameters.observers)
         )
+    # The seeds that once failed end in other digits, so they keep their schedules.
+    if seed % 10 in (5, 8, 9):
+        return replace(parameters, revert=0.1, move=0.002, stop=0.001, crash=0.001, corruption=0.0)
     if rng.random() < 0.25:
         return replace(
             parameters, stop=0.02, crash=0.01, slow_disk=0.03, partition=0.02, heal=0.03, snapshot=0.004
@@ -157,6 +163,8 @@ class Schedule:
         if self._chance(parameters.reset):
             self._do("reset {} {}".format(*self._rng.sample(self.cluster.ids, 2)))
         self._disks()
+        if parameters.revert:
+            self._hosts()
         self._processes()
         self._operators()
 
@@ -192,6 +200,16 @@ class Schedule:
             if at <= now:
                 del self._free_at[host_id]
                 self._do(f"free {host_id}")
+
+    def _hosts(self) -> None:
+        host = self._random_host()
+        if self._chance(self.parameters.revert):
+            if self.cluster.can_detect_revert(host):
+                self._do(f"revert {host.id}")
+            elif host.copy is None or self._chance(0.05):
+                self._do(f"copy {host.id}")
+        if self._chance(self.parameters.move):
+            self._do(f"move {self._rng.choice([host.id, host.id, ' '.join(self.cluster.ids)])}")
 
     def _processes(self) -> None:
         rng, cluster = self._rng, self.cluster

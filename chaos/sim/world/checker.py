@@ -118,7 +118,7 @@ class Checker:
         if index <= self._durable_seen.get(host.id, 0):
             return
         self._durable_seen[host.id] = index
-        if any(each.recovering for each in self._hosts.values()):
+        if any(each.has_forgotten for each in self._hosts.values()):
             return  # acknowledgements from before a disk was lost count until the replica is readmitted
         term = host.node.term_at(index)
         held = {each.id for each in self._hosts.values() if each.has_durable_entry(index, term)}

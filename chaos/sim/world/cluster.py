@@ -52,7 +52,7 @@ class Cluster(World):
         self.watchers: dict[str, Watcher] = {}
         self._severed_at: dict[tuple[str, str], float] = {}
         # Per host: whether it was up, and its peers, when all wanted connections existed.
-        self._last_wanted: list[tuple[bool, int, set[str]]] = []
+        self._last_wanted: list[tuple[bool, dict[str, set[str]]]] = []
         # Since when leadership is being transferred to a host.
         self.transferring_to: dict[str, float] = {}
         known = {host_id: address_of(host_id) for host_id in [*ids, *observers]}
@@ -137,10 +137,10 @@ class Cluster(World):
     def _connect(self) -> None:
         """Open connections that both hosts want; close those that one does not want, or that are cut for too long."""
         network = self.network
-        wanted_now = [(host.up, len(host.peers), host.peers) for host in self.hosts.values()]
+        wanted_now = [(host.up, host.peers) for host in self.hosts.values()]
         if not (network.cut or network.broken or self._severed_at) and wanted_now == self._last_wanted:
             return
-        self._last_wanted = [(up, count, set(peers)) for up, count, peers in wanted_now]
+        self._last_wanted = wanted_now
         for one, other in combinations(sorted(self.hosts), 2):
             pair = one, other
             severed = bool(self.network.cut) and not self.network.cut.isdisjoint((pair, (other, one)))
@@ -152,13 +152,24 @@ class Cluster(World):
             if pair in self.connections:
                 if not wanted or (not severed and self.network.is_broken(pair)):
                     self._disconnect(pair)
-            elif wanted and not severed:
+            elif not severed and self._greet(a, b) and wanted:
                 self.network.disconnect(*pair)
                 self.connections.add(pair)
                 for host, peer in ((b, one), (a, other)):
                     with host.may_lose_power():
                         if pair in self.connections:
                             host.core.peer_up(peer)
+
+    def _greet(self, one: Host, other: Host) -> bool:
+        """Exchange hellos, if either host dials the other. Return whether neither refuses."""
+        if not (one.up and other.up and (one.dials(other) or other.dials(one))):
+            return False
+        refusals = [
+            receiver.core.check_greeting(sender.id, sender.address, sender.core.greeting())
+            for sender, receiver in ((one, other), (other, one))
+            if receiver.id in sender.peers
+        ]
+        return not any(refusals)
 
     def _disconnect(self, pair: tuple[str, str]) -> None:
         if pair in self.connections:
@@ -191,6 +202,19 @@ class Cluster(World):
             host.kill()
         self._ended(host_id, "loses power" if power else "is killed")
 
+    def revert(self, host_id: str) -> None:
+        """Stop a host, and give it the last copy of its disk."""
+        self.stop(host_id)
+        self.hosts[host_id].revert_disk()
+        self.trace(f"{host_id} is reverted")
+
+    def move(self, host_id: str) -> None:
+        """Stop a host, and give it an address that was never used."""
+        self.stop(host_id)
+        self.reached[Reached.MOVED] += 1
+        self.hosts[host_id].address = address_of(f"{host_id}-{self.reached[Reached.MOVED]}")
+        self.trace(f"{host_id} moves to {self.hosts[host_id].address}")
+
     def watch(self, name: str, host_id: str, *, slow: bool = False) -> None:
         """Resume the watcher `name` at `host_id`; create it if it does not exist."""
         if name not in self.watchers:
@@ -207,7 +231,7 @@ class Cluster(World):
         """Let all running hosts know these addresses and connect to them."""
         for host in self.running():
             for each in host_ids:
-                host.core.addresses.learn(each, address_of(each))
+                host.core.addresses.learn(each, self.hosts[each].address)
 
     # --- time ----------------------------------------------------------------------------
 
@@ -314,7 +338,7 @@ class Cluster(World):
         """Whether this voter's disk can be lost without losing committed entries: only if all others are up and have
         their data, all agree on at least three voters, and no membership change is in progress."""
         others = [other for other in self.hosts.values() if other is not host]
-        if host.recovering or any(o.recovering or not o.up or o.core.rejoin.wanted for o in others):
+        if host.has_forgotten or any(o.has_forgotten or not o.up or o.core.rejoin.wanted for o in others):
             return False
         if host.changes_asked or any(
             other.changes_asked or other.core.membership.pending() for other in others
@@ -326,6 +350,14 @@ class Cluster(World):
         if len(voters) != 1 or host.id not in min(voters) or len(min(voters)) < 3:
             return False
         return any(other.node.is_leader and other.node.membership_committed() for other in others)
+
+    def can_detect_revert(self, host: Host) -> bool:
+        """Return whether every peer that the host knows has seen it with a longer log than that of its copy."""
+        if host.copy is None or not host.up or not self.can_lose_disk(host):
+            return False
+        peers = (host.peers.keys() | host.copy.addresses.keys()) - {host.id}
+        seen = [self.hosts[peer].checkpoints.get(host.id, (0, 0, 0))[1] for peer in peers]
+        return min(seen) > host.copy.last_index
 
     def receiving(self) -> list[str]:
         """The hosts that are receiving a snapshot."""
@@ -346,7 +378,7 @@ class Cluster(World):
             return False
         membership = self.hosts[leaders[0]].core.membership
         # A replica that an operator has removed must stay out, even if it lost its disk and asks for readmission.
-        waiting = [host.id for host in self.running() if host.recovering or host.core.rejoin.wanted]
+        waiting = [host.id for host in self.running() if host.has_forgotten or host.core.rejoin.wanted]
         if membership.pending() or not all(map(membership.is_gone, waiting)):
             return False
         nodes = [self.hosts[each].node for each in self.hosts[leaders[0]].replicates_to()]

@@ -59,6 +59,9 @@ class Reached(StrEnum):
     SET_ASIDE = "a corrupt log is set aside"
     READMITTED = "a replica that lost its log is readmitted"
     READMITTED_LATER = "a replica that lost its log is readmitted in a later term"
+    # Hosts.
+    REVERT_DETECTED = "a reverted disk is detected"
+    MOVED = "a host gets another address"
     # Clients.
     READ_AT_FOLLOWER = "a linearizable read is answered by a follower"
     READ_AT_OBSERVER = "a linearizable read is answered by an observer"

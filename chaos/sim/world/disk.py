@@ -10,6 +10,7 @@ because a rare operation is seldom the n-th of all.
 
 from __future__ import annotations
 
+import copy
 import random
 
 from chaos.memory.disk import MemoryDisk
@@ -48,6 +49,13 @@ class SimDisk(MemoryDisk):
     def crash_after(self, count: int, kind: str = "") -> None:
         """Lose power at the count-th operation from now. kind: count only this kind (see KINDS)."""
         self._crash_countdown, self._crash_kind = count, KINDS[kind] if kind else None
+
+    def image(self) -> SimDisk:
+        """Return an independent disk with the synced data, like the snapshot of a virtual machine."""
+        image = SimDisk(self._reached)
+        image._names = copy.deepcopy(self._names)
+        image.power_cut()
+        return image
 
     def cancel_crash(self) -> None:
         self._crash_countdown = None

@@ -14,7 +14,15 @@ from chaos.sim.world.disk import PowerLost, SimDisk
 from chaos.sim.world.driver import VirtualDriver
 from chaos.sim.world.invariants import NodeCrashed, Violation
 from chaos.sim.world.machine import CLUSTER_ID, SimMachine
-from chaos.sim.world.replica import Build, ObservedCore, ObservedWal, SimConfig, SimDirectory, address_of
+from chaos.sim.world.replica import (
+    DNS_NAME,
+    Build,
+    ObservedCore,
+    ObservedWal,
+    SimConfig,
+    SimDirectory,
+    address_of,
+)
 from raftstore.consensus.node import Node, SnapshotMeta
 from raftstore.driver.interface import Lane
 from raftstore.driver.procedures import Steps
@@ -36,6 +44,16 @@ class DiskSpeed:
 
     min_s: float = 0.0005
     max_s: float = 0.004
+
+
+@dataclass(frozen=True)
+class DiskCopy:
+    """The earlier state of a host's log, and of the files beside it."""
+
+    disk: SimDisk
+    last_index: int
+    addresses: dict[str, str]
+    checkpoints: dict[str, tuple[int, int, int]]
 
 
 @dataclass
@@ -72,12 +90,19 @@ class Host:
     changes_asked: int = 0
     # The highest term of the cluster when its log was set aside.
     set_aside_term: int = 0
-    # The hosts to which it wants to be connected.
-    peers: set[str] = field(default_factory=set)
+    # The hosts to which it wants to be connected, with the addresses that it dials for each.
+    peers: dict[str, set[str]] = field(default_factory=dict)
+    seeds: list[str] = field(default_factory=list)
+    checkpoints: dict[str, tuple[int, int, int]] = field(default_factory=dict)
+    copy: DiskCopy | None = None
+    # Its disk was reverted, and it has not been readmitted since. Once it knows that, it is `outdated`.
+    reverted: bool = False
+    outdated: bool = False
     _failure: BaseException | None = None
 
     def __post_init__(self) -> None:
         self.disk = SimDisk(self.world.reached)
+        self.address = address_of(self.id)
 
     def start(self) -> None:
         """Raises Corrupt; PowerLost if a crash is due while it starts (see may_lose_power)."""
@@ -111,8 +136,8 @@ class Host:
             node_id=self.id,
             data_dir="a simulated disk",
             tls_dir="simulated",
-            listen=address_of(self.id),
-            peers={voter: address_of(voter) for voter in self.voters},
+            peers={voter: address_of(voter) for voter in self.voters} | {self.id: self.address},
+            seeds=self.seeds,
             join=self.id not in self.voters,
             times=self.world.config,
         )
@@ -120,6 +145,15 @@ class Host:
     @property
     def node(self) -> Node:
         return self.core.node
+
+    @property
+    def has_forgotten(self) -> bool:
+        """Whether its disk may lack votes or acknowledgements that it has given."""
+        return self.recovering or self.reverted or self.outdated
+
+    def dials(self, other: Host) -> bool:
+        """Return whether it tries an address at which the other host is now."""
+        return not self.peers.get(other.id, set()).isdisjoint((other.address, DNS_NAME))
 
     def role_changed(self) -> None:
         self.on_role(self)
@@ -199,6 +233,8 @@ class Host:
         self.event(lambda: self.core.procedures.start(steps, done))
 
     def _work_duration_s(self, lane: Lane) -> float:
+        if lane is Lane.CHECKPOINTS:
+            return self.speed.max_s
         return self.disk_rng.uniform(self.speed.min_s, self.speed.max_s)
 
     @property
@@ -219,8 +255,11 @@ class Host:
     def readmitted(self) -> None:
         """Called when it has recorded its vote for the present leader, and takes part in Raft again."""
         self.disk.crash_point(Reached.LOST_AT_DIRECTORY)  # the file with this state is replaced
-        self.recovering = False
         term, leader = self.wal.getCurrentTerm(), self.wal.getVotedForNodeId() or ""
+        # A reverted disk may have its vote for a candidate that lost.
+        if self.outdated:
+            leader = self.world.observed.leaders.get(term, leader)
+        self.recovering = self.reverted = self.outdated = False
         self.world.observed.voted_for_leader(self.id, term, leader)
         self.count(Reached.READMITTED_LATER if term > self.set_aside_term else Reached.READMITTED)
         self.world.trace(f"{self.id} is readmitted by {leader} in term {term}")
@@ -286,8 +325,24 @@ class Host:
         capacity, self.disk = self.disk.capacity, SimDisk(self.world.reached)
         self.disk.capacity = capacity
         self.corrupt, self.recovering = False, True
+        self.reverted = self.outdated = False
         self.set_aside_term = self.world.observed.term
         self.count(Reached.SET_ASIDE)
+
+    def copy_disk(self) -> None:
+        """Keep a copy of the disk of a running, intact replica."""
+        if self.up and not self.has_forgotten:
+            image = self.disk.image()
+            self.copy = DiskCopy(image, self.wal.last_index, dict(self.addresses), dict(self.checkpoints))
+
+    def revert_disk(self) -> None:
+        """Replace the disk of a stopped host by its copy."""
+        assert self.copy is not None
+        self.disk = self.copy.disk.image()
+        self.addresses = dict(self.copy.addresses)
+        self.checkpoints = dict(self.copy.checkpoints)
+        self.reverted = self.copy.last_index < self.durable_index_at_stop or self.reverted
+        self.outdated = False
 
     # --- snapshots -----------------------------------------------------------------------
 

@@ -90,6 +90,11 @@ class Network:
         self._last_frame_due[link] = due
         self._push(due, source, target, frame)
 
+    def send_ahead(self, source: str, target: str, frame: Frame) -> None:
+        """Deliver a frame before all else: a real connection's first frame is not overtaken by Raft's messages."""
+        if (source, target) not in self.cut:
+            self._push(0.0, source, target, frame)
+
     def inject(self, source: str, target: str, message: Message) -> None:
         """Deliver `message` in the next step, regardless of faults."""
         self._push(self.now, source, target, message)

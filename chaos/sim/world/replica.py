@@ -6,7 +6,7 @@ subclasses here report to the checkers what the replica does, without changing i
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Any, Protocol
@@ -26,7 +26,7 @@ from raftstore.replica.snapshots.compaction import Compactor
 from raftstore.replica.snapshots.receiving import Receiver
 from raftstore.replica.snapshots.sending import Sender
 from raftstore.requests.reads_and_writes import Requests
-from raftstore.settings import StoreConfig
+from raftstore.settings import StoreConfig, host_port
 from raftstore.state.feed import Feed
 from raftstore.state.machine import Applied
 from raftstore.state.records import State
@@ -34,6 +34,8 @@ from raftstore.state.storage import Storage
 
 # Few, so that slow watchers get `compacted`, and resumed ones sometimes do.
 FEED_COMMITS = 40
+# A seed that leads to every host.
+DNS_NAME = "cluster.sim:5683"
 
 
 class Platform(Protocol):
@@ -44,7 +46,9 @@ class Platform(Protocol):
     build: Build
     driver: VirtualDriver
     disk: SimDisk
-    peers: set[str]
+    peers: dict[str, set[str]]
+    checkpoints: dict[str, tuple[int, int, int]]
+    outdated: bool
     addresses: dict[str, str]
     recovering: bool
 
@@ -153,10 +157,14 @@ class SimLinks:
         self._network = host.world.network
         # By peer: a snapshot was offered, and none of its chunks was sent yet.
         self._first_chunk_due: dict[str, bool] = {}
-        host.peers = set()
+        host.peers = {}
 
-    def set_peers(self, addresses: Mapping[str, Address]) -> None:
-        self._host.peers = set(addresses) - {self._host.id}
+    def set_peers(self, addresses: Mapping[str, Address], seeds: Sequence[Address] = ()) -> None:
+        self._host.peers = {
+            peer: {host_port(*dialed) for dialed in (address, *seeds)}
+            for peer, address in addresses.items()
+            if peer != self._host.id
+        }
 
     def connected(self, peer: str) -> bool:
         return self._host.world.connected(self._host.id, peer)
@@ -171,6 +179,9 @@ class SimLinks:
         if not self.connected(peer):
             return False
         host = self._host
+        if isinstance(value, tuple) and value[0] in ("checkpoint", "position"):
+            self._network.send_ahead(host.id, peer, value)
+            return True
         host.disk.crash_point(Reached.LOST_AT_MESSAGE)
         if isinstance(value, dict):
             if value["type"] in ("request_vote", "append_entries", "heartbeat"):
@@ -212,6 +223,21 @@ class SimDirectory:
     @property
     def recovering(self) -> bool:
         return self._host.recovering
+
+    @property
+    def outdated(self) -> bool:
+        return self._host.outdated
+
+    def mark_as_outdated(self) -> None:
+        self._host.outdated = True
+        self._host.count(Reached.REVERT_DETECTED)
+        self._host.world.trace(f"{self._host.id} finds that its disk is outdated")
+
+    def checkpoints(self) -> dict[str, tuple[int, int, int]]:
+        return dict(self._host.checkpoints)
+
+    def save_checkpoints(self, checkpoints: Mapping[str, tuple[int, int, int]]) -> None:
+        self._host.checkpoints = dict(checkpoints)
 
     def recovered(self) -> None:
         self._host.readmitted()

@@ -46,6 +46,8 @@ async def test_an_observer_holds_everything_and_has_no_vote_until_it_is_promoted
     assert n4.core.node.role == "observer" and votes(list(four.running.values()), "n1", "n2", "n3")
     assert (await n4.submit(put("b"), timeout_s=30.0)).applied
     assert await n4.read_index(timeout_s=30.0) > outcome.index
+    with pytest.raises(Refused, match="already the address of n4"):
+        await leader.admin.add("n5", address(four, "n4"))
     await n4.admin.promote("n4")
     await eventually(lambda: votes(list(four.running.values()), "n1", "n2", "n3", "n4"), "it votes")
 

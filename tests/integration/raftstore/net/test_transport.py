@@ -20,8 +20,9 @@ from raftstore import limits
 from raftstore.net.certificates import create_ca, issue
 from raftstore.net.duplicates import DuplicateReplica
 from raftstore.net.frames import FrameError, Value, encode
+from raftstore.net.sockets import AddressInUse
 from raftstore.net.tls import load_tls
-from raftstore.net.transport import AddressInUse, Transport
+from raftstore.net.transport import Transport
 
 DEADLINE_S = 30.0
 
@@ -34,7 +35,14 @@ class Recorder:
         self.down: list[str] = []
         self.got: list[tuple[str, Value]] = []
         self.batches = 0
+        self.refusal = ""
         self.failures: list[BaseException] = []
+
+    def greeting(self) -> Value:
+        return None
+
+    def check_greeting(self, peer: str, address: str, greeting: Value) -> str:
+        return self.refusal
 
     def peer_up(self, peer: str) -> None:
         self.up.append(peer)
@@ -74,9 +82,10 @@ class Net:
         return made
 
     def connect(self) -> None:
-        addresses = {n: ("127.0.0.1", t.port) for n, t in self.transports.items()}
-        for transport in self.transports.values():
-            transport.set_peers(addresses)
+        """Only the greater ID knows the other's port, so that no connections cross, and tests can count them."""
+        for own_id, transport in self.transports.items():
+            ports = {peer: other.port if peer < own_id else 1 for peer, other in self.transports.items()}
+            transport.set_peers({peer: ("127.0.0.1", port) for peer, port in ports.items()})
 
     async def close(self) -> None:
         for transport in self.transports.values():
@@ -244,8 +253,8 @@ async def test_a_replica_that_dials_itself_is_no_duplicate(
 async def test_of_two_processes_that_each_have_a_peer_the_newer_one_ends(net: Net) -> None:
     a, b, original = [await net.add(node_id) for node_id in "abc"]
     addresses = {node_id: ("127.0.0.1", made.port) for node_id, made in net.transports.items()}
-    a.set_peers(addresses)
-    b.set_peers(addresses)
+    for peer in (a, b):
+        peer.set_peers({"c": ("127.0.0.1", 1)})
     original.set_peers({"a": addresses["a"]})
     await eventually(lambda: a.connected("c"))
     copy, copy_owner = copy_of(net, "c")
@@ -426,12 +435,32 @@ async def test_a_peer_at_the_wrong_address_is_not_mistaken(
 
 
 async def test_a_replica_that_its_peer_refuses_dials_slowly(net: Net) -> None:
-    """Otherwise a replica that is not registered yet knocks a dozen times a second."""
+    """Otherwise it would knock a dozen times a second."""
     a, b = await net.add("a"), await net.add("b")
+    a.set_peers({"b": ("127.0.0.1", 1)})
+    net.owners["a"].refusal = "its log has diverged"
     began = time.monotonic()
     b.set_peers({"a": ("127.0.0.1", a.port)})
     await eventually(lambda: len(net.owners["b"].up) >= 6, "b was let in by its own side six times")
     assert time.monotonic() - began >= 5 * 0.5 * limits.REDIAL_S
+    await eventually(lambda: b.failure_of("a") == "it responds: its log has diverged")
+
+
+@pytest.mark.parametrize(("moved", "other"), ["ab", "ba"])
+async def test_a_replica_that_has_moved_dials_its_peer(net: Net, moved: str, other: str) -> None:
+    dialing, waiting = await net.add(moved), await net.add(other)
+    waiting.set_peers({moved: ("127.0.0.1", 1)})
+    await eventually(lambda: waiting.failure_of(moved) == "Connection refused")
+    dialing.set_peers({other: ("127.0.0.1", waiting.port)})
+    await eventually(lambda: waiting.connected(moved) and not waiting.failure_of(moved))
+
+
+async def test_a_peer_is_found_at_a_seed_that_also_leads_to_the_replica_itself(net: Net) -> None:
+    a, b = await net.add("a"), await net.add("b")
+    b.set_peers({"a": ("127.0.0.1", 1)})
+    a.set_peers({"b": ("127.0.0.1", 1)}, [("localhost", a.port), ("localhost", b.port)])
+    await eventually(lambda: a.connected("b") and b.connected("a"))
+    assert a.duplicate_of("a") is None
 
 
 async def test_who_is_reset_right_after_the_handshake_dials_again(net: Net) -> None:
@@ -485,7 +514,9 @@ async def test_a_hello_that_comes_byte_by_byte_is_no_hello(
 
 
 async def test_a_peer_that_is_removed_is_cut(net: Net) -> None:
-    a, _b = await pair(net)
+    a, b = await pair(net)
     a.set_peers({})
     await eventually(lambda: net.owners["b"].down == ["a"], "b is cut off")
     assert not a.connected("b")
+    await eventually(lambda: a.non_members() == (("b", "127.0.0.1"),))
+    await eventually(lambda: "a does not list b as a member" in b.failure_of("a"))

@@ -89,7 +89,7 @@ async def test_a_replica_ends_when_a_peer_knows_a_newer_cluster_version(
 ) -> None:
     await replicas.stop("n3")
     hello, newer = Transport.hello, {"protocol": build.VERSION + 1, "version": build.VERSION + 1}
-    monkeypatch.setattr(Transport, "hello", lambda self, to: hello(self, to) | ({} if to else newer))
-    await replicas.start("n3")  # which has the greatest id, and so connects to the others
+    monkeypatch.setattr(Transport, "hello", lambda self, to: hello(self, to) | (newer if to == "n3" else {}))
+    await replicas.start("n3")
     with pytest.raises(build.TooOld, match=r"the cluster, according to n[12], is at cluster version"):
         await replicas.running["n3"].failed

@@ -16,7 +16,7 @@ from chaos.waiting import eventually
 from raftstore.errors import Compacted, Overloaded, TooLarge, Unavailable, UnknownOutcome
 from raftstore.limits import VALUE_BYTES_MAX
 from raftstore.net.frames import encode
-from raftstore.net.transport import AddressInUse
+from raftstore.net.sockets import AddressInUse
 from raftstore.service.client import RECONNECT_S, SocketStore
 from raftstore.service.embedded import EmbeddedStore
 from raftstore.service.server import Service

@@ -33,6 +33,7 @@ SELDOM = {
     Reached.READMITTED,
     Reached.READMITTED_LATER,
     Reached.WATCH_COMPACTED,
+    Reached.REVERT_DETECTED,
 }
 
 

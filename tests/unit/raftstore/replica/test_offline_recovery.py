@@ -193,7 +193,7 @@ def test_the_survivor_keeps_its_whole_log_and_votes_alone(data: Path) -> None:
     assert record is not None
     assert decode(record.value) == {
         ALL_OTHERS: Entry("", Wanted.REMOVED),
-        "n1": Entry("h1:1", Wanted.VOTER),
+        "n1": Entry(":5683", Wanted.VOTER),
     }
 
 

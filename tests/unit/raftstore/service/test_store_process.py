@@ -6,7 +6,7 @@ import pytest
 
 from raftstore.errors import Corrupt, DataDirInUse, DiskFailed, StoreError, WrongDataDir
 from raftstore.net.certificates import BadCertificate
-from raftstore.net.transport import AddressInUse
+from raftstore.net.sockets import AddressInUse
 from raftstore.service import store_process
 from raftstore.service.store_process import Exit, exit_of, main, report
 from raftstore.settings import BadConfig

@@ -57,8 +57,8 @@ def test_one_change_at_a_time_unless_it_is_the_same_replica() -> None:
     with pytest.raises(Refused, match="one change at a time: d is waiting to become a voter"):
         added(under_way, ABC, "e", "e:1", OBSERVER)
     with pytest.raises(Refused, match="one change at a time"):
-        removed(under_way, ABC, "a", "a:1")
-    assert removed(under_way, ABC, "d", "d:1")["d"].wanted is REMOVED
+        removed(under_way, ABC, "a")
+    assert removed(under_way, ABC, "d")["d"].wanted is REMOVED
     assert added(under_way, ABC, "d", "d:2", VOTER)["d"].address == "d:2"
 
 
@@ -67,14 +67,14 @@ def test_one_change_at_a_time_unless_it_is_the_same_replica() -> None:
     [
         (lambda: added({}, ABC, "a b", "d:1", VOTER), "node id"),
         (lambda: added({}, ABC, "a", "a:1", OBSERVER), "a is a voter"),
-        (lambda: added(record(d=OBSERVER), ABC, "e", "d:1", OBSERVER), "address of d"),
+        (lambda: replaced({}, ABC, "a", "b", "b:1"), "b is already a voter"),
         (lambda: added({}, "abcdefghi", "j", "j:1", VOTER), "the limit is 9"),
         (lambda: added({str(n): Entry(str(n), OBSERVER) for n in range(64)}, ABC, "d", "d:1", OBSERVER), "64"),
         (lambda: promoted({}, ABC, "a"), "a is already a voter"),
         (lambda: promoted(record(d=OBSERVER, e=REMOVED), ABC, "e"), "not an observer; the observers are: d"),
-        (lambda: removed({}, ABC, "z", ""), "not a member"),
-        (lambda: removed(record(z=REMOVED), ABC, "z", ""), "not a member"),
-        (lambda: removed({}, "a", "a", ""), "only voter"),
+        (lambda: removed({}, ABC, "z"), "not a member"),
+        (lambda: removed(record(z=REMOVED), ABC, "z"), "not a member"),
+        (lambda: removed({}, "a", "a"), "only voter"),
     ],
 )  # fmt: skip
 def test_what_is_refused(change: object, why: str) -> None:
@@ -199,7 +199,7 @@ def test_from_every_prefix_of_a_change_the_next_leader_reaches_the_end(
 def test_what_an_operator_takes_back_is_undone() -> None:
     """Added, then removed before it caught up; removed and added again at another address."""
     under_way = added({}, ABC, "d", "d:1", VOTER)
-    back = removed(under_way, ABC, "d", "d:1")
+    back = removed(under_way, ABC, "d")
     assert next_step(back, ABC, "a", {"d": 1}) is None and unfinished(back, ABC) == ""
     again = added(back, ABC, "d", "d:2", VOTER)
     assert next_step(again, ABC, "a", {"d": 1}) == Step("add", "d")

@@ -74,6 +74,9 @@ SCHEDULE_OF_BUILD: dict[str, tuple[str, type[Violation]]] = {
     "transfer-resumes-at-the-wrong-offset": ("snapshot_transfer_resumes", NotConverged),
     "deletes-a-snapshot-that-is-being-sent": ("snapshot_superseded_while_sent", NotConverged),
     "votes-after-disk-loss": ("no_vote_after_disk_loss", CommittedEntryMissing),
+    "believes-a-reverted-disk": ("copy_starts_while_the_original_is_off", CommittedEntryMissing),
+    "reverted-disk-votes-for-any-log": ("reverted_voter_elects_only_the_newest_log", CommittedEntryMissing),
+    "keeps-the-first-address": ("hosts_move_one_by_one", NotConverged),
     "answers-before-applying": ("write_through_a_delayed_follower", StaleRead),
 }
 
