@@ -38,6 +38,7 @@ nav:
   - README.md
   - start/first-call.md
   - start/cluster.md
+  - start/template.md
   - start/services.md
   - start/kuma-zones.md
   - start/installation.md

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from chaos.seeds import Outcome, run_seeds
-from chaos.sim import broken_builds
+from chaos.sim import broken_builds, formation
 from chaos.sim.schedules import random_schedule
 from chaos.sim.schedules.commands import ScriptError
 from chaos.sim.schedules.recording import Recording, Replay
@@ -88,6 +88,13 @@ def _proxies(options: argparse.Namespace, seed: int) -> Outcome:
     return Outcome(_describe(schedule.violation()), schedule.counts, schedule.trace)
 
 
+def _formation(options: argparse.Namespace, seed: int) -> Outcome:
+    if options.build:
+        raise ValueError("--build: the broken builds are in tests/unit/cp/membership/test_formation.py")
+    schedule = formation.Schedule(seed)
+    return Outcome(_describe(schedule.violation()), schedule.counts, schedule.trace)
+
+
 def _describe(violation: Exception | None) -> str:
     return "" if violation is None else f"{type(violation).__name__}: {violation}"
 
@@ -108,6 +115,7 @@ SIMULATIONS = {
     "replicas": Simulation(_replicas, Reached),
     "zones": Simulation(_zones),
     "proxies": Simulation(_proxies),
+    "formation": Simulation(_formation),
 }
 
 
@@ -124,7 +132,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.set_defaults(script=None)
     choices = parser.add_subparsers(dest="simulation", required=True)
-    replicas, _, proxies = (choices.add_parser(name, parents=[common]) for name in SIMULATIONS)
+    replicas, _, proxies, _ = (choices.add_parser(name, parents=[common]) for name in SIMULATIONS)
     replicas.add_argument("--script", type=Path, help="run a script, and print its trace")
     replicas.add_argument(
         "--found", type=Path, default="run/found", help="the directory for shrunk schedules"

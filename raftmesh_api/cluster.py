@@ -10,6 +10,7 @@ from raftmesh_api.endpoint import NO_BODY, Endpoint, Model
 
 # A request to join has about 2 KB.
 JOIN_BYTES_MAX = 64 * 1024
+SECRETS_MAX = 4
 CheckStatus = Literal["ok", "warning", "error"]
 Role = Literal["voter", "observer"]
 _Required = Annotated[str, Meta(min_length=1)]
@@ -66,6 +67,7 @@ class ClusterAddresses(Model, frozen=True, kw_only=True):
         api_ca_cert: The CA (PEM) that verifies the APIs.
         proxies: The URL of each replica's data-plane port.
         proxies_ca_cert: The CA (PEM) that verifies the data-plane ports.
+        dns_name: The name of all replicas, or "". A URL with it is the last of each list.
     """
 
     cluster_id: str
@@ -73,6 +75,7 @@ class ClusterAddresses(Model, frozen=True, kw_only=True):
     api_ca_cert: str
     proxies: list[str]
     proxies_ca_cert: str
+    dns_name: str = ""
 
 
 class Check(Model, frozen=True):
@@ -141,11 +144,29 @@ class ReplicaToken(Model, frozen=True):
     token: str
 
 
+class JoinChallenge(Model, frozen=True):
+    """A new host's request that a replica prove its knowledge of the cluster secret."""
+
+    nonce: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
+
+
+class JoinChallengeResponse(Model, frozen=True):
+    """A host's proof.
+
+    Attributes:
+        is_member: Whether it claims to belong to a cluster. This is only used to choose an error message.
+        states: Its state and CA, encrypted with each of its secrets.
+    """
+
+    is_member: bool
+    states: Annotated[list[bytes], Meta(max_length=SECRETS_MAX)]
+
+
 class JoinRequest(Model, frozen=True):
     """The request of a new replica.
 
     Attributes:
-        token: The credential of the join token.
+        token: The credential of the join token, or one that is derived from the cluster secret.
         address: The HOST:PORT of its Raft port, at which it must answer a probe.
         secret: A random value, by which a repeated request is recognized.
         csr: Its certificate request, as PEM.
@@ -222,6 +243,7 @@ ADD_MEMBER = Endpoint("POST /cluster/members", NewMember, ClusterStatus)
 PROMOTE_MEMBER = Endpoint("POST /cluster/members/{id}/promote", NO_BODY, ClusterStatus)
 REMOVE_MEMBER = Endpoint("DELETE /cluster/members/{id}", NO_BODY, ClusterStatus)
 CREATE_REPLICA_TOKEN = Endpoint("POST /cluster/tokens", ReplicaTokenRequest, ReplicaToken)
+JOIN_CHALLENGE = Endpoint("POST /cluster/join/challenge", JoinChallenge, JoinChallengeResponse)
 JOIN_CLUSTER = Endpoint("POST /cluster/join", JoinRequest, JoinResponse)
 TAKE_SNAPSHOT = Endpoint("POST /cluster/snapshot", NO_BODY, TakenSnapshot)
 FINISH_UPGRADE = Endpoint("POST /cluster/finish-upgrade", NO_BODY, FinishedUpgrade)

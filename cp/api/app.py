@@ -46,7 +46,7 @@ def create_app(context: Context) -> web.Application:
     async def prepare(request: web.Request, response: web.StreamResponse) -> None:
         response.headers["Server"] = "raftmesh"
         cors.mark(request, response)
-        if version := published_version(context.live.view):
+        if version := published_version(context.config, context.live.view):
             response.headers[REPLICAS_HEADER] = version
             if context.live.cut_off or not context.live.was_current:
                 response.headers[STALE_HEADER] = "true"

@@ -18,6 +18,7 @@ from cp.pki.certificates.x509 import host_names
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.runtime.settings.api_server import Https
+from cp.runtime.settings.member import ALL_INTERFACES, configured_host
 from cp.runtime.settings.proxies import DpServer
 from cp.runtime.settings.schema import Config, GlobalKds
 from mesh.reader import Reader
@@ -26,28 +27,17 @@ from mesh.transactions import put_of
 from mesh.view import View
 from raftstore.net.certificates import LOCAL_HOSTS
 from raftstore.port import Store
+from raftstore.settings import host_port
 
 Server = Literal["api", "proxies", "kds"]
 
-_ALL_INTERFACES = ("", "0.0.0.0", "::")
 
+def own_url(config: Config, server: Server, *, by_name: bool = False) -> str:
+    """Return the URL of one of this replica's servers, or "" if it does not run. Reads its certificate.
 
-def host_port(host: str, port: int) -> str:
-    """Return HOST:PORT, with brackets around an IPv6 address."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
-def configured_host(config: Config) -> str:
-    """Return the host at which the settings say that other replicas reach this one, or ""."""
-    raft = config.raft
-    peers = dict(peer.split("=", 1) for peer in raft.peers)
-    address = raft.advertise or peers.get(raft.node_id) or raft.listen
-    host = address.rpartition(":")[0].strip("[]")
-    return "" if host in _ALL_INTERFACES else host
-
-
-def own_url(config: Config, server: Server) -> str:
-    """Return the URL of one of this replica's servers, or "" if it does not run. Reads its certificate."""
+    Args:
+        by_name: Whether to use the cluster's DNS name, if it has one and the certificate is valid for it.
+    """
     settings = _settings_of(config, server)
     if isinstance(settings, GlobalKds):
         scheme = "grpcs" if settings.tls_enabled else "grpc"
@@ -59,8 +49,10 @@ def own_url(config: Config, server: Server) -> str:
         is_running = settings.enabled if isinstance(settings, Https) else config.mode == "zone"
     if not is_running:
         return ""
-    hosts = [host for host in (settings.interface, configured_host(config)) if host not in _ALL_INTERFACES]
+    hosts = [host for host in (settings.interface, configured_host(config)) if host not in ALL_INTERFACES]
     hosts = hosts or [default_address()]
+    if by_name and config.cluster.dns_name:
+        hosts.insert(0, config.cluster.dns_name)
     files = existing_files(config, settings.tls_cert_file, settings.tls_key_file)
     host = _certified_host(hosts, files[0], config.raft.node_id) if files else hosts[0]
     path = config.api_server.base_path.rstrip("/") if server == "api" else ""
@@ -72,23 +64,28 @@ def published_url(reader: Reader, node_id: str, server: Server) -> str:
     return (REPLICA_URLS.get(reader, node_id) or {}).get(server, "")
 
 
-def published_version(reader: Reader) -> str:
-    """Return a value that changes whenever a member publishes its URLs; "" until two members have."""
+def published_version(config: Config, reader: Reader) -> str:
+    """Return a value that changes whenever a member publishes its URLs; "" for one replica without a DNS name."""
     records = REPLICA_URLS.all(reader)
-    if len(records) < 2:
+    if len(records) < 2 and not config.cluster.dns_name:
         return ""
     # With the times, two clusters do not have the same value by accident.
     stamps = sorted((record.version, record.created_ms) for record in records)
-    return f"{zlib.crc32(repr(stamps).encode()):08x}"
+    return f"{zlib.crc32(repr((stamps, config.cluster.dns_name)).encode()):08x}"
 
 
 async def replica_urls(config: Config, store: Store, reader: Reader, server: Server) -> list[str]:
-    """Return the URLs of one server on all members: this replica, then the connected ones. Raises StoreError."""
+    """Return the URLs of one server: this replica, the connected members, the others, and the cluster's DNS name.
+
+    Tokens, proxies, zones and clients all get this list. Raises StoreError.
+    """
     status = await store.status()
     others = [member for member in status.members if member.id != status.id and member.wanted != "removed"]
     others.sort(key=lambda member: not member.connected)
     urls = [await asyncio.to_thread(own_url, config, server)]
     urls += [published_url(reader, member.id, server) for member in others]
+    if config.cluster.dns_name:
+        urls.append(await asyncio.to_thread(own_url, config, server, by_name=True))
     return list(dict.fromkeys(filter(None, urls)))
 
 

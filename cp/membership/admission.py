@@ -12,6 +12,7 @@ import msgspec
 
 from cp.auth.tokens import USER, InvalidToken, verify
 from cp.enrollment.join_tokens import NO_NAME, CannotEnroll, claim_use
+from cp.membership.secret import CREDENTIAL_PREFIX, ClusterKey
 from mesh.reader import Reader
 from mesh.records import JOINING_REPLICA
 from mesh.records.values import JoiningReplica
@@ -61,6 +62,29 @@ def verify_token(reader: Reader, token: str, ca_id: str, now_s: float) -> dict[s
     return claims
 
 
+def has_cluster_secret(request: JoinRequest) -> bool:
+    """Return whether a request claims the cluster secret, instead of presenting a join token."""
+    return request.token.startswith(CREDENTIAL_PREFIX)
+
+
+def verify_secret(
+    keys: Sequence[ClusterKey], request: JoinRequest, ca_id: str, now_s: float
+) -> dict[str, Any]:
+    """Return the claims of a single-use token, for a request that proves a cluster secret. Raises InvalidToken."""
+    for key in keys:
+        if hmac.compare_digest(key.credential(ca_id).encode(), request.token.encode()):
+            token_id = f"cluster-secret-{key.id}-{_digest(request.node_id + request.secret)[:16]}"
+            grant = ReplicaGrant(ca_id, uses=1, is_voter=True)
+            return grant.claims() | {"jti": token_id, "exp": int(now_s) + VALID_S_MAX}
+    raise InvalidToken("this replica does not have that cluster secret")
+
+
+def awaits_vote(reader: Reader, member: Member) -> bool:
+    """Return whether an observer has joined in order to become a voter."""
+    joining = JOINING_REPLICA.get(reader, member.id)
+    return member.role == "observer" and joining is not None and joining.is_voter
+
+
 def is_voter(member: Member) -> bool:
     """Return whether a member has a vote, also if it cannot be reached."""
     return member.role not in ("observer", "removed")
@@ -102,7 +126,13 @@ def registration(
     former = predecessor(members, request)
     if not replaces and former is not None and is_voter(former):
         replaces = former.id
-    joining = JoiningReplica(_digest(request.secret), int(now_s), grant.is_voter, replaces)
+    joining = JoiningReplica(
+        secret=_digest(request.secret),
+        admitted_s=int(now_s),
+        is_voter=grant.is_voter,
+        replaces=replaces,
+        has_cluster_secret=has_cluster_secret(request),
+    )
     record = JOINING_REPLICA.resource(joining, request.node_id)
     unchanged = (require_unchanged(reader, key) for key in (record.key, *KEYS.revocation_lists))
     return Txn((*use.writes, put_of(record)), (*use.preconditions, *unchanged), cause=use.cause)

@@ -6,6 +6,7 @@ import contextlib
 import datetime
 import fcntl
 import os
+import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -13,20 +14,20 @@ from typing import Any
 import yaml
 from cryptography import x509
 
-from cp.enrollment.addresses import configured_host, host_port
+from cp.membership.own_address import detect_host
 from cp.pki.certificates.own_names import default_address, own_names
 from cp.pki.certificates.replica_certificate import issue_own, renew_own
 from cp.pki.certificates.server_tls import self_signed_files
 from cp.pki.certificates.x509 import host_names
-from cp.runtime.settings.member import is_managed, member_dir, member_settings_file
-from cp.runtime.settings.ports import StoreUnusable, check_free, raft_listener
+from cp.runtime.settings.member import configured_host, is_managed, member_dir, member_settings_file
+from cp.runtime.settings.ports import check_free, raft_listener
 from cp.runtime.settings.schema import Config, Raft
 from mesh.formats import yaml_loader
 from raftmesh_api.transport.local_token import FILE_NAME as LOCAL_TOKEN_FILE
-from raftstore.log.data_directory import read_meta
+from raftstore.log.data_directory import DataDir, discard, read_meta
 from raftstore.net.certificates import CA_CERT, CA_KEY, create_ca
 from raftstore.private_files import sync_dir, write_private
-from raftstore.settings import parse_address
+from raftstore.settings import host_port, parse_address
 
 _HEADER = "# Written by raftmesh. The file of --config and the environment take precedence.\n"
 
@@ -35,34 +36,36 @@ def raft_addresses(config: Config, detected_host: str) -> dict[str, str]:
     """Return the settings `listen` and `advertise` of a new member, with the detected host unless one is configured."""
     port = raft_listener(config).port
     host = configured_host(config) or detected_host
-    # The default address accepts only IPv4.
-    needs_ipv6 = ":" in host and config.raft.listen == Raft().listen
-    return {
-        "listen": host_port("::", port) if needs_ipv6 else config.raft.listen,
-        "advertise": config.raft.advertise or host_port(host, port),
-    }
+    addresses = {"advertise": config.raft.advertise or host_port(host, port)}
+    if config.raft.listen != Raft().listen:
+        addresses["listen"] = config.raft.listen
+    return addresses
 
 
 def found_cluster(config: Config) -> None:
-    """Make a single replica the first member of a cluster, from its next start on. It can be called again.
+    """Make an empty or a single replica the first member of a cluster, from its next start on.
+
+    It can be called again.
 
     Raises:
         Unusable: The Raft port is in use, so the replica would not start.
         BadCertificate, OSError: The files cannot be written.
     """
     check_free([raft_listener(config)])
+    node_id = config.raft.node_id
+    # The log and its snapshots keep the ID that they had without a CA.
+    cluster_id = config.raft.cluster_id or node_id
+    if read_meta(config.raft.data_dir) is None:
+        DataDir.open(config.raft.data_dir, cluster_id=cluster_id, node_id=node_id).close()
     directory = member_dir(config)
     directory.mkdir(mode=0o700, exist_ok=True)
     with _locked(directory):
         if not (directory / CA_CERT).exists():
             _create_ca(config)
-        addresses = raft_addresses(config, default_address())
+        addresses = raft_addresses(config, detect_host(config) or default_address())
         host, _ = parse_address("raft.advertise", addresses["advertise"])
-        node_id = config.raft.node_id
         issue_own(directory, node_id, _certified_hosts(config, host))
-        # The log and its snapshots keep the ID that they had without a CA.
-        identity = {"nodeId": node_id, "clusterId": config.raft.cluster_id or node_id}
-        save_settings(config, {"raft": identity | addresses})
+        save_settings(config, {"raft": {"nodeId": node_id, "clusterId": cluster_id, **addresses}})
 
 
 def save_settings(config: Config, settings: Mapping[str, Any]) -> None:
@@ -71,12 +74,29 @@ def save_settings(config: Config, settings: Mapping[str, Any]) -> None:
     sync_dir(member_dir(config).parent)
 
 
-def keep_advertised_address(config: Config) -> None:
-    """Save a member's corrected address, so that a start without it does not return to the former. Raises OSError."""
+def keep_names(config: Config) -> None:
+    """Save a member's advertised address and DNS name, for a start without these flags. Raises OSError."""
     saved = yaml_loader.load(member_settings_file(config).read_text())
-    if config.raft.advertise not in ("", saved["raft"].get("advertise")):
-        saved["raft"]["advertise"] = config.raft.advertise
-        save_settings(config, saved)
+    settings = saved | {"raft": saved["raft"] | {"advertise": config.raft.advertise}}
+    # Release 0.3.0 does not know this section, and an unnamed cluster can return to it.
+    settings.pop("cluster", None)
+    if config.cluster.dns_name:
+        settings["cluster"] = {"dnsName": config.cluster.dns_name}
+    if settings != saved:
+        save_settings(config, settings)
+
+
+def discard_member(config: Config) -> None:
+    """Set a stopped member's log aside, and delete its identity, so that the host is empty. Raises OSError."""
+    data_dir = Path(config.raft.data_dir)
+    # A member without a log is discarded again after an interruption, so its settings go last.
+    discard(data_dir)
+    (data_dir / LOCAL_TOKEN_FILE).unlink(missing_ok=True)
+    former = data_dir / "former-cluster"
+    shutil.rmtree(former, ignore_errors=True)
+    member_dir(config).rename(former)
+    sync_dir(data_dir)
+    shutil.rmtree(former)
 
 
 def renew_certificate(config: Config, now: datetime.datetime) -> None:
@@ -86,17 +106,12 @@ def renew_certificate(config: Config, now: datetime.datetime) -> None:
         renew_own(directory, config.raft.node_id, _certified_hosts(config, configured_host(config)), now)
 
 
-def check_log_is_kept(config: Config) -> None:
-    """Raise StoreUnusable if a member has lost its log but kept its identity: it could vote twice in one term."""
+def has_log(config: Config) -> bool:
+    """Return False if a member has lost its log, but kept its identity."""
     data_dir = member_dir(config).parent
     meta = read_meta(data_dir)
     has_run = (data_dir / LOCAL_TOKEN_FILE).exists()
-    has_log = any(data_dir.glob("wal/*"))
-    if meta is None or (has_run and not has_log and not meta.recovering):
-        raise StoreUnusable(
-            f"raft.dataDir: {data_dir} has the identity of {config.raft.node_id}, but not its log; empty the "
-            "directory, and join again with a new token"
-        )
+    return meta is not None and (not has_run or any(data_dir.glob("wal/*")) or meta.recovering)
 
 
 @contextlib.contextmanager
@@ -124,7 +139,7 @@ def _create_ca(config: Config) -> None:
 
 
 def _certified_hosts(config: Config, advertised_host: str) -> list[str]:
-    hosts = [advertised_host, *own_names()]
+    hosts = [advertised_host, *own_names(), *filter(None, [config.cluster.dns_name])]
     self_signed, _ = self_signed_files(config)
     if self_signed.exists():
         hosts += host_names(x509.load_pem_x509_certificate(self_signed.read_bytes()))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 
+from raftstore.net.sockets import listening_socket
 from raftstore.settings import parse_address
 
 TIMEOUT_S = 4.0
@@ -16,13 +17,13 @@ def greeting(secret: str) -> bytes:
 
 
 async def serve_greeting(listen: str, secret: str) -> asyncio.Server:
-    """Send the greeting to every client of the Raft port, until the server is closed. Raises OSError."""
+    """Send the greeting to every client of the Raft port, until the server is closed. Raises AddressInUse."""
 
     def greet(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(greeting(secret))
         writer.close()
 
-    return await asyncio.start_server(greet, *parse_address("raft.listen", listen))
+    return await asyncio.start_server(greet, sock=listening_socket(parse_address("raft.listen", listen)))
 
 
 async def probe(address: str, expected: bytes = b"") -> str:

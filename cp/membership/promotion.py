@@ -1,5 +1,7 @@
 """The leader makes joined replicas voters, in place of lost ones if there are any (ADR 188).
 
+A replica whose vote would make the number of voters even stays an observer, as a standby for the next lost voter.
+
 It only issues the commands that an operator would. The store carries them out as single-server changes, and removes
 a voter only while a majority of the others is connected (raftstore/state/membership_record.py).
 """
@@ -20,6 +22,7 @@ from mesh.records.record import RECORD_KIND
 from mesh.records.values import JoiningReplica
 from mesh.transactions import require_unchanged
 from mesh.view import View
+from raftstore.consensus.entry_types import VOTERS_MAX
 from raftstore.errors import StoreError
 from raftstore.membership.controller import CAUGHT_UP_ENTRIES
 from raftstore.port import Member, Operable, Status
@@ -32,6 +35,8 @@ POLL_S = 0.5
 VOTERS_MIN = 3
 # A voter that only restarts is back within this time.
 LOST_AFTER_S = 10.0
+# A standby with the cluster secret is removed after this long, and joins again if it returns.
+STANDBY_LOST_AFTER_S = 60.0
 # How long an ID stays reserved for a replica whose request broke off before it became a member.
 RESERVED_S = 60
 
@@ -50,7 +55,7 @@ def next_promotion(
 
     Args:
         status: The leader's.
-        unreachable_s: For how many seconds each disconnected voter has been so.
+        unreachable_s: For how many seconds each disconnected member has been so.
     """
     if any(member.wanted for member in status.members):
         return None
@@ -62,10 +67,22 @@ def next_promotion(
     for member in ready:
         if replaces := joining[member.id].replaces:
             return Promotion(member, replaces if replaces in voters else "")
-    if not unreachable_s:
+    if unreachable := sorted(voters & unreachable_s.keys()):
+        lost = max(unreachable, key=unreachable_s.__getitem__)
+        return Promotion(ready[0], lost) if unreachable_s[lost] >= LOST_AFTER_S else None
+    if len(voters) < VOTERS_MIN or len(voters) % 2 == 0:
         return Promotion(ready[0])
-    lost = max(unreachable_s, key=unreachable_s.__getitem__)
-    return Promotion(ready[0], lost) if unreachable_s[lost] >= LOST_AFTER_S else None
+    # Surplus hosts from a template are about to replace the present ones, which would leave dead voters behind.
+    invited = [member for member in ready if not joining[member.id].has_cluster_secret]
+    return Promotion(invited[0]) if len(invited) >= 2 and len(voters) < VOTERS_MAX else None
+
+
+def lost_standby(joining: Mapping[str, JoiningReplica], unreachable_s: Mapping[str, float]) -> str:
+    """Return a joined replica without a vote that is to be removed, or ""."""
+    for node_id, replica in joining.items():
+        if replica.has_cluster_secret and unreachable_s.get(node_id, 0.0) >= STANDBY_LOST_AFTER_S:
+            return node_id
+    return ""
 
 
 def is_finished(replica: JoiningReplica, member: Member | None, now_s: float) -> bool:
@@ -82,7 +99,7 @@ def _has_caught_up(member: Member, status: Status) -> bool:
 
 @dataclass
 class Promoter:
-    """The state of one period of leadership. `unreachable_since` has times of the event loop, by voter."""
+    """The state of one period of leadership. `unreachable_since` has times of the event loop, by member."""
 
     context: Context
     unreachable_since: dict[str, float] = field(default_factory=dict)
@@ -110,9 +127,9 @@ class Promoter:
                 key = JOINING_REPLICA.key(node_id)
                 cause = f"{node_id} is no longer joining"
                 return Writes((Delete(Key(*key)),), (require_unchanged(view, key),), cause, is_progress=True)
-        unreachable = [member.id for member in status.members if is_voter(member) and not member.connected]
-        self.unreachable_since = {voter: self.unreachable_since.get(voter, now) for voter in unreachable}
-        unreachable_s = {voter: now - since for voter, since in self.unreachable_since.items()}
+        unreachable = [member.id for member in status.members if not member.connected]
+        self.unreachable_since = {peer: self.unreachable_since.get(peer, now) for peer in unreachable}
+        unreachable_s = {peer: now - since for peer, since in self.unreachable_since.items()}
         promotion = next_promotion(status, joining, unreachable_s)
         if promotion is not None and isinstance(store.inner, Operable):
             member, replaces = promotion
@@ -121,6 +138,9 @@ class Promoter:
                 await store.inner.add(member.id, member.address, True, replaces)
             else:
                 await store.inner.promote(member.id)
+        elif (lost := lost_standby(joining, unreachable_s)) and isinstance(store.inner, Operable):
+            log.warning("the standby %s cannot be reached, and is removed", lost)
+            await store.inner.remove(lost)
         return now + POLL_S
 
 

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Iterator
 
+from cp.runtime.settings.member import seeds_of
 from cp.runtime.settings.ports import StoreUnusable
 from cp.runtime.settings.schema import Config
 from raftstore.errors import StoreError
@@ -31,6 +32,7 @@ def store_config(config: Config, socket_path: str = "") -> StoreConfig:
             data_dir=raft.data_dir,
             listen=raft.listen,
             peers=peers,
+            seeds=seeds_of(config),
             tls_dir=raft.tls_dir,
             join=raft.join or bool(raft.stateful_set.name),  # there, the first voter is in a snapshot
             socket_path=socket_path,

@@ -26,6 +26,9 @@ def record(event: str, **fields: object) -> None:
     """Log an event. Empty fields are left out."""
     # Keys are removed first, because a truncated one would not be recognized.
     texts = {name: without_keys(str(value))[:FIELD_CHARS_MAX] for name, value in fields.items() if value}
+    if "address" in texts:
+        # A port for both IP versions reports IPv4 clients with this prefix.
+        texts["address"] = texts["address"].removeprefix("::ffff:")
     # Clients choose some values. Quoting keeps them from forging a field or a line.
     line = " ".join(f"{name}={json.dumps(text)}" for name, text in texts.items())
     log.info("%s %s", event, line, extra={"audit": {"event": event, **texts}})

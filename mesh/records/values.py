@@ -79,12 +79,14 @@ class JoiningReplica(msgspec.Struct, frozen=True):
         admitted_s: The time of its last request, in Unix seconds.
         is_voter: Whether it is to become a voter.
         replaces: The voter whose place it takes; "" for one that turns out to be lost, if any.
+        has_cluster_secret: Whether it has joined with the cluster secret, and so can do that again by itself.
     """
 
     secret: str
     admitted_s: int
     is_voter: bool
     replaces: str = ""
+    has_cluster_secret: bool = False
 
 
 class ServiceAccountKeys(msgspec.Struct, frozen=True):

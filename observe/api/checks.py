@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import secrets
 import time
 
@@ -12,9 +13,11 @@ from cp.api.context import Context
 from cp.api.routing import route
 from cp.auth.rights import Right
 from cp.http_errors import Problem
+from cp.membership.secret import read_keys
 from cp.runtime.queries import Query, QueryError, ask_all
 from cp.runtime.settings.shared import flat, shared_settings
 from mesh.documents.codec import rfc3339
+from mesh.formats.settings import SettingsError
 from observe.diagnosis.runner import analyze_replica, to_check
 from raftmesh_api.cluster import GET_CHECKS, GET_MEMBER_CHECKS, ReplicaChecks
 from raftmesh_api.version import version
@@ -81,10 +84,15 @@ async def get_checks(context: Context) -> ReplicaChecks:
     """The state of this replica: settings, certificates, disk, open access, connections."""
     now_ms = time.time_ns() // 1_000_000
     diagnostics = await analyze_replica(context)
+    settings = flat(shared_settings(context.config))
+    # A replica that still has a replaced secret would admit its holders. The diagnostics report an unusable file.
+    with contextlib.suppress(SettingsError):
+        if keys := await asyncio.to_thread(read_keys, context.config.cluster):
+            settings["cluster.secretFile"] = "the fingerprint " + " and ".join(sorted(key.id for key in keys))
     return ReplicaChecks(
         id=context.config.raft.node_id,
         time=rfc3339(now_ms),
         version=version(),
-        settings=flat(shared_settings(context.config)),
+        settings=settings,
         checks=[to_check(diagnostic) for diagnostic in diagnostics],
     )

@@ -29,12 +29,14 @@ class Replicas(msgspec.Struct, frozen=True):
     Attributes:
         version: The value of the header that announced them.
         ca_cert: Their CA (PEM), for a client that has none of its own.
+        last_resort: The address with the cluster's DNS name, or "".
     """
 
     version: str = ""
     cluster_id: str = ""
     addresses: tuple[str, ...] = ()
     ca_cert: str = ""
+    last_resort: str = ""
 
 
 class Discovery:
@@ -56,8 +58,10 @@ class Discovery:
 
     def remember(self, version: str, cluster: ClusterAddresses) -> None:
         """Replace the replicas with those that an authenticated server has listed."""
-        addresses = tuple(url for url in cluster.api if url.startswith("https://"))[:REPLICAS_MAX]
-        self._replace(Replicas(version, cluster.cluster_id, addresses, cluster.api_ca_cert))
+        urls = [url for url in cluster.api if url.startswith("https://")]
+        named = [url for url in urls[-1:] if url.startswith(f"https://{cluster.dns_name}:")]
+        addresses = tuple(dict.fromkeys(urls[:REPLICAS_MAX] + named))
+        self._replace(Replicas(version, cluster.cluster_id, addresses, cluster.api_ca_cert, "".join(named)))
 
     def forget(self) -> None:
         """Drop the replicas."""
@@ -90,7 +94,8 @@ class Discovery:
                 tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
                 tls.load_verify_locations(cadata=self.replicas.ca_cert)
             request = Request("GET", f"{address}/", {"User-Agent": "raftmesh"})
-            body = send(request, tls, Timeout(VERIFY_S), follows_redirects=False).read().body
+            # The first address of a DNS name may use up a whole time limit.
+            body = send(request, tls, Timeout(VERIFY_S, per_read=True), follows_redirects=False).read().body
         except (RequestFailed, ResponseTooLarge, ssl.SSLError, ValueError) as error:
             raise NotSent(str(error)) from None
         match body:

@@ -395,8 +395,13 @@ class Session:
         """Return the addresses to try, in order."""
         if path in _OF_ONE_REPLICA:
             return [address for address in self._addresses if address in self.addresses]
+        # The cluster's DNS name may list a lost host, for which every request would wait.
+        learned = self._discovery.replicas.last_resort if self._discovery else ""
+        last_resort = "" if learned in self.addresses else learned
         # Behind a load balancer, a watch must not wait for unreachable replicas at each reconnection.
-        return sorted(self._addresses, key=lambda address: address in self._unverified)
+        return sorted(
+            self._addresses, key=lambda address: (address in self._unverified, address == last_resort)
+        )
 
     def _note_response(self, address: str, response: Response, failures: list[str]) -> None:
         """Stay with a replica that has responded, and learn its index and the other replicas."""

@@ -110,6 +110,7 @@ async def get_addresses(context: Context) -> ClusterAddresses:
         cluster_id=context.cluster_id(await context.store.status()),
         api=await replica_urls(config, context.store, view, "api"),
         api_ca_cert=await asyncio.to_thread(server_ca, config, "api"),
+        dns_name=config.cluster.dns_name,
         proxies=await replica_urls(config, context.store, view, "proxies"),
         proxies_ca_cert=await asyncio.to_thread(server_ca, config, "proxies"),
     )

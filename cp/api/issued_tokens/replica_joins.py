@@ -1,4 +1,4 @@
-"""`POST /cluster/tokens` and `POST /cluster/join`: replicas join with a token (ADR 188)."""
+"""`POST /cluster/tokens` and `POST /cluster/join`: replicas join with a token (ADR 188) or a secret (ADR 242)."""
 
 from __future__ import annotations
 
@@ -20,10 +20,13 @@ from cp.api.routing import Reply, read_body, route
 from cp.api.schemas import describe_json, schema_of
 from cp.auth.rights import Right
 from cp.auth.tokens import InvalidToken
+from cp.enrollment.addresses import own_url, server_ca
 from cp.http_errors import Problem, bad_request, not_valid
 from cp.limits import INDEX_WAIT_S
 from cp.membership import admission, probes
 from cp.membership.files import found_cluster
+from cp.membership.formation import HostState
+from cp.membership.secret import ClusterKey, read_keys, respond
 from cp.net.request_body import read_json
 from cp.runtime import audit
 from cp.runtime.provenance import ACTOR, request_id
@@ -34,10 +37,14 @@ from cp.runtime.settings.shared import host_settings, shared_settings
 from mesh.errors import FieldError
 from mesh.features import cluster_version
 from mesh.formats.durations import parse_lifetime_s
+from mesh.formats.settings import SettingsError
 from raftmesh_api.cluster import (
     CREATE_REPLICA_TOKEN,
     JOIN_BYTES_MAX,
+    JOIN_CHALLENGE,
     JOIN_CLUSTER,
+    JoinChallenge,
+    JoinChallengeResponse,
     JoinRequest,
     JoinResponse,
     MemberCertificate,
@@ -125,6 +132,40 @@ def _ca_id(config: Config) -> str:
     return cluster_id(Path(config.raft.tls_dir) / CA_CERT) if config.raft.tls_dir else ""
 
 
+@route(JOIN_CHALLENGE, right=Right.JOIN_TOKEN, tag="cluster")
+async def answer_challenge(request: web.Request, context: Context) -> JoinChallengeResponse:
+    """Describe this replica to a new host. Only a client with the cluster secret can read the response."""
+    try:
+        challenge = msgspec.convert(await read_json(request, JOIN_BYTES_MAX), JoinChallenge)
+    except msgspec.ValidationError as error:
+        raise bad_request(str(error), JOIN_TITLE) from None
+    config = context.config
+    keys = await _cluster_keys(config)
+    if not keys:
+        return JoinChallengeResponse(is_member=True, states=[])
+    status = await context.store.status()
+    connected = [member for member in status.members if member.connected]
+    state = HostState(
+        host_id=status.id,
+        ca_id=await asyncio.to_thread(_ca_id, config),
+        url=await asyncio.to_thread(own_url, config, "api"),
+        ca_cert=await asyncio.to_thread(server_ca, config, "api"),
+        has_quorum=status.has_quorum,
+        applied_index=status.applied_index,
+        members=tuple(member.id for member in status.members),
+        standbys=tuple(member.id for member in connected if admission.awaits_vote(context.live.view, member)),
+    )
+    return respond(keys, state, challenge.nonce)
+
+
+async def _cluster_keys(config: Config) -> list[ClusterKey]:
+    try:
+        return await asyncio.to_thread(read_keys, config.cluster)
+    except SettingsError:
+        # The client is not authenticated, so only `doctor` tells what is wrong with the file.
+        return []
+
+
 @route(JOIN_CLUSTER, right=Right.JOIN_TOKEN, tag="cluster")
 async def join_cluster(request: web.Request, context: Context) -> Reply[JoinResponse]:
     """Admit a replica as an observer, and issue its certificate.
@@ -179,12 +220,16 @@ async def _verified_claims(request: web.Request, context: Context, asked: JoinRe
     live = synced_view(context)
     ca_id = await asyncio.to_thread(_ca_id, context.config)
     try:
+        if admission.has_cluster_secret(asked):
+            return admission.verify_secret(
+                await _cluster_keys(context.config), asked, ca_id, live.clock.now()
+            )
         return admission.verify_token(live.view, asked.token, ca_id, live.clock.now())
     except InvalidToken as error:
         audit_refusal(request, context, str(error))
         reason = str(error).partition("; ")[0]
         raise Problem(
-            403, JOIN_TITLE, f"{reason}; create another one with `raftmesh cluster token`"
+            403, JOIN_TITLE, f"{reason}; create another token with `raftmesh cluster token`"
         ) from None
 
 

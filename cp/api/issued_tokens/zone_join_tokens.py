@@ -11,7 +11,7 @@ from cp.api.requests.auth import user_of
 from cp.api.routing import Reply, read_body, route
 from cp.auth.rights import Right
 from cp.auth.tokens import TEN_YEARS_S, ZONE
-from cp.enrollment.addresses import host_port, replica_urls
+from cp.enrollment.addresses import replica_urls
 from cp.enrollment.join_tokens import VALID_S_MAX
 from cp.enrollment.zone_tokens import ZONE_TOKEN_VALID_S, ZoneJoin
 from cp.http_errors import Problem, not_valid
@@ -21,6 +21,7 @@ from mesh.errors import FieldError
 from mesh.formats.durations import parse_lifetime_s
 from mesh.resource import UNNAMED_ZONE
 from raftmesh_api.zones import CREATE_INGRESS_JOIN_TOKEN, CREATE_ZONE_JOIN_TOKEN, ZoneJoinToken
+from raftstore.settings import host_port
 
 
 # The token can create meshes, which the right to generate zone tokens alone does not allow.

@@ -14,7 +14,7 @@ from typing import Any
 
 from cryptography import x509
 
-from cp.pki.certificates.server_tls import existing_files, self_signed_files, write_pair
+from cp.pki.certificates.server_tls import is_self_certified, self_signed_files, write_pair
 from cp.pki.certificates.x509 import Pair, host_names
 from cp.runtime.settings.member import MEMBER_DIR, is_managed, member_dir
 from cp.runtime.settings.schema import Config
@@ -33,7 +33,7 @@ def kept_certificate(config: Config) -> dict[str, Any] | None:
     files = self_signed_files(config)
     if is_managed(config) and (member_dir(config) / CA_KEY).exists():
         files = member_dir(config) / CA_CERT, member_dir(config) / CA_KEY
-    elif config.raft.tls_dir or existing_files(config) != files:
+    elif config.raft.tls_dir or not is_self_certified(config):
         return None
     certificate, key = (path.read_bytes() for path in files)
     return SERVER_CERTIFICATE.document(

@@ -21,18 +21,23 @@ INTERFACES_MAX = 256
 def own_names() -> list[str]:
     """localhost, the host name, and the addresses of all interfaces."""
     hostname = socket.gethostname()
-    found = {"127.0.0.1", "::1"}
+    found = {"127.0.0.1", "::1", *own_addresses()}
     try:
         found |= {str(info[4][0]).partition("%")[0] for info in socket.getaddrinfo(hostname, None)}
     except OSError:
         found |= set()  # the host name does not resolve
-    for addresses in (_ipv4, _ipv6):
-        try:
-            found |= set(addresses())
-        except OSError:
-            continue  # the kernel has no such protocol
     names = [hostname] if hostname.isascii() and hostname != "localhost" else []
     return ["localhost", *names, *sorted(found)]
+
+
+def own_addresses() -> set[str]:
+    """Return the IP addresses of all interfaces."""
+    found: set[str] = set()
+    for addresses in (_ipv4, _ipv6):
+        # The kernel may lack one of the protocols.
+        with contextlib.suppress(OSError):
+            found.update(addresses())
+    return found
 
 
 def source_address(destination: str) -> str:

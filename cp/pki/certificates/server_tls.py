@@ -22,15 +22,15 @@ from msgspec.structs import replace
 
 from cp.net.tls import ALPN
 from cp.net.tls.alerts import AlertingContext
-from cp.pki.certificates.own_names import own_names
+from cp.pki.certificates.own_names import default_address, own_names
 from cp.pki.certificates.x509 import Pair, host_names, is_issued_by, self_signed
 from cp.runtime.settings.api_server import Https
 from cp.runtime.settings.kubernetes import AdmissionServer
-from cp.runtime.settings.member import is_managed
+from cp.runtime.settings.member import configured_host, is_managed
 from cp.runtime.settings.ports import DATA_DIR_REMEDY, Unusable
 from cp.runtime.settings.proxies import DpServer, MonitoringAssignmentServer
 from cp.runtime.settings.schema import Config, GlobalKds
-from raftstore.net.certificates import CA_CERT
+from raftstore.net.certificates import CA_CERT, CA_DAYS, CA_KEY, issue
 from raftstore.private_files import write_private
 
 log = logging.getLogger(__name__)
@@ -45,12 +45,48 @@ def server_files(config: Config, cert_file: str = "", key_file: str = "") -> tup
         return existing
     cert, key = self_signed_files(config)
     try:
-        write_pair(cert, key, self_signed("raftmesh control plane", own_names(), time.time()))
+        write_pair(cert, key, self_signed("raftmesh control plane", _all_names(config), time.time()))
     except OSError as error:
         raise Unusable(
             f"cannot write {cert.parent} (general.workDir, raft.dataDir): {error}; {DATA_DIR_REMEDY}"
         ) from error
     return cert, key
+
+
+def certify_single_replica(config: Config) -> None:
+    """Create the self-signed certificate if it is needed, and follow a new address or name. Raises Unusable, OSError.
+
+    Clients trust the self-signed certificate, so it stays, and issues another one with the new names.
+    """
+    current, _ = server_files(config)
+    anchor, anchor_key = self_signed_files(config)
+    reissued, _ = _reissued_files(config)
+    if current not in (anchor, reissued):
+        return
+    anchor_names = host_names(x509.load_pem_x509_certificate(anchor.read_bytes()))
+    if current == anchor and set(_published_names(config)) <= set(anchor_names):
+        return
+    directory = reissued.parent
+    write_pair(directory / CA_CERT, directory / CA_KEY, Pair(anchor.read_bytes(), anchor_key.read_bytes()))
+    issue(directory, config.raft.node_id, [*_all_names(config), *anchor_names], days=CA_DAYS)
+
+
+def _published_names(config: Config) -> list[str]:
+    return list(filter(None, [configured_host(config) or default_address(), config.cluster.dns_name]))
+
+
+def _all_names(config: Config) -> list[str]:
+    return list(dict.fromkeys([*own_names(), *_published_names(config)]))
+
+
+def _reissued_files(config: Config) -> tuple[Path, Path]:
+    directory = self_signed_files(config)[0].with_name("reissued")
+    return directory / f"{config.raft.node_id}.pem", directory / f"{config.raft.node_id}.key"
+
+
+def is_self_certified(config: Config) -> bool:
+    """Return whether clients verify this replica by its self-signed certificate."""
+    return existing_files(config) in (self_signed_files(config), _reissued_files(config))
 
 
 def existing_files(config: Config, cert_file: str = "", key_file: str = "") -> tuple[Path, Path] | None:
@@ -62,7 +98,8 @@ def existing_files(config: Config, cert_file: str = "", key_file: str = "") -> t
     cert, key = self_signed_files(config)
     # Once created, it is kept, because clients trust it. A managed cluster's CA has taken over its name and key.
     if cert.exists() and key.exists() and not is_managed(config):
-        return cert, key
+        reissued = _reissued_files(config)
+        return reissued if reissued[0].exists() else (cert, key)
     return _replica_files(config)
 
 
@@ -89,7 +126,7 @@ def trust_anchors(config: Config, cert: Path) -> bytes:
     as in a Kubernetes Secret, if that issued it or one of its chain; else the certificate itself, with its chain."""
     chain = cert.read_bytes()
     own = [Path(config.raft.tls_dir) / CA_CERT] if config.raft.tls_dir else []
-    for path in (*own, cert.with_name("ca.crt")):
+    for path in (*own, cert.with_name("ca.crt"), self_signed_files(config)[0]):
         with contextlib.suppress(OSError, ValueError):
             bundle = path.read_bytes()
             pairs = product(x509.load_pem_x509_certificates(chain), x509.load_pem_x509_certificates(bundle))

@@ -33,12 +33,13 @@ class Https(Section, frozen=True):
     """The API's HTTPS port.
 
     Attributes:
+        interface: The IP address to listen on. If empty, all addresses of IPv4 and IPv6.
         require_client_cert: Whether to refuse clients that present no certificate trusted by
             `apiServer.auth.clientCertsDir`.
     """
 
     enabled: bool = True
-    interface: str = "0.0.0.0"
+    interface: str = ""
     port: Port = 5682
     tls_cert_file: str = ""
     tls_key_file: str = ""

@@ -56,10 +56,13 @@ def unusable_ca_errors(mesh: Resource[Mesh], config: Config) -> Iterator[FieldEr
 
 
 def credential_files(config: Config) -> dict[str, str]:
-    """Return the paths of the master key file and of Vault's credential files, keyed by setting; "" if one is unset."""
+    """Return the paths of the master key, the cluster secret and Vault's credentials, by setting; "" if unset."""
     servers: dict[str, VaultServer | None] = {"encryption": config.encryption.vault}
     servers |= {f"externalAuthorities[{n}]": each.vault for n, each in enumerate(config.external_authorities)}
-    files = {"encryption.keyFile": config.encryption.key_file}
+    files = {
+        "encryption.keyFile": config.encryption.key_file,
+        "cluster.secretFile": config.cluster.secret_file,
+    }
     for path, vault in servers.items():
         if vault is not None:
             files |= {

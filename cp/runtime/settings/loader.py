@@ -19,7 +19,7 @@ from cp.runtime.settings import kuma_names
 from cp.runtime.settings.api_server import ApiAuthn, Oidc
 from cp.runtime.settings.external_services import check_external_services, credential_files
 from cp.runtime.settings.federation import addresses_of
-from cp.runtime.settings.member import member_settings_file
+from cp.runtime.settings.member import is_managed, member_settings_file
 from cp.runtime.settings.schema import Config
 from mesh.formats.settings import PREFIXES, Loader, Schema, SettingsError, variable_name
 from raftmesh_api.transport.urls import is_confidential
@@ -166,9 +166,10 @@ def check(config: Config) -> list[str]:
     problems += _check_source_dir(config)
     problems += _check_networks(config)
     problems += _check_stateful_set(config)
+    problems += _check_cluster(config)
     problems += login_errors(config.api_server.authn)
     problems += check_external_services(config)
-    if not _ADDRESS.match(config.raft.listen):
+    if not _ADDRESS.match(config.raft.listen) and not re.fullmatch(r":\d{1,5}", config.raft.listen):
         problems.append(f"raft.listen: {config.raft.listen!r} must be HOST:PORT, e.g. 0.0.0.0:5683")
     for peer in config.raft.peers:
         node, _, address = peer.partition("=")
@@ -296,6 +297,27 @@ def login_errors(authn: ApiAuthn) -> Iterator[str]:
             yield f"{path}.mappings[{position}]: exactly one of group and user must be set"
     if not (authn.tokens.enable_issuer and authn.tokens.validator.use_secrets):
         yield f"{path}: a login issues a token, so enableIssuer and useSecrets of apiServer.authn.tokens must be true"
+
+
+def _check_cluster(config: Config) -> Iterator[str]:
+    """Yield a message for each error in the settings by which replicas find each other."""
+    for seed in config.raft.seeds:
+        if not _ADDRESS.match(seed):
+            yield f"raft.seeds: {seed!r} must be HOST:PORT, e.g. 10.0.0.2:5683"
+    name = config.cluster.dns_name
+    labels = name.split(".")
+    if name and (len(name) > 253 or labels[-1].isdigit() or not all(map(_NAME.fullmatch, labels))):
+        yield f"cluster.dnsName: {name!r} must be a DNS name in lower case, without a port, e.g. mesh.example.com"
+    if is_managed(config) and config.raft.embedded == "always":
+        yield "raft.embedded: must not be always in a member of a cluster; remove that setting"
+    if not config.cluster.secret_file:
+        return
+    if not name:
+        yield "cluster.secretFile: needs the name at which hosts find each other; set --dns-name or cluster.dnsName"
+    if (config.raft.tls_dir and not is_managed(config)) or config.raft.embedded == "always":
+        yield "cluster.secretFile: must not be set with raft.tlsDir, raft.peers, raft.embedded or a StatefulSet"
+    if not config.api_server.https.enabled or config.api_server.https.require_client_cert:
+        yield "cluster.secretFile: needs apiServer.https without requireClientCert, because hosts join through it"
 
 
 def _check_stateful_set(config: Config) -> Iterator[str]:

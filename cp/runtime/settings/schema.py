@@ -420,9 +420,10 @@ class Raft(Section, frozen=True):
     Attributes:
         node_id: The name of this replica. It must match the replica's certificate.
         data_dir: The directory in which the log and its snapshots are stored.
-        listen: The `HOST:PORT` on which this replica listens for other replicas.
+        listen: The `HOST:PORT` on which this replica listens for other replicas. An empty host means all addresses.
         advertise: The `HOST:PORT` at which other replicas reach this one.
         peers: The other replicas, each as `ID=HOST:PORT`. Leave it empty for a cluster of one replica.
+        seeds: Further addresses, each as `HOST:PORT`, at which a member looks for peers that have moved.
         join: Whether this replica joins an existing cluster. It then waits until it is added as a member.
         tls_dir: The directory with the cluster's CA certificate, `ca.pem`, and this replica's certificate and key.
         cluster_id: The cluster's ID in the log. If empty, it is the hash of the CA. A replica that joins with a token
@@ -435,15 +436,30 @@ class Raft(Section, frozen=True):
 
     node_id: str = "cp-1"
     data_dir: str = "/var/lib/raftmesh"
-    listen: str = "0.0.0.0:5683"
+    listen: str = ":5683"
     advertise: str = ""
     peers: tuple[str, ...] = ()
+    seeds: tuple[str, ...] = ()
     join: bool = False
     tls_dir: str = ""
     cluster_id: str = ""
     embedded: Literal["auto", "always", "never"] = "auto"
     election_timeout: Annotated[float, Meta(ge=0.1, le=60, extra={"duration": True})] = 0.5
     stateful_set: StatefulSet = StatefulSet()
+
+
+class ClusterSettings(Section, frozen=True):
+    """The name and the secret with which hosts form a cluster by themselves (docs/start/template.md).
+
+    Attributes:
+        dns_name: A DNS name with the addresses of all replicas. It is in their certificates and in join tokens, and
+            replicas, proxies, zones and clients use it when no address that they know responds.
+        secret_file: A file with the secret that lets a host found or join the cluster of `dnsName`. While the secret
+            is being replaced, it has one on each line. Changes need no restart.
+    """
+
+    dns_name: str = ""
+    secret_file: str = ""
 
 
 class Config(Section, frozen=True):
@@ -464,6 +480,7 @@ class Config(Section, frozen=True):
     general: General = General()
     log: Log = Log()
     raft: Raft = Raft()
+    cluster: ClusterSettings = ClusterSettings()
     store: StoreSettings = StoreSettings()
     defaults: Defaults = Defaults()
     diagnostics: Diagnostics = Diagnostics()

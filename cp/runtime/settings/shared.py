@@ -37,8 +37,10 @@ def host_settings(config: Config) -> list[str]:
     replica_files = [Path(config.raft.tls_dir, f"{config.raft.node_id}.{end}") for end in ("pem", "key")]
     paths = []
     for path, value in flat(redact_settings(config)).items():
-        # Each replica has its own directories, and master keys are compared by their IDs.
-        if value == defaults[path] or path.startswith(("raft.", "general.workDir", "encryption.")):
+        # Each replica has its own directories, master keys are compared by their IDs, and a token needs no secret.
+        if value == defaults[path] or path.startswith(
+            ("raft.", "general.workDir", "cluster.", "encryption.")
+        ):
             continue
         # A joining replica gets a certificate of the cluster's CA anyway.
         if Path(str(value)) in replica_files:

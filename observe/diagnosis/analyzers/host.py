@@ -10,11 +10,13 @@ from pathlib import Path
 from cryptography import x509
 
 from cp.auth.open_access import grants, is_loopback, summary
+from cp.membership.secret import read_keys
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import host_names
 from cp.runtime.settings.loader import check as setting_errors
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
+from mesh.formats.settings import SettingsError
 from observe.diagnosis.certificate_files import certificate_files
 from observe.diagnosis.expirations import of_file
 from observe.diagnosis.inputs import Host, replica_check
@@ -29,6 +31,11 @@ DISK_FREE_PART_MIN = 0.05
 def check_settings(host: Host) -> Iterator[Diagnostic]:
     """Report invalid settings."""
     errors = setting_errors(host.config)
+    # A member starts without a usable secret, but admits no new host.
+    try:
+        read_keys(host.config.cluster)
+    except SettingsError as unusable:
+        errors += unusable.problems
     for error in errors:
         yield replica_check("settings", "error", error)
     if not errors:

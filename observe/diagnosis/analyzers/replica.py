@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from itertools import islice
 
 from cp.auth.issued.renewals import copied_tokens
+from cp.membership.admission import awaits_vote, is_voter
+from cp.membership.promotion import VOTERS_MIN
 from cp.restore.reconnections import HoldReason, held_proxies
 from cp.rollouts.mtls_rollout import waiting_messages
 from cp.runtime.settings.security_profile import is_strict
@@ -15,12 +17,10 @@ from mesh.admission import sizes
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
 from mesh.features import cluster_version
-from mesh.records import JOINING_REPLICA
 from mesh.registry import KINDS
 from mesh.view import View
 from mesh.wording import some_of
 from observe.diagnosis.inputs import Replica, replica_check
-from raftstore.port import Member
 
 LARGE_RESOURCES_MAX = 20
 COPIED_TOKENS_MAX = 20
@@ -33,8 +33,13 @@ def check_quorum(replica: Replica) -> Iterator[Diagnostic]:
     lost = [member for member in status.members if not member.connected and member.role != "removed"]
     for member in lost:
         text = f"{status.id} cannot reach {member.id} at {member.address or 'an unknown address'}"
-        remedy = "check its process and the network, or replace it: `raftmesh docs howto/replace-a-replica`"
-        yield replica_check("replicas", "error", f"{text}; {remedy}")
+        reason = member.failure or "it has not responded yet"
+        remedy = "if it is lost, replace it: `raftmesh docs howto/replace-a-replica`"
+        yield replica_check("replicas", "error", f"{text}; last attempt: {reason}; {remedy}")
+    for node_id, host in status.non_members:
+        text = f"{node_id} is still running at {host}, but it is not a member of this cluster"
+        remedy = "stop it; to use that host again, erase its data directory and let it join"
+        yield replica_check("replicas", "warning", f"{text}; {remedy}")
     for member in status.members:
         if member.duplicate is not None:
             refused, kept = member.duplicate
@@ -44,7 +49,10 @@ def check_quorum(replica: Replica) -> Iterator[Diagnostic]:
             remedy = f"check that {kept} is the host to keep, and see `raftmesh docs operations/recovery`"
             yield replica_check("replicas", "warning", f"{text}; {remedy}")
     if not status.has_quorum:
-        remedy = "writes are unavailable; start more voters, see `raftmesh docs operations/recovery`"
+        remedy = (
+            "writes are unavailable; start more voters, or name one with `cp run --peer` if all have new addresses; "
+            "see `raftmesh docs operations/recovery`"
+        )
         yield replica_check("replicas", "error", f"there is no quorum: {remedy}")
     elif not lost:
         yield replica_check(
@@ -62,21 +70,23 @@ def check_quorum(replica: Replica) -> Iterator[Diagnostic]:
 def check_members(replica: Replica) -> Iterator[Diagnostic]:
     """Report an unfinished membership change, and an even number of voters."""
     members = replica.status.members
-    voters = sum(member.role not in ("observer", "removed") for member in members)
+    voters = sum(map(is_voter, members))
+    waiting = ", ".join(member.id for member in members if awaits_vote(replica.view, member))
+    lost = [member.id for member in members if is_voter(member) and not member.connected]
     if pending := [member.id for member in members if member.wanted in ("voter", "removed")]:
         remedy = "start the new replica, or abandon the change with `raftmesh cluster remove`"
         yield replica_check("members", "warning", f"a change of {', '.join(pending)} is pending; {remedy}")
-    elif waiting := [member.id for member in members if _awaits_vote(replica.view, member)]:
+    elif waiting and voters < VOTERS_MIN:
         remedy = "a new replica votes once it has caught up and there are three; start it, or join another"
-        yield replica_check("members", "warning", f"not voting yet: {', '.join(waiting)}; {remedy}")
+        yield replica_check("members", "warning", f"not voting yet: {waiting}; {remedy}")
     elif voters and voters % 2 == 0:
         text = f"{voters} voters tolerate no more failures than {voters - 1}"
-        yield replica_check("members", "warning", f"{text}; add one with `raftmesh cluster token`")
-
-
-def _awaits_vote(view: View, member: Member) -> bool:
-    joining = JOINING_REPLICA.get(view, member.id)
-    return member.role == "observer" and joining is not None and joining.is_voter
+        remedy = "add one with `raftmesh cluster token`"
+        if lost and voters > VOTERS_MIN:
+            remedy = f"if {lost[0]} is lost, run `raftmesh cluster remove {lost[0]}`"
+        yield replica_check("members", "warning", f"{text}; {remedy}")
+    elif waiting:
+        yield replica_check("members", "info", f"standing by to replace a lost voter: {waiting}")
 
 
 @analyzer("upgrade", "log", needs=Needs.REPLICA)

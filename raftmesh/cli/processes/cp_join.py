@@ -22,9 +22,9 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec.structs import replace
 
-from cp.auth.tokens import InvalidToken, unverified_claims
+from cp.auth.tokens import InvalidToken
 from cp.membership import probes
-from cp.membership.admission import ReplicaGrant, grant_in
+from cp.membership.admission import grant_in
 from cp.membership.files import raft_addresses, save_settings
 from cp.pki.certificates.own_names import default_address, source_address
 from cp.pki.encryption.envelope import KeyProblem
@@ -37,11 +37,12 @@ from mesh.formats.settings import SettingsError
 from raftmesh.client.errors import decode_response
 from raftmesh.client.transport import Request, RequestFailed, Timeout, send
 from raftmesh_api.cluster import JOIN_CLUSTER, JoinRequest, JoinResponse
-from raftmesh_api.transport.join_token import InvalidJoinToken, JoinToken, parse_join_token
+from raftmesh_api.transport.join_token import InvalidJoinToken, JoinToken, parse_join_token, unverified_claims
 from raftstore import build
 from raftstore.log.data_directory import DataDir, read_meta
 from raftstore.net.certificate_parts import new_ec_key, private_pem
 from raftstore.net.certificates import CA_CERT, CA_KEY, certificate_request, cluster_id, save_node
+from raftstore.net.sockets import AddressInUse
 from raftstore.private_files import write_private
 
 log = logging.getLogger(__name__)
@@ -79,10 +80,11 @@ def attempt_file(config: Config) -> Path:
 
 def check_same_cluster(config: Config, text: str) -> None:
     """Raise CannotJoin if a member is restarted with the token of another cluster. The token may have expired."""
-    token, grant = _parse(text)
+    token = parse_token(text)
+    grant = grant_in(unverified_claims(token.credential))
     ca_path = member_dir(config) / CA_CERT
     if grant.ca_id != cluster_id(ca_path):
-        raise CannotJoin(_has_other_data(config))
+        raise CannotJoin(has_other_data(config))
     # A replica that was replaced while it was down never learns of that, and its operator tries a new token.
     if unverified_claims(token.credential).get("iat", 0) > ca_path.stat().st_mtime:
         log.warning(
@@ -93,21 +95,20 @@ def check_same_cluster(config: Config, text: str) -> None:
         )
 
 
-async def join(config: Config, text: str, reload: Reload) -> None:
+async def join(config: Config, token: JoinToken, reload: Reload) -> None:
     """Join the cluster of a token, and write the member's files. Raises CannotJoin, StoreError, OSError."""
-    token, grant = _parse(text)
     _check_is_new(config)
-    attempt = _attempt(config, grant)
+    attempt = _attempt(config, token)
     routes = (source_address(urlsplit(url).hostname or "") for url in token.addresses)
     addresses = raft_addresses(config, next(filter(None, routes), "") or default_address())
     key = new_ec_key()
     csr = certificate_request(attempt.node_id, key).decode()
     request = JoinRequest(token.credential, attempt.node_id, addresses["advertise"], attempt.secret, csr)
     try:
-        server = await probes.serve_greeting(addresses["listen"], attempt.secret)
-    except OSError as error:
+        server = await probes.serve_greeting(config.raft.listen, attempt.secret)
+    except AddressInUse as error:
         raise CannotJoin(
-            f"raft.listen: {error.strerror}; stop the process that has the port, or choose another"
+            f"raft.listen: {error}; stop the process that has the port, or choose another"
         ) from None
     with contextlib.closing(server):
         plan = await probed_plan(lambda: _ask(token, replace(request, dry_run=True)))
@@ -134,18 +135,21 @@ async def join(config: Config, text: str, reload: Reload) -> None:
     log.info("joined the cluster as %s at %s", attempt.node_id, request.address)
 
 
-def _parse(text: str) -> tuple[JoinToken, ReplicaGrant]:
+def parse_token(text: str) -> JoinToken:
+    """Read the join token of a replica. Raises CannotJoin."""
     try:
         token = parse_join_token(text, "replica")
-        return token, grant_in(unverified_claims(token.credential))
+        grant_in(unverified_claims(token.credential))
+        return token
     except (InvalidJoinToken, InvalidToken) as error:
         raise CannotJoin(str(error)) from None
 
 
-def _has_other_data(config: Config) -> str:
+def has_other_data(config: Config) -> str:
+    """Return the error for a data directory that is not empty."""
     return (
-        f"raft.dataDir: {config.raft.data_dir} has the data of another cluster; start without the token to keep "
-        "that cluster, or use an empty directory"
+        f"raft.dataDir: {config.raft.data_dir} has the data of another cluster; start without the token or secret "
+        "to keep that cluster, or use an empty directory"
     )
 
 
@@ -157,14 +161,15 @@ def _check_is_new(config: Config) -> None:
             "raft.tlsDir, raft.peers, raft.clusterId, raft.embedded: must not be set with a join token"
         )
     if read_meta(raft.data_dir) is not None and not attempt_file(config).exists():
-        problems.append(_has_other_data(config))
+        problems.append(has_other_data(config))
     if problems:
         raise CannotJoin(*problems)
 
 
-def _attempt(config: Config, grant: ReplicaGrant) -> _Attempt:
+def _attempt(config: Config, token: JoinToken) -> _Attempt:
     """Return the identity of an interrupted join, or a new one."""
-    chosen_id = grant.node_id if config.raft.node_id == Raft().node_id else config.raft.node_id
+    granted_id = unverified_claims(token.credential).get("Replica", "")
+    chosen_id = granted_id if config.raft.node_id == Raft().node_id else config.raft.node_id
     if attempt_file(config).exists():
         earlier = msgspec.json.decode(attempt_file(config).read_bytes(), type=_Attempt)
         return replace(earlier, node_id=chosen_id or earlier.node_id)

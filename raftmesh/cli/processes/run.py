@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import datetime
 import logging
 import os
 import re
 import resource
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -19,7 +18,7 @@ from pathlib import Path
 import click
 import uvloop
 
-from cp.pki.certificates.server_tls import server_files
+from cp.pki.certificates.server_tls import certify_single_replica
 from cp.process.garbage_collection import configure_worker_gc, pause_collection
 from cp.process.logs import configure
 from cp.process.store import unusable_store
@@ -42,14 +41,13 @@ from raftmesh.cli.parameters import PATH, exclusive, flag, pass_flags
 from raftstore.errors import Corrupt, StoreError
 from raftstore.log.data_directory import read_meta
 from raftstore.membership.addresses import is_anywhere
-from raftstore.net.certificates import CA_CERT, check_node
+from raftstore.net.certificates import check_node
 from raftstore.replica.offline_recovery import prepare_rebuild
 
 log = logging.getLogger(__name__)
 
 TOKEN_VARIABLE = "RAFTMESH_JOIN_TOKEN"
 FOUNDING_POLL_S = 1.0
-RENEWAL_POLL_S = 3600.0
 _ADVERTISED = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?")
 
 
@@ -71,6 +69,30 @@ class JoinFlags:
         metavar="HOST[:PORT]",
         help="the address at which other hosts reach this one; overrides raft.advertise (default: detected)",
     )
+    dns_name: str | None = flag(
+        "--dns-name",
+        metavar="NAME",
+        help="a DNS name with the addresses of all replicas; overrides cluster.dnsName",
+    )
+    secret_file: Path | None = flag(
+        "--secret-file",
+        type=PATH,
+        help="form or join the cluster of --dns-name with the secret in this file; overrides cluster.secretFile",
+    )
+    seeds: Sequence[str] = flag(
+        "--peer",
+        multiple=True,
+        metavar="HOST[:PORT]",
+        help="the new address of any other member, after all have moved; overrides raft.seeds",
+    )
+
+    def cluster_variables(self) -> dict[str, str]:
+        """Return the environment variables for the flags of the section `cluster`."""
+        values = {
+            "RAFTMESH_CLUSTER_DNS_NAME": self.dns_name,
+            "RAFTMESH_CLUSTER_SECRET_FILE": self.secret_file,
+        }
+        return {name: str(value) for name, value in values.items() if value is not None}
 
     def read_token(self, config: Config) -> str:
         """Return the join token, or "". A member needs it no longer, so its file may be gone. Raises SettingsError."""
@@ -88,14 +110,24 @@ class JoinFlags:
             raise SettingsError(["the join token is empty; create one with `raftmesh cluster token`"])
         return (token or "").strip()
 
-    def advertised_address(self, config: Config) -> str:
-        """Return --advertise as HOST:PORT, by default with the port of `raft.listen`. Raises SettingsError."""
-        match = _ADVERTISED.fullmatch(self.advertise)
-        if match is None or is_anywhere(f"{match[1]}:"):
-            raise SettingsError(
-                ["--advertise: must be this host's DNS name or IP address (IPv6 in brackets)"]
+    def address_variables(self, config: Config) -> dict[str, str]:
+        """Return the environment variables for --advertise and --peer. Raises SettingsError."""
+        variables = {}
+        if self.advertise:
+            variables["RAFTMESH_RAFT_ADVERTISE"] = _raft_address("--advertise", self.advertise, config)
+        if self.seeds:
+            variables["RAFTMESH_RAFT_SEEDS"] = ",".join(
+                _raft_address("--peer", seed, config) for seed in self.seeds
             )
-        return self.advertise if match[2] else f"{self.advertise}:{raft_listener(config).port}"
+        return variables
+
+
+def _raft_address(option: str, text: str, config: Config) -> str:
+    """Return a flag's value as HOST:PORT, by default with the port of `raft.listen`. Raises SettingsError."""
+    match = _ADVERTISED.fullmatch(text)
+    if match is None or is_anywhere(f"{match[1]}:"):
+        raise SettingsError([f"{option}: must be a host's DNS name or IP address (IPv6 in brackets)"])
+    return text if match[2] else f"{text}:{raft_listener(config).port}"
 
 
 @group()
@@ -117,7 +149,7 @@ def cp() -> None:
 def run(flags: JoinFlags, config: Path | None, log_level: str | None, recover_from_peers: bool) -> int:
     """Run one replica of the control plane."""
     exclusive({"--join": flags.token, "--join-token-file": flags.token_file})
-    environ = dict(os.environ)
+    environ = dict(os.environ) | flags.cluster_variables()
     if log_level:
         environ["RAFTMESH_LOG_LEVEL"] = log_level
     reload = partial(load, config, environ)
@@ -127,8 +159,8 @@ def run(flags: JoinFlags, config: Path | None, log_level: str | None, recover_fr
         for warning in loaded.warnings:
             log.warning("%s", warning)
         _check_cluster_version(loaded.config)
-        if flags.advertise:
-            environ["RAFTMESH_RAFT_ADVERTISE"] = flags.advertised_address(loaded.config)
+        if addresses := flags.address_variables(loaded.config):
+            environ.update(addresses)
             loaded = reload()
         settings = _prepare_member(loaded.config, flags.read_token(loaded.config), reload, recover_from_peers)
         if recover_from_peers:
@@ -158,36 +190,40 @@ def _check_cluster_version(config: Config) -> None:
 
 
 def _prepare_member(config: Config, token: str, reload: Callable[..., Loaded], is_rebuilt: bool) -> Config:
-    """Join, or complete a founding, and renew the certificate. Return the settings with which the replica runs."""
-    if not token and not os.access(member_dir(config), os.F_OK):
+    """Join or found a cluster if that is asked for, and return the settings with which the replica runs."""
+    if not token and not config.cluster.secret_file and not os.access(member_dir(config), os.F_OK):
+        _check_is_alone(config)
         return config
-    # Other replicas start sooner without these imports.
-    from cp.membership import files
-    from raftmesh.cli.processes import cp_join
+    # Other replicas start sooner without this import.
+    from raftmesh.cli.processes import cp_member
 
+    with _writing_data_dir():
+        return cp_member.prepare(config, token, reload, is_rebuilt)
+
+
+def _check_is_alone(config: Config) -> None:
+    """Keep a host that was meant to find a cluster from silently starting one of its own. Raises SettingsError."""
+    if config.raft.tls_dir:
+        return
+    if config.raft.seeds:
+        raise SettingsError(
+            ["--peer, raft.seeds: this host is not a member yet; use --join or --secret-file"]
+        )
+    if config.cluster.dns_name:
+        log.warning(
+            "this replica runs alone; to form a cluster with the other hosts of %s, add --secret-file",
+            config.cluster.dns_name,
+        )
+
+
+@contextlib.contextmanager
+def _writing_data_dir() -> Iterator[None]:
     try:
-        if is_managed(config):
-            if token:
-                cp_join.check_same_cluster(config, token)
-            if not is_rebuilt:
-                files.check_log_is_kept(config)
-            files.keep_advertised_address(config)
-        elif token:
-            asyncio.run(cp_join.join(config, token, lambda member: reload(member).config))
-        elif cp_join.attempt_file(config).exists():
-            raise StoreUnusable(
-                f"a join was interrupted; repeat it with --join, or empty {config.raft.data_dir}"
-            )
-        elif not config.raft.tls_dir and (member_dir(config) / CA_CERT).exists():
-            # The CA is from a restore, or from a founding that was interrupted.
-            files.found_cluster(config)
-        config = reload().config
-        files.renew_certificate(config, datetime.datetime.now(datetime.UTC))
+        yield
     except PermissionError as error:
         raise Unusable(f"raft.dataDir: {error}; {DATA_DIR_REMEDY}") from error
     except OSError as error:
         raise Unusable(f"raft.dataDir: {error}") from error
-    return config
 
 
 def _prepare_rebuild(config: Config) -> None:
@@ -213,14 +249,16 @@ def _raise_descriptor_limit() -> None:
 def _run(config: Config, reload: Callable[[], Loaded]) -> None:
     _raise_descriptor_limit()
     check_free(listeners(config))
-    if not config.raft.stateful_set.name:
-        server_files(config)  # made once here, not by each worker at the same time
+    if not config.raft.stateful_set.name and not is_managed(config):
+        # This is done once here, and not by each worker at the same time.
+        with _writing_data_dir():
+            certify_single_replica(config)
     if uvloop.run(_main(config, reload)):
         start_again()
 
 
 async def _main(config: Config, reload: Callable[[], Loaded]) -> bool:
-    """Run the replica until SIGTERM or SIGINT. Return True if it has instead stopped to restart as a member."""
+    """Run the replica until SIGTERM or SIGINT. Return True if it has instead stopped in order to restart."""
     stop = asyncio.Event()
     is_terminated = False
 
@@ -235,8 +273,6 @@ async def _main(config: Config, reload: Callable[[], Loaded]) -> bool:
     upkeep = BackgroundTasks()
     if not config.raft.tls_dir:
         upkeep.start("founding of the cluster", _stop_once_founded(config, reload, stop))
-    elif is_managed(config):
-        upkeep.keep("certificate renewal", lambda: _keep_renewing(config))
     try:
         await _serve(config, stop)
     finally:
@@ -261,23 +297,11 @@ async def _stop_once_founded(config: Config, reload: Callable[[], Loaded], stop:
         log.error("cannot accept other replicas; remove raft.tlsDir from the settings, and restart")
 
 
-async def _keep_renewing(config: Config) -> None:
-    from cp.membership.files import renew_certificate
-
-    while True:
-        await asyncio.sleep(RENEWAL_POLL_S)
-        try:
-            await asyncio.to_thread(renew_certificate, config, datetime.datetime.now(datetime.UTC))
-        except (StoreError, OSError, ValueError) as error:
-            log.error("cannot renew the certificate of this replica: %s", error)
-
-
 async def _serve(config: Config, stop: asyncio.Event) -> None:
-    shape = (
-        "store and worker in one process" if config.embedded else f"a store and {config.workers} worker(s)"
-    )
+    is_embedded = config.embedded and not is_managed(config)
+    shape = "store and worker in one process" if is_embedded else f"a store and {config.workers} worker(s)"
     log.info("replica %s, mode %s: %s", config.raft.node_id, config.mode, shape)
-    if config.embedded:
+    if is_embedded:
         configure_worker_gc(asyncio.get_running_loop())
         with pause_collection():  # imports all of a worker; the supervisor needs none of it
             from cp.process.single_process import run_embedded
@@ -287,6 +311,12 @@ async def _serve(config: Config, stop: asyncio.Event) -> None:
         from kube.replicas.lifecycle import run_in_pod
 
         await run_in_pod(config)
+    elif is_managed(config):
+        from raftmesh.cli.processes import cp_member
+
+        with _writing_data_dir():
+            current = cp_member.at_current_address(config)
+        await cp_member.run_member(config, current, stop)
     else:
         await supervise(config, stop)
     log.info("replica %s stopped", config.raft.node_id)

@@ -54,6 +54,7 @@ def test_only_these_routes_need_no_user() -> None:
     assert {f"{method} {path}" for method, path, right in ROWS if right in OPEN} == {
         *(f"GET {path}" for path in ("/", "/healthy", "/ready", "/login/local")),
         *(f"GET {path}" for path in ("/gui", "/gui/{path}", "/docs")),  # files without data
+        "POST /cluster/join/challenge",
         *(f"POST {path}" for path in ("/cluster/join", "/login/session", "/login/device", "/login/token")),
     }
 

@@ -11,10 +11,11 @@ import jwt
 import pytest
 from cryptography import x509
 
-from cp.enrollment.addresses import own_url
+from cp.enrollment.addresses import own_url, server_ca
 from cp.membership.admission import ReplicaGrant
-from cp.membership.files import check_log_is_kept, found_cluster, renew_certificate
-from cp.pki.certificates.server_tls import self_signed_files, server_files
+from cp.membership.files import found_cluster, renew_certificate
+from cp.pki.certificates.kept_certificate import kept_certificate
+from cp.pki.certificates.server_tls import certify_single_replica, self_signed_files, server_files
 from cp.pki.certificates.x509 import host_names, is_issued_by
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import StoreUnusable, Unusable
@@ -64,9 +65,10 @@ def test_a_certificate_follows_the_advertised_address(member: Config, tmp_path: 
     assert own_url(moved, "proxies") == "https://[2001:db8::7]:5678"
 
 
-def test_a_member_without_its_log_does_not_start(member: Config) -> None:
+def test_a_member_without_its_log_does_not_start(member: Config, tmp_path: Path) -> None:
+    (tmp_path / "meta.json").unlink()
     with pytest.raises(StoreUnusable, match="but not its log"):
-        check_log_is_kept(member)
+        _prepare_member(member, "", partial(load, None, {}), is_rebuilt=False)
 
 
 def test_a_corrected_address_outlasts_a_restart(member: Config, tmp_path: Path) -> None:
@@ -90,3 +92,16 @@ def test_a_member_explains_why_it_ignores_a_new_token(
 def test_a_data_directory_that_cannot_be_created_has_a_remedy() -> None:
     with pytest.raises(Unusable, match="set RAFTMESH_RAFT_DATA_DIR"):
         server_files(settings(Path("/proc/raftmesh")))
+
+
+def test_a_single_replica_gets_a_name_and_keeps_the_trust_of_its_clients(tmp_path: Path) -> None:
+    unnamed = settings(tmp_path)
+    certify_single_replica(unnamed)
+    trusted = served(unnamed)
+    before = (server_ca(unnamed, "proxies"), kept_certificate(unnamed))
+    named = settings(tmp_path, RAFTMESH_RAFT_ADVERTISE="n1.test:5683", RAFTMESH_CLUSTER_DNS_NAME="mesh.test")
+    certify_single_replica(named)
+    assert own_url(named, "proxies") == "https://n1.test:5678"
+    assert own_url(named, "proxies", by_name=True) == "https://mesh.test:5678"
+    assert is_issued_by(served(named), trusted)
+    assert (server_ca(named, "proxies"), kept_certificate(named)) == before

@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from cp.membership.promotion import LOST_AFTER_S, RESERVED_S, Promotion, is_finished, next_promotion
+from cp.membership.promotion import (
+    LOST_AFTER_S,
+    RESERVED_S,
+    STANDBY_LOST_AFTER_S,
+    Promotion,
+    is_finished,
+    lost_standby,
+    next_promotion,
+)
 from mesh.records.values import JoiningReplica
 from raftstore.port import Member, Status
 
@@ -14,6 +22,7 @@ FOLLOWER = Member("b", "b:1", "follower", True, INDEX)
 LOST = Member("c", "c:1", "unknown", False)
 NEW = Member("d", "d:1", "observer", True, INDEX)
 VOTER = JoiningReplica("secret", 0, is_voter=True)
+FROM_TEMPLATE = JoiningReplica("secret", 0, is_voter=True, has_cluster_secret=True)
 
 
 def status(*members: Member) -> Status:
@@ -50,3 +59,18 @@ def test_the_record_of_a_join_lasts_until_the_replica_votes_or_is_gone() -> None
     assert not is_finished(VOTER, None, 1)
     assert is_finished(VOTER, FOLLOWER, 1)
     assert is_finished(VOTER, None, RESERVED_S + 1)
+
+
+def test_three_voters_only_grow_by_two_replicas_with_tokens() -> None:
+    cluster = status(FOLLOWER, replace(FOLLOWER, id="c"), NEW, replace(NEW, id="e"))
+    assert next_promotion(cluster, {"d": VOTER}, {}) is None
+    assert next_promotion(cluster, {"d": FROM_TEMPLATE, "e": FROM_TEMPLATE}, {}) is None
+    assert next_promotion(cluster, {"d": VOTER, "e": VOTER}, {}) == Promotion(NEW)
+
+
+def test_a_lost_standby_is_removed_if_it_can_join_again_and_is_never_replaced() -> None:
+    lost = {"e": STANDBY_LOST_AFTER_S}
+    assert lost_standby({"e": FROM_TEMPLATE}, lost) == "e"
+    assert not lost_standby({"e": FROM_TEMPLATE}, {"e": STANDBY_LOST_AFTER_S - 1})
+    assert not lost_standby({"e": VOTER}, lost)
+    assert next_promotion(status(FOLLOWER, replace(FOLLOWER, id="c"), NEW), {"d": VOTER}, lost) is None

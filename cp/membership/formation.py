@@ -1,0 +1,134 @@
+"""Decides whether an empty host joins the cluster of its DNS name, founds it, or waits. Pure (ADR 242).
+
+As with the pods of a StatefulSet (kube/replicas/formation.py), one host founds the cluster when all are known to be
+empty, and the others join. Hosts have no API server to agree in, so each asks every address of the name, and publishes
+the empty hosts that it has found. The one with the lowest ID founds the cluster once all publish the same list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+import msgspec
+
+FOUNDERS_MIN = 3
+# A host that has answered is asked for this long after DNS stops listing it, because it may be founding the cluster.
+REMEMBERED_S = 60.0
+
+
+class HostState(msgspec.Struct, frozen=True):
+    """A host's authenticated response. A member has a `ca_id`, and an empty host has only the first two fields.
+
+    Attributes:
+        host_id: A member's node ID, or the random ID of an empty host's process.
+        empty_hosts: The IDs of all hosts of the name, sorted, if the last round found each of them empty.
+        ca_id: The hash of the cluster's CA.
+        url: The URL of its API, which `ca_cert` (PEM) verifies.
+        standbys: The connected members that wait for a vote.
+    """
+
+    host_id: str
+    empty_hosts: tuple[str, ...] = ()
+    ca_id: str = ""
+    url: str = ""
+    ca_cert: str = ""
+    has_quorum: bool = False
+    applied_index: int = 0
+    members: tuple[str, ...] = ()
+    standbys: tuple[str, ...] = ()
+
+
+class Join(NamedTuple):
+    """Join through the member at this address."""
+
+    address: str
+
+
+class Found(NamedTuple):
+    """Found the cluster, which these empty hosts will join."""
+
+    hosts: tuple[str, ...]
+
+
+class Wait(NamedTuple):
+    """Ask again."""
+
+    reason: str
+
+
+class Formation:
+    """The rounds of one empty host.
+
+    Attributes:
+        state: The response that this host gives to others.
+    """
+
+    def __init__(self, host_id: str, has_seen_cluster: bool = False) -> None:
+        self.state = HostState(host_id)
+        self._listed_at: dict[str, float] = {}
+        self._answered: set[str] = set()
+        self._has_seen_cluster = has_seen_cluster
+
+    def addresses(self, resolved: Collection[str], now: float) -> list[str]:
+        """Return the addresses to ask in this round, given the DNS answer. `now` is in monotonic seconds."""
+        remembered = {
+            address: listed_at
+            for address, listed_at in self._listed_at.items()
+            if address in self._answered and now - listed_at < REMEMBERED_S
+        }
+        self._listed_at = remembered | dict.fromkeys(resolved, now)
+        self._answered &= self._listed_at.keys()
+        return sorted(self._listed_at)
+
+    def decide(self, states: Mapping[str, HostState], failures: Mapping[str, str]) -> Join | Found | Wait:
+        """Finish a round, in which each address has either given its state, or failed for a reason."""
+        self._answered |= states.keys()
+        self.state = HostState(self.state.host_id)
+        if members := {address: state for address, state in states.items() if state.ca_id}:
+            self._has_seen_cluster = True
+            return _choose_member(members)
+        if failures:
+            reasons = ", ".join(f"{address} ({reason})" for address, reason in sorted(failures.items()))
+            return Wait(f"a cluster may exist at {reasons}; start those hosts, or remove them from the name")
+        if self._has_seen_cluster:
+            return Wait(
+                "the name no longer leads to its cluster; restore that, or restart all hosts to found a new one"
+            )
+        return self._agree(states.values())
+
+    def _agree(self, states: Collection[HostState]) -> Found | Wait:
+        own_id = self.state.host_id
+        # A host may have several addresses.
+        hosts = tuple(sorted({state.host_id for state in states}))
+        if own_id not in hosts:
+            return Wait("there is no cluster yet, and the name does not list this host; add its address")
+        if len(hosts) < FOUNDERS_MIN:
+            return Wait(f"a new cluster needs {FOUNDERS_MIN} empty hosts, and the name lists {len(hosts)}")
+        self.state = HostState(own_id, hosts)
+        if any(state.empty_hosts != hosts for state in states):
+            return Wait(
+                f"all {len(hosts)} hosts are empty, but they have yet to find each other; see their logs"
+            )
+        return Found(hosts) if own_id == hosts[0] else Wait("another host is founding the cluster")
+
+
+def _choose_member(members: Mapping[str, HostState]) -> Join | Wait:
+    clusters = {state.ca_id: address for address, state in members.items()}
+    if len(clusters) > 1:
+        addresses = " and ".join(sorted(clusters.values()))
+        return Wait(
+            f"{addresses} belong to different clusters; stop the former one, or remove it from the name"
+        )
+    for address, state in members.items():
+        if state.has_quorum:
+            return Join(address)
+    remedy = "start its other voters, or see `raftmesh docs operations/recovery`"
+    return Wait(f"the cluster at {', '.join(sorted(members))} has no quorum; {remedy}")
+
+
+def is_replaced(own: HostState, other: HostState) -> bool:
+    """Return whether another member's state shows that this replica was removed, so that its log is not needed."""
+    # A member that lags may not know of this replica yet.
+    is_current = other.ca_id == own.ca_id and other.has_quorum and other.applied_index >= own.applied_index
+    return is_current and own.host_id not in other.members

@@ -1,0 +1,58 @@
+"""Determines the address that a replica states to its peers, and publishes for its clients (ADR 241).
+
+It is `raft.advertise`, unless that is an IP address which this host once had, and has lost. A DNS name, or an address
+that was never the host's own because a router translates it, is always used. All functions block.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+from pathlib import Path
+
+from cp.pki.certificates.own_names import default_address, own_addresses, source_address
+from cp.runtime.settings.member import member_dir, seeds_of
+from cp.runtime.settings.schema import Config
+from raftstore.log.data_directory import read_addresses
+from raftstore.private_files import write_private
+from raftstore.settings import host_port, parse_address
+
+
+def current_address(config: Config) -> str:
+    """Return the HOST:PORT at which a member is now. Raises OSError."""
+    advertised = config.raft.advertise
+    host, port = parse_address("raft.advertise", advertised)
+    marker = member_dir(config) / "local-address"
+    was_local = _read(marker) == host
+    if host in own_addresses():
+        if not was_local:
+            write_private(marker, host.encode())
+        return advertised
+    detected = detect_host(config) if was_local else ""
+    # At boot, the host may have no address yet.
+    return host_port(detected, port) if detected else advertised
+
+
+def detect_host(config: Config) -> str:
+    """Return the IP address from which this host reaches its cluster; "" if it only has a loopback address."""
+    peers = read_addresses(config.raft.data_dir)
+    peers.pop(config.raft.node_id, None)
+    for destination in (*seeds_of(config), *peers.values()):
+        source = source_address(parse_address("peer", destination)[0])
+        if _is_routable(source):
+            return source
+    default = default_address()
+    return default if _is_routable(default) else ""
+
+
+def _is_routable(host: str) -> bool:
+    if not host:
+        return False
+    address = ipaddress.ip_address(host)
+    return not (address.is_loopback or address.is_link_local)
+
+
+def _read(path: Path) -> str:
+    with contextlib.suppress(FileNotFoundError):
+        return path.read_text()
+    return ""
