@@ -18,6 +18,8 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection, Incomple
 from typing import NamedTuple
 
 BODY_BYTES_MAX = 64 << 20
+# Enough for one lost SYN.
+CONNECT_S = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,9 +75,14 @@ def _connection(address: Address, timeout_s: float) -> HTTPConnection:
         return UnixConnection(address.path, timeout_s)
     source = (address.source, 0) if address.source else None
     if address.context is not None:
-        return HTTPSConnection(
-            address.host, address.port, timeout=timeout_s, source_address=source, context=address.context
-        )
+        connection = HTTPSConnection(address.host, address.port, context=address.context)
+        # The limit is for each address of a name, so that a lost host leaves time for the next one.
+        connect_s = min(timeout_s, CONNECT_S)
+        with socket.create_connection((address.host, address.port), connect_s, source) as plain:
+            plain.settimeout(timeout_s)
+            plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connection.sock = address.context.wrap_socket(plain, server_hostname=address.host)
+        return connection
     return HTTPConnection(address.host, address.port, timeout=timeout_s, source_address=source)
 
 

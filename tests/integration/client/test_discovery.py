@@ -173,3 +173,16 @@ async def test_reads_and_watches_leave_a_replica_without_a_quorum(
 )
 def test_nothing_is_learned_where_that_would_be_unsafe_or_useless(control_plane: ControlPlane) -> None:
     assert discovery_for(control_plane) is None
+
+
+async def test_a_client_leaves_the_dns_name_once_it_knows_a_replica(
+    make_api: ApiFactory, tmp_path: Path
+) -> None:
+    replica = await start(make_api, tmp_path, RAFTMESH_CLUSTER_DNS_NAME="localhost")
+    by_address, by_name = replica.listing.api
+    assert by_name == by_address.replace("127.0.0.1", "localhost")
+    client = replica.client(LOST, [by_name])
+    await asyncio.to_thread(client.index)
+    assert client._addresses[0] == by_name
+    await asyncio.to_thread(client.index)
+    assert client._addresses[0] == by_address
