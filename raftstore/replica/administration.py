@@ -44,7 +44,7 @@ class Admin:
         self._calls = Calls(driver, procedures, send, wake, self._do)
 
     async def transfer(self, to: str) -> None:
-        """Make `to` the leader; returns when it is. Raises Refused, Unavailable."""
+        """Make `to` the leader; returns when it is. Raises Refused, Unavailable, UnknownOutcome."""
         leader = self._node.leader
         if leader is None:
             raise Unavailable("no leader is known; retry")

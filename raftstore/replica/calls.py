@@ -12,7 +12,7 @@ from itertools import count
 
 from raftstore.driver.interface import Driver, Send
 from raftstore.driver.procedures import Procedures, Promise, Steps
-from raftstore.errors import StoreError, Unavailable
+from raftstore.errors import StoreError, Unavailable, UnknownOutcome
 from raftstore.net.frames import Value
 
 TIMEOUT_S = 10.0
@@ -40,14 +40,14 @@ class Calls:
         self._answering = 0
 
     async def call(self, peer: str, op: str, argument: str) -> str:
-        """Return the response of `peer`. Raises Unavailable."""
+        """Return the response of `peer`. Raises Unavailable if the call was not sent, else UnknownOutcome."""
         number, answered = next(self._numbers), Promise[str]()
         self._waiting[number] = answered
         try:
             if not self._send(peer, ("call", number, op, argument, "")):
                 raise Unavailable(f"the leader {peer} cannot be reached", peer)
             self._wake()
-            late = Unavailable(f"the leader {peer} did not respond in {TIMEOUT_S:g} s", peer)
+            late = UnknownOutcome(f"the leader {peer} did not respond in {TIMEOUT_S:g} s")
             self._driver.later(TIMEOUT_S, partial(answered.settle, late))
             return await answered
         finally:

@@ -33,6 +33,8 @@ log = logging.getLogger(__name__)
 PROTOCOL = 1
 RECONNECT_S = 0.05  # No back-off is needed, because a failed connection to a local socket is cheap.
 CHECKSUM_S_MAX = 120.0
+# Any other operation may have taken effect although its response is missing.
+_READ_ONLY = frozenset({"read", "checksum", "status", "query", "answer"})
 
 
 def _ignore(*_: object) -> None:
@@ -56,6 +58,11 @@ class _Request:
     done: asyncio.Future[Any]
     deadline: float
     sent: bool = False
+
+    @property
+    def may_be_applied(self) -> bool:
+        """Whether the store may have changed something because of it."""
+        return self.sent and self.op not in _READ_ONLY
 
 
 class _Connection(asyncio.Protocol):
@@ -201,7 +208,7 @@ class SocketStore:
         return status_from_wire(await self._ask(next(self._numbers), ("status",), 5.0))
 
     async def close(self) -> None:
-        """Close the connection for requests, and fail all pending requests with Unavailable."""
+        """Close the connection for requests, and fail all pending requests with Unavailable or UnknownOutcome."""
         self._closed = True
         if self._connecting is not None:
             self._connecting.cancel()
@@ -209,7 +216,8 @@ class SocketStore:
         if self._connection is not None:
             self._connection.abort()
         for request in self._requests.values():
-            self._fail(request, Unavailable("the store's client is closed"))
+            failure = UnknownOutcome if request.may_be_applied else Unavailable
+            self._fail(request, failure("the store's client is closed"))
         self._requests.clear()
 
     # --- Workers (see raftstore/port.py) ----------------------------------------------------------
@@ -238,6 +246,7 @@ class SocketStore:
         Raises:
             Refused: The leader could not complete the transfer.
             Unavailable: No leader is known, or the store cannot be reached.
+            UnknownOutcome: There was no response in time.
         """
         await self._ask(next(self._numbers), ("transfer", to), 15.0)
 
@@ -329,7 +338,7 @@ class SocketStore:
 
         If the request was never sent although the store is connected, this process is overloaded.
         """
-        if request.sent and request.op == "submit":
+        if request.may_be_applied:
             self._fail(request, UnknownOutcome("the store did not respond in time"))
         elif self._connection is None:
             self._fail(request, Unavailable(f"the store at {self.path} cannot be reached"))

@@ -48,7 +48,7 @@ from raftmesh_api.cluster import (
     ClusterStatus,
     TakenSnapshot,
 )
-from raftstore.errors import StoreError
+from raftstore.errors import StoreError, UnknownOutcome
 from raftstore.port import Operable
 
 log = logging.getLogger(__name__)
@@ -128,7 +128,7 @@ async def transfer_leader(request: web.Request, context: Context) -> ClusterStat
     operable = operable_store(context)
     asked = await read_body(request, TRANSFER_LEADER, TITLE)
     await operable.transfer(asked.to)
-    return await get_cluster(context)
+    return await _changed_cluster(context)
 
 
 @route(ADD_MEMBER, right=Right.OPERATE, tag="cluster", responses=_CHANGED)
@@ -206,8 +206,16 @@ async def _keep_certificate(context: Context) -> None:
         log.warning("backup: without the server's certificate, which proxies trust: %s", error)
 
 
+async def _changed_cluster(context: Context) -> ClusterStatus:
+    """Return the status after a change. Raises UnknownOutcome: other errors would say that nothing was written."""
+    try:
+        return await get_cluster(context)
+    except StoreError as error:
+        raise UnknownOutcome(f"the change was accepted, but its progress is unknown: {error}") from error
+
+
 async def _status_after(context: Context, pending: str) -> Reply[ClusterStatus]:
-    status = await get_cluster(context)
+    status = await _changed_cluster(context)
     return Reply(msgspec.structs.replace(status, pending=pending), 202) if pending else Reply(status)
 
 

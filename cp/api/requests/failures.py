@@ -40,6 +40,9 @@ def to_problem(error: Exception, request: web.Request) -> Problem:
     """Return the problem that describes `error` to the client."""
     if isinstance(error, Problem):
         return error
+    if isinstance(error, UnknownOutcome) and request.path.startswith("/cluster/"):
+        # These operations have no request ID.
+        return Problem(504, "Unknown outcome", f"{error}; `raftmesh cluster status` shows the result")
     if isinstance(error, StoreError):
         return _of_store(error, "" if request.method in ("GET", "HEAD") else "nothing was written: ")
     if isinstance(error, BadRequest):

@@ -137,14 +137,23 @@ async def test_a_store_that_is_there_and_does_not_answer_is_told_apart(tmp_path:
     server = await asyncio.start_unix_server(greet_and_wait, path)
     client = SocketStore(path)
     reading, writing = asyncio.create_task(client.read_index()), asyncio.create_task(client.submit(put("a")))
-    await eventually(lambda: len(client._requests) == 2, "both ask")
+    changes = (
+        client.add("b", "b:1"),
+        client.promote("b"),
+        client.remove("b"),
+        client.transfer("b"),
+        client.snapshot(),
+    )
+    changing = [writing, *map(asyncio.create_task, changes)]
+    await eventually(lambda: len(client._requests) == len(changing) + 1, "all ask")
     await eventually(lambda: all(request.sent for request in client._requests.values()), "they have left")
     for request in client._requests.values():
         client._timed_out(request)
     with pytest.raises(Unavailable, match="did not respond in time"):
         await reading
-    with pytest.raises(UnknownOutcome, match="did not respond in time"):
-        await writing
+    for change in changing:
+        with pytest.raises(UnknownOutcome, match="did not respond in time"):
+            await change
     waiting = asyncio.create_task(client.submit(put("b")))
     await asyncio.sleep(0)  # it waits for its turn to be sent
     client._timed_out(next(iter(client._requests.values())))
