@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+# How a control plane says that it refuses a duplicate (cp/proxies/lifecycle/duplicates.py).
+IN_USE = "is in use by another machine"
+
 
 class RunnerError(Exception):
     """Ends the runner. `exit_code` follows sysexits.h where it defines the case."""
@@ -43,3 +46,13 @@ class Unwritable(RunnerError):
     """The work directory cannot be written, for example because the disk is full."""
 
     exit_code = 74
+
+
+class AddressChanged(RunnerError):
+    """The proxy has stopped, and must start again at the host's new `address`."""
+
+    exit_code = 75
+
+    def __init__(self, address: str) -> None:
+        super().__init__(f"this host's address has changed to {address}, so the proxy restarts")
+        self.address = address

@@ -74,6 +74,8 @@ class Options:
     `ca_cert` while it has certificates. probes: the only paths that the probe proxy serves; None for all.
     pod_address: there, the address that the pod has now.
     proxyless_dir: for the files of a proxyless workload (dp/proxyless); None to run an Envoy.
+    follows_address: whether the proxy takes the host's new address if the host loses that of `resource`.
+    has_former_name: whether `name` contains an earlier name of the host, or that of a host that it was copied from.
     """
 
     cp_addresses: tuple[str, ...]
@@ -130,6 +132,8 @@ class Options:
     ca_file: str = ""
     probes: Sequence[str] | None = None
     proxyless_dir: Path | None = None
+    follows_address: bool = False
+    has_former_name: bool = False
 
     @property
     def current_token_path(self) -> Path:

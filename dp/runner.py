@@ -29,7 +29,8 @@ from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S, Deregister, drain, drain
 from dp.envoy.launcher import Launcher, Process
 from dp.envoy.process import forbid_core_dump
 from dp.envoy.refusal import watch_refusals
-from dp.errors import BootstrapRefused, Busy, EnvoyFailed
+from dp.errors import AddressChanged, BootstrapRefused, Busy, EnvoyFailed
+from dp.host.address import next_address
 from dp.http.server import serve_http, tcp_socket
 from dp.logs import files as access_log_files
 from dp.logs.streams import forward_output
@@ -87,7 +88,26 @@ async def run(options: Options) -> None:
     A second signal ends a drain. SIGUSR2 drains what comes in, and the proxy goes on; a later signal ends it at once.
     """
     signals = Signals(options)
-    await race(_serve(options, signals), signals.ending.wait())
+    await until_address_changes(race(_serve(options, signals), signals.ending.wait()), options, signals)
+
+
+async def until_address_changes(serving: Awaitable[object], options: Options, signals: Signals) -> None:
+    """Await a proxy. If its host gets another address, stop it and raise AddressChanged."""
+    new_address = ""
+
+    async def watch() -> None:
+        nonlocal new_address
+        address = await next_address(options)
+        # A proxy that is leaving must not return to the endpoints.
+        if not (signals.stopping.done() or signals.draining.is_set()):
+            new_address = address
+            # Its connections were lost with the address, so there is nothing to drain.
+            signals.stop_at_once()
+        await asyncio.Event().wait()
+
+    await race(serving, watch())
+    if new_address and not signals.ending.is_set():
+        raise AddressChanged(new_address)
 
 
 async def _serve(options: Options, signals: Signals) -> None:

@@ -139,12 +139,16 @@ class Proxy(Machine):
         os.chown(self.directory, PROXY_UID, PROXY_UID)
         self.program = [*as_user(PROXY_UID, net_admin=net_admin), *self.program]
 
-    async def start(self, *, wait: bool = True) -> None:
-        """Start application and proxy; with `wait`, until the proxy is ready. Raises RigFailed."""
+    async def start_application(self) -> None:
+        """Start the application, unless it runs."""
         if self._application is None:
             with self.network.entered(self.number):
                 wire = socket.create_server((self.application_address, APPLICATION_PORT))
             self._application = await asyncio.start_server(self._answer, sock=wire)
+
+    async def start(self, *, wait: bool = True) -> None:
+        """Start application and proxy; with `wait`, until the proxy is ready. Raises RigFailed."""
+        await self.start_application()
         document, token = self.directory / "proxy.yaml", self.directory / "token"
         document.write_text(yaml.safe_dump(self.document))
         token.touch(0o600)

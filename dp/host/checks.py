@@ -24,6 +24,9 @@ from dp.options import Options
 # ProtectHome and PrivateTmp of the unit hide these from the proxy.
 HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 RUNS_S: Final = 30.0
+# See RFC 5014.
+_IPV6_ADDR_PREFERENCES: Final = 72
+_IPV6_PREFER_SRC_PUBLIC: Final = 2
 
 
 class Route(NamedTuple):
@@ -40,6 +43,9 @@ def route_to(cp_address: str) -> Route:
         addresses = socket.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_DGRAM)
         family, kind, _, _, address = addresses[0]
         with socket.socket(family, kind) as probe:
+            # A temporary address is replaced each day. The option fails for IPv4.
+            with contextlib.suppress(OSError):
+                probe.setsockopt(socket.IPPROTO_IPV6, _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC)
             probe.connect(address)
             own = str(probe.getsockname()[0])
     except (OSError, ValueError) as error:

@@ -57,10 +57,22 @@ class Installation:
     drain_time_s: float = 30.0
     has_cache: bool = True
     discovers_replicas: bool = False
+    follows_address: bool = False
     root: Path = Path("/")
 
     def path(self, path: Path) -> Path:
         return self.root / path.relative_to("/")
+
+
+def installed_name(service: str) -> str:
+    """Return the name of the proxy that is installed for a service; "" if there is none."""
+    with contextlib.suppress(OSError, YamlError, KeyError, TypeError):
+        dataplane = load((DIRECTORY / "dataplane.yaml").read_text())
+        if any(
+            inbound["tags"]["kuma.io/service"] == service for inbound in dataplane["networking"]["inbound"]
+        ):
+            return str(dataplane["name"])
+    return ""
 
 
 def check_other(wanted: Installation) -> bool:
@@ -117,6 +129,8 @@ def write_files(wanted: Installation) -> None:
     run += _prepare_cache(wanted)
     if wanted.discovers_replicas:
         run.append("--discover-replicas")
+    if wanted.follows_address:
+        run.append("--follow-address")
     if wanted.ca_cert is not None:
         run += ["--ca-cert-file", f"{DIRECTORY}/ca.pem"]
         _write(directory / "ca.pem", wanted.ca_cert.decode())

@@ -20,7 +20,7 @@ from dp.credentials.state import state_file
 from dp.discovery.polling import ReplicaPoller
 from dp.envoy.admin import parse_bootstrap
 from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S
-from dp.errors import BadInput, BootstrapRefused
+from dp.errors import IN_USE, BadInput, BootstrapRefused
 from dp.http.messages import Request, ServerResponse
 from dp.http.server import serve_http
 from dp.options import Options
@@ -30,7 +30,7 @@ from dp.proxyless.relay import Relay
 from dp.proxyless.servers import is_still_serving, remember_servers
 from dp.reports import Reports, with_new_run_id
 from dp.rpc import Stream, serve_grpc
-from dp.runner import Signals, probed_socket
+from dp.runner import READY_POLL_S, Signals, probed_socket, until_address_changes
 from dp.workdir import locked_dir, work_dir
 from mesh.proxies.types import PROXYLESS_FEATURE
 from mesh.resource import PROXYLESS
@@ -50,8 +50,8 @@ async def run(options: Options) -> None:
         await asyncio.Event().wait()
 
     async def serve() -> None:
-        async with serving(options):
-            await race(deregister_when_told(), signals.stopping)
+        async with serving(options) as relay:
+            await race(deregister_when_told(), _check_former_name(options, relay), signals.stopping)
             await Reports(options).deregister(DEREGISTRATION_TIMEOUT_S)
 
     async def stopped() -> None:
@@ -59,7 +59,16 @@ async def run(options: Options) -> None:
         await asyncio.shield(signals.stopping)
         await race(signals.ending.wait(), timeout_s=DEREGISTRATION_TIMEOUT_S + 1)
 
-    await race(serve(), stopped())
+    await until_address_changes(race(serve(), stopped()), options, signals)
+
+
+async def _check_former_name(options: Options, relay: Relay) -> None:
+    """Raise BootstrapRefused if another machine has the name that this one has kept; otherwise wait for ever."""
+    while options.has_former_name and not relay.has_started:
+        if IN_USE in relay.refusal:
+            raise BootstrapRefused(relay.refusal)
+        await asyncio.sleep(READY_POLL_S)
+    await asyncio.Event().wait()
 
 
 @contextlib.asynccontextmanager

@@ -17,7 +17,8 @@ from typing import Any
 import click
 
 from cp.runtime.settings.kuma_names import OTHER_COMMANDS
-from dp.errors import BadInput, Unwritable
+from dp.errors import IN_USE, AddressChanged, BadInput, BootstrapRefused, Unwritable
+from dp.host.address import moved_to, with_current_address
 from dp.opa import INSTALL, find_opa
 from dp.options import (
     DATAPLANE_FILE_BYTES_MAX,
@@ -41,7 +42,7 @@ from raftmesh.cli.kuma.recorded import KUMA_DP, entries_of
 from raftmesh.cli.output import is_terminal, show
 from raftmesh.cli.parameters import FILE, output_option, pass_flags
 from raftmesh.cli.processes import dp_host
-from raftmesh.cli.processes.dp_access import joined_mesh, with_control_plane
+from raftmesh.cli.processes.dp_access import joined_mesh, kept_name, with_control_plane
 from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
 from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
 from raftmesh.cli.processes.dp_service import (
@@ -287,20 +288,40 @@ def _port(port: int | None) -> int | None:
     return port
 
 
-def complete_options(service: str | None, described: ServiceFlags, flags: RunFlags) -> Options:
-    """Return the options of the runner, with all that a join token or the API provides. Raises RunnerError."""
+def complete_options(
+    service: str | None, described: ServiceFlags, flags: RunFlags, *, keeps_name: bool = True
+) -> Options:
+    """Return the options of the runner, with all that a join token or the API provides. Raises RunnerError.
+
+    Args:
+        keeps_name: Whether a proxy without `--name` keeps its name after its host was renamed.
+    """
+
+    def options_for(document: Mapping[str, Any]) -> Options:
+        options = options_from(replace(flags, dataplane=json.dumps(document)))
+        options = replace(options, follows_address=not described.address)
+        return (
+            _with_kept_name(options, service or "ingress", flags)
+            if keeps_name and not flags.name
+            else options
+        )
+
+    if flags.follow_address and described.address:
+        raise BadInput("--follow-address: cannot be combined with --address; omit one of them")
     has_addresses = bool(flags.cp_addresses or read_variables().control_plane_url)
     connect = partial(with_control_plane, has_addresses=has_addresses, discovers=flags.discover_replicas)
     if service is None and describes_ingress(described, flags):
-        flags = replace(flags, dataplane=json.dumps(ingress_of(described, flags)))
-        options = connect(with_variables(options_from(flags)), complete=with_ingress_address)
+        options = options_for(ingress_of(described, flags))
+        options = connect(with_variables(options), complete=with_ingress_address)
         log_ingress_address(options)
         return options
     check_flags(service, described, flags)
     if service is None:
-        return connect(with_variables(options_from(flags)))
-    dataplane = dataplane_of(service, described, flags)
-    options = options_from(replace(flags, dataplane=json.dumps(dataplane)))
+        options = connect(with_variables(options_from(flags)))
+        return (
+            with_current_address(replace(options, follows_address=True)) if flags.follow_address else options
+        )
+    options = options_for(dataplane_of(service, described, flags))
     if not (flags.mesh or options.token) and (mesh := joined_mesh(options)):
         resource = {**(options.resource or {}), "mesh": mesh}
         options = replace(
@@ -309,6 +330,37 @@ def complete_options(service: str | None, described: ServiceFlags, flags: RunFla
     options = connect(with_variables(options), complete=partial(with_address, flags=flags))
     log_ports(options, flags)
     return options
+
+
+def _with_kept_name(options: Options, service: str, flags: RunFlags) -> Options:
+    name = kept_name(options, service)
+    if name == options.name:
+        return options
+    log.info("%s: keeps its name, although the host has another one now", name)
+    return replace(
+        options,
+        name=name,
+        resource={**(options.resource or {}), "name": name},
+        work_dir=_work_dir(flags, options.mesh, name),
+        has_former_name=True,
+    )
+
+
+def _run(options: Options, flags: RunFlags) -> None:
+    """Run the proxy, and again after each change of the host's address. Raises RunnerError."""
+    while True:
+        try:
+            if flags.proxyless or flags.proxyless_dir:
+                from dp.proxyless import runner
+
+                return asyncio.run(runner.run(_for_proxyless(options, flags)))
+            return asyncio.run(run(options))
+        except AddressChanged as change:
+            # systemd holds the DNS server's sockets, and passes them only to a new process.
+            if options.may_resolve_names and "NOTIFY_SOCKET" in os.environ:
+                raise
+            log.warning("%s", change)
+            options = moved_to(options, change.address)
 
 
 @dp.command("run")
@@ -327,12 +379,15 @@ def run_proxy(service: str | None, described: ServiceFlags, flags: RunFlags, log
         for variable in variables_without_effect(os.environ):
             log.warning("%s: has no effect: `raftmesh dp run` does not have this setting", variable)
         options = complete_options(service, described, flags)
-        if flags.proxyless or flags.proxyless_dir:
-            from dp.proxyless import runner
-
-            asyncio.run(runner.run(_for_proxyless(options, flags)))
-        else:
-            asyncio.run(run(options))
+        try:
+            _run(options, flags)
+        except BootstrapRefused as refusal:
+            # A given token is for one name only.
+            has_given_token = options.issuer_file is None
+            if not options.has_former_name or has_given_token or IN_USE not in str(refusal):
+                raise
+            log.warning("%s: %s, so this host is a copy, and joins under its own name", options.name, IN_USE)
+            _run(complete_options(service, described, flags, keeps_name=False), flags)
     except OSError as error:  # of the work directory: others have a message of their own
         raise Unwritable(f"{error}; the disk may be full, or --work-dir unusable") from None
 

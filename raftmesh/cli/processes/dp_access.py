@@ -9,10 +9,10 @@ import asyncio
 import logging
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dp.control_plane import DISCOVERY_FEATURE
 from dp.credentials.credential import Credential
@@ -21,7 +21,10 @@ from dp.credentials.renewal import Outcome, Renewer
 from dp.credentials.state import file_name, state_file
 from dp.discovery.known_replicas import KnownReplicas
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
+from dp.host.address import address_of, moved_to
+from dp.host.checks import is_loopback
 from dp.options import Options, check_addresses, token_in_file
+from raftmesh.cli.processes.dp_dataplane import differs_by_host, name_on_host
 from raftmesh_api.transport.join_token import (
     InvalidJoinToken,
     JoinToken,
@@ -81,6 +84,28 @@ def joined_mesh(options: Options) -> str:
             f"--mesh: is required, because {options.name!r} has joined {' and '.join(sorted(meshes))}"
         )
     return meshes.pop() if meshes else ""
+
+
+def kept_name(options: Options, service: str) -> str:
+    """Return the name for which a proxy with a default name has a token. It differs if its host was renamed."""
+    suffix = options.name.removeprefix(name_on_host(service))
+    if options.token:
+        names = [str(unverified_claims(options.token).get("Name") or "")]
+    else:
+        paths = _state_path(options, ".issuer").parent.glob("*.issuer")
+        issuers = map(load_issuer, sorted(paths, key=lambda path: -path.lstat().st_mtime))
+        proxies = [issuer.dataplane for issuer in issuers if issuer and issuer.dataplane]
+        # The name alone would also match the proxy of a service such as SERVICE-admin.
+        names = [proxy["name"] for proxy in proxies if _services(proxy) == _services(options.resource or {})]
+    if options.name in names:
+        return options.name
+    return next((name for name in names if differs_by_host(name, service, suffix)), options.name)
+
+
+def _services(proxy: Mapping[str, Any]) -> set[str | None]:
+    inbounds = proxy["networking"].get("inbound") or ()
+    services = {(inbound.get("tags") or {}).get("kuma.io/service") for inbound in inbounds}
+    return services or {(proxy.get("labels") or {}).get("kuma.io/workload")}
 
 
 def with_control_plane(
@@ -161,7 +186,7 @@ def _with_token_from_api(
     if kept and path.exists():
         token = token_in_file(str(path), "--state-dir")
         former = replace(connected_to(kept.addresses, kept.ca_cert), token=token, token_file=str(path))
-        outcome = asyncio.run(_check_token(former)) if former.resource == kept.dataplane else Outcome.REFUSED
+        outcome = asyncio.run(_check_token(former)) if _token_fits(former, kept) else Outcome.REFUSED
         if outcome is Outcome.VALID:
             return former
         # The runner waits longer for a control plane, and may have a cache.
@@ -176,6 +201,16 @@ def _with_token_from_api(
     write_state(path, issued.token)
     save_issuer(issued)
     return replace(issued, token_file=str(path))
+
+
+def _token_fits(options: Options, kept: Issuer) -> bool:
+    """Return whether the kept token was issued for this proxy, perhaps at another address."""
+    if options.resource == kept.dataplane:
+        return True
+    # A token admits a local address only if it was issued for one.
+    if is_loopback(address_of(options.resource)):
+        return False
+    return bool(moved_to(options, address_of(kept.dataplane)).resource == kept.dataplane)
 
 
 async def _check_token(options: Options) -> Outcome:

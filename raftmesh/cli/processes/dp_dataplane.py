@@ -130,6 +130,11 @@ def name_on_host(service: str) -> str:
     return f"{service}-{os.uname().nodename.partition('.')[0].lower()}"
 
 
+def differs_by_host(name: str, service: str, suffix: str = "") -> bool:
+    """Return whether a name is `SERVICE-HOST` and the suffix, for any host name."""
+    return bool(re.fullmatch(f"{re.escape(service)}-[^.]+{re.escape(suffix)}", name))
+
+
 def _port_number(option: str, value: str | int) -> int:
     if not 0 < int(value) <= 65535:
         raise BadInput(f"{option}: the port {value} must be between 1 and 65535")

@@ -64,6 +64,11 @@ class RunFlags:
         default=None,
         help="learn all replicas, and follow their changes (default: if a join token or the API gave the addresses)",
     )
+    follow_address: bool = flag(
+        "--follow-address",
+        is_flag=True,
+        help="if this host loses the proxy's address, use its new one (default: if the address was detected)",
+    )
     name: str = _flag(
         "--name",
         variables="DATAPLANE_NAME",

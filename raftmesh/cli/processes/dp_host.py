@@ -89,7 +89,7 @@ class InstallFlags:
     )
     ca_cert_file: str = flag("--ca-cert-file", type=FILE, default="", help="CA of the control planes (PEM)")
     mesh: str = flag("-m", "--mesh", default="default", help="the name of the mesh")
-    name: str = flag("--name", default="", help="name of the proxy (default: SERVICE-HOST)")
+    name: str = flag("--name", default="", help="name of the proxy (default: as installed, or SERVICE-HOST)")
     labels: Sequence[str] = flag(
         "--label",
         multiple=True,
@@ -197,7 +197,7 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
     """Return what is to be installed. Raises BadInput."""
     from dp.host.checks import is_loopback, own_address, route_to, routes_to
     from dp.host.desired import inbound_ports
-    from dp.host.service import Installation
+    from dp.host.service import Installation, installed_name
     from dp.transparent_proxy.settings import merge_settings
     from mesh.documents.codec import decode, to_document
 
@@ -219,7 +219,7 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
     document = {
         "type": "Dataplane",
         "mesh": flags.mesh,
-        "name": flags.name or name_on_host(service),
+        "name": flags.name or installed_name(service) or name_on_host(service),
         "labels": parse_labels(flags.labels),
         "networking": networking,
     }
@@ -247,6 +247,7 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         redirection=merge_settings([{"redirect": redirect}]),
         has_cache=not flags.no_cache,
         discovers_replicas=not flags.cp_addresses,
+        follows_address=not flags.address,
     )
 
 

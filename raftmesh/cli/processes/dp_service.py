@@ -12,6 +12,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from dp.errors import BadInput, Busy
+from dp.host.checks import is_loopback, own_address
 from dp.options import INGRESS_PORT, Options
 from mesh.formats.dns_names import is_1035_label
 from mesh.proxies.types import SIDECAR
@@ -143,8 +144,6 @@ def dataplane_of(service: str, described: ServiceFlags, flags: RunFlags) -> dict
 
 def with_address(options: Options, flags: RunFlags) -> Options:
     """Complete the Dataplane with this host's address, and check its ports. Raises BadInput, Busy."""
-    from dp.host.checks import own_address
-
     assert options.resource is not None
     networking = dict(options.resource["networking"])
     networking["address"] = networking["address"] or own_address(options.current_addresses())
@@ -189,8 +188,6 @@ def _port_problems(
 
 def log_ports(options: Options, flags: RunFlags) -> None:
     """Log where the proxy accepts calls, and warn if other machines can reach the application without it."""
-    from dp.host.checks import is_loopback
-
     assert options.resource is not None
     networking = options.resource["networking"]
     address = networking["address"]
@@ -259,8 +256,6 @@ def _parse_advertised(text: str) -> tuple[str, int | None]:
 
 def with_ingress_address(options: Options) -> Options:
     """Complete the ZoneIngress with this host's address, and check its port. Raises BadInput, Busy."""
-    from dp.host.checks import own_address
-
     assert options.resource is not None
     networking = dict(options.resource["networking"])
     address = networking["address"] or own_address(options.current_addresses())

@@ -208,6 +208,19 @@ async def test_a_reboot_opens_no_port_and_nginx_finds_mesh_names(site: Site) -> 
     await site.database.shell("systemctl is-active nginx")
 
 
+async def test_a_host_serves_at_its_new_address(site: Site) -> None:
+    await site.install(site.database)
+    await site.served_in_mesh()
+    await site.database.kill()
+    await site.database.renumber()
+    async with site.never_open():
+        await site.database.boot()
+        await finish_boot(site.database)
+        await site.served_in_mesh()
+        await site.database.renumber()
+        await site.served_in_mesh()
+
+
 async def test_a_host_without_control_plane_and_cache_boots_and_joins_later(site: Site) -> None:
     await site.install(site.database, "--no-cache")
     await site.cluster.kill()

@@ -88,6 +88,27 @@ async def test_a_restart_needs_no_join_token_and_a_second_instance_does(api: Api
         await start("--join-token", text, "--name", "web-2")
 
 
+@pytest.mark.parametrize("enrolls", [True, False])
+async def test_a_proxy_keeps_its_name_and_token_on_a_renamed_host(
+    api: Api, monkeypatch: pytest.MonkeyPatch, enrolls: bool
+) -> None:
+    flags = ["--join-token", (await join_token(api)).text()] if enrolls else []
+    port = free_port()
+    first = await start(*flags, port=port)
+    renamed = os.uname_result(("Linux", "renamed", *os.uname()[2:]))
+    monkeypatch.setattr(os, "uname", lambda: renamed)
+    again = await start(*flags, port=port)
+    assert (again.name, again.token, again.work_dir) == (first.name, first.token, first.work_dir)
+
+
+async def test_a_proxy_does_not_take_the_name_of_another_on_its_host(api: Api) -> None:
+    names = set()
+    for service, port in (("web-admin", "8080"), ("web", "8081"), ("web", "8080")):
+        arguments = ["dp", "run", service, "--port", port, "--listen-port", str(free_port())]
+        names.add((await bootstrap(service, arguments)).name)
+    assert len(names) == 3
+
+
 async def test_a_newer_join_token_allows_a_new_label(api: Api) -> None:
     used = (await join_token(api)).text()
     await start("--join-token", used)
