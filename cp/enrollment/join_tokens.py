@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from cp.auth.issued.records import is_key_removed, issuers_of, record_of, unrevoked, with_signing_key
-from cp.auth.proxy_binding import check_new, check_own, services_of
+from cp.auth.proxy_binding import check_new, check_own, describe, services_of
 from cp.auth.proxy_claims import with_given_zone
 from cp.auth.renewal import RENEWED
 from cp.auth.revocations import ISSUERS, KEPT_S, issuers_in
@@ -31,7 +31,9 @@ from cp.auth.tokens import (
     signed_with_newest,
     verify,
 )
+from cp.proxies.lifecycle.presence import belongs_to_proxy, insight_key
 from mesh.admission.zone_naming import in_named_zone
+from mesh.proxies.serving import has_deregistered
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN, JOIN_TOKEN_USES, JOINED_NAME
 from mesh.records.values import JoinedName, JoinTokenUses
@@ -111,7 +113,7 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     if join.zone != zone:
         raise CannotEnroll(f"the join token is for zone {join.zone!r}; generate one in zone {zone!r}")
     keys, digest = of_dataplanes(mesh), _digest(secret)
-    name_digest = _digest(f"{mesh}/{name}")
+    name_digest = name_suffix(mesh, name)
     holder, revocations = JOINED_NAME.get(reader, name_digest), read_revocations(reader, keys)
     is_own = holder is not None and hmac.compare_digest(holder.secret, digest)
     is_free = holder is None or revocations.covers(_claims(join, name, holder, now_s))
@@ -125,13 +127,8 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
             f"the join token has reached its limit of uses ({join.uses}); generate another one"
         )
     _check_dataplane(reader, join, in_named_zone(reader, dataplane))
-    if not is_own and not is_free:
-        raise CannotEnroll(
-            f"another machine has joined as {name!r}; choose another name, or free this one with "
-            f"`raftmesh revoke dataplane-token --name {name} -m {mesh}`"
-        )
-    if not is_own and reader.get(*dataplane.key) is not None:
-        raise CannotEnroll(f"a Dataplane {name!r} already exists; choose another name, or remove that proxy")
+    if not is_own:
+        _check_name_is_free(reader, dataplane, None if is_free else holder)
     holder = JoinedName(
         own["exp"], own["jti"], digest, str(uuid.uuid4()), revocations.issue_time(name, now_s)
     )
@@ -145,7 +142,12 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
         JOIN_TOKEN_USES.resource(used, own["jti"]),
     )
     # A revocation of the join token's issuer either finds the new record, or makes this transaction fail.
-    unchanged = (*(record.key for record in records), dataplane.key, *keys.revocation_lists)
+    unchanged = (
+        *(record.key for record in records),
+        dataplane.key,
+        insight_key(dataplane.key),
+        *keys.revocation_lists,
+    )
     txn = Txn(
         writes=tuple(map(put_of, records)),
         preconditions=tuple(require_unchanged(reader, key) for key in unchanged),
@@ -154,13 +156,48 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     return Enrollment(issued, txn)
 
 
-def claim_use(reader: Reader, claims: Mapping[str, Any], limit: int, name: str, secret: str) -> Txn | None:
+def name_suffix(mesh: str, name: str) -> str:
+    """Return the suffix of the record that says which machine has a Dataplane's name."""
+    return _digest(f"{mesh}/{name}")
+
+
+def has_left(reader: Reader, proxy: Resource) -> bool:
+    """Return whether a stored proxy has deregistered, and only awaits its removal."""
+    insight = reader.get(*insight_key(proxy.key))
+    return has_deregistered(insight) and belongs_to_proxy(proxy, insight)
+
+
+def _check_name_is_free(reader: Reader, dataplane: Resource, holder: JoinedName | None) -> None:
+    """Raise CannotEnroll unless the name is unused, or an instance of the same services has given it up.
+
+    Args:
+        holder: The other machine that has enrolled under the name, unless its token is revoked.
+    """
+    _, mesh, name = dataplane.key
+    services = describe(dataplane, reader).services
+    # A holder that has not registered yet is still starting.
+    if holder is not None and holder.services != sorted(services):
+        raise CannotEnroll(
+            f"another machine has joined as {name!r}; choose another name, or free this one with "
+            f"`raftmesh revoke dataplane-token --name {name} -m {mesh}`"
+        )
+    stored = reader.get(*dataplane.key)
+    if stored is not None and not (
+        has_left(reader, stored) and describe(stored, reader).services == services
+    ):
+        raise CannotEnroll(f"a Dataplane {name!r} already exists; choose another name, or remove that proxy")
+
+
+def claim_use(
+    reader: Reader, claims: Mapping[str, Any], limit: int, name: str, secret: str, *, is_vacant: bool = False
+) -> Txn | None:
     """Return the transaction that counts one use of a replica's or a zone's join token.
 
     Args:
         claims: The verified claims of the token.
         limit: The number of uses that it allows.
         secret: A random value that only the joining machine knows.
+        is_vacant: Whether the name is free even if another machine has used the token under it.
 
     Returns:
         None if this machine has already used the token under this name, and repeats its request.
@@ -177,7 +214,7 @@ def claim_use(reader: Reader, claims: Mapping[str, Any], limit: int, name: str, 
     uses = JOIN_TOKEN_USES.get(reader, token_id) or JoinTokenUses(claims["exp"], 0)
     if uses.count >= limit:
         raise CannotEnroll(f"the join token has reached its limit of uses ({limit}); create another one")
-    if holder is not None:
+    if holder is not None and not is_vacant:
         raise CannotEnroll(f"another machine has already used the join token as {name!r}; create another one")
     records = (
         JOINED_NAME.resource(JoinedName(claims["exp"], token_id, _digest(secret), "", 0), suffix),

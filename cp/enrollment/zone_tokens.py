@@ -22,7 +22,7 @@ from cp.auth.tokens import (
     verify,
     zone_claims,
 )
-from cp.enrollment.join_tokens import Enrollment, claim_use
+from cp.enrollment.join_tokens import Enrollment, claim_use, has_left
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN
 from mesh.records.tokens import IssuedToken
@@ -100,7 +100,10 @@ def issue_zone_token(
 def enroll_ingress(reader: Reader, token: str, name: str, secret: str, now_s: int) -> Enrollment:
     """Return a zone token for the ingress of this name. Raises InvalidToken, CannotEnroll, NoSigningKey."""
     claims = verify_zone_join(reader, token, "ingress", now_s)
-    use = claim_use(reader, claims, join_of(claims).uses, name, secret)
+    stored = reader.get("ZoneIngress", "", name)
+    # A zone token is valid under any name, so a reservation for an ingress that is starting would protect nothing.
+    is_vacant = stored is None or has_left(reader, stored)
+    use = claim_use(reader, claims, join_of(claims).uses, name, secret, is_vacant=is_vacant)
     issued, record = issue_zone_token(reader, claims, name, now_s)
     if use is None:
         return Enrollment(issued, None)

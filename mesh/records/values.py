@@ -61,7 +61,8 @@ class JoinedName(msgspec.Struct, frozen=True):
     """The machine that has the name of a proxy.
 
     expires_s, join: when its join token expires, and the id of that token. secret: the SHA-256 of what only the machine
-    knows. id, issued_s: `jti` and `iat` of its own token.
+    knows. id, issued_s: `jti` and `iat` of its own token. services: those of its Dataplane, sorted; None until it has
+    registered one.
     """
 
     expires_s: float
@@ -69,6 +70,7 @@ class JoinedName(msgspec.Struct, frozen=True):
     secret: str
     id: str
     issued_s: int
+    services: list[str] | None = None
 
 
 class JoiningReplica(msgspec.Struct, frozen=True):

@@ -14,6 +14,7 @@ import jwt
 import pytest
 
 from chaos import builders
+from chaos.stored_resources import transaction_of
 from chaos.waiting import REACTION_S, eventually
 from cp.auth.proxy_claims import check_names
 from cp.auth.revocations import KEPT_S
@@ -25,7 +26,8 @@ from dp.credentials.state import state_file
 from dp.errors import BootstrapRefused, NoControlPlane
 from dp.host.service import WORK_DIR, Installation
 from dp.options import Options
-from mesh.records import REFUSAL
+from mesh.records import JOINED_NAME, REFUSAL
+from mesh.resource import CREDENTIAL
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from, token_to_install
 from raftmesh_api.transport.join_token import credential_of
 from raftstore.errors import UnknownOutcome
@@ -136,6 +138,39 @@ async def test_a_refusal_costs_no_use(plane: Plane) -> None:
     await plane.revoke(name="web-1")
     status, token = await plane.enroll(join, dataplane("web-1"))
     assert (status, await plane.bootstrap(token, dataplane("web-1"))) == (200, 200)
+
+
+async def register(plane: Plane, token: str, state: str = "") -> None:
+    """Write what the stream of a proxy with this token leaves in the log."""
+    claims = unverified_claims(token)
+    name = claims["Name"]
+    live = plane.api.worker.live
+    stream = {"id": "1", "controlPlaneInstanceId": "a"} | ({"state": state} if state else {})
+    insight = {"type": "DataplaneInsight", "mesh": "default", "name": name, "subscriptions": [stream]}
+    registered = await plane.api.store.submit(transaction_of(dataplane(name)))
+    insight |= {"metadata": {CREDENTIAL: {"id": claims["jti"]}}, "registeredVersion": registered.index}
+    await plane.api.store.submit(transaction_of(insight))
+
+    def is_noted() -> bool:
+        return any(holder.services for holder in JOINED_NAME.values(live.view) if holder.id == claims["jti"])
+
+    await eventually(is_noted, "the registration is noted")
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_a_name_passes_to_one_successor_after_a_deregistration(plane: Plane, is_removed: bool) -> None:
+    join = await plane.join_token(uses=9)
+    _, token = await plane.enroll(join, dataplane("web-a"))
+    await register(plane, token)
+    assert "already exists" in (await plane.enroll(join, dataplane("web-a"), "b"))[1]
+    await register(plane, token, "goodbye")
+    if is_removed:
+        assert (await plane.api.call("DELETE", "/meshes/default/dataplanes/web-a")).status == 200
+    foreign = await plane.join_token(dataplane=dataplane("pay-0", "pay"), namePrefix="web-")
+    assert "another machine has joined" in (await plane.enroll(foreign, dataplane("web-a", "pay"), "b"))[1]
+    status, token = await plane.enroll(join, dataplane("web-a"), "b")
+    assert (status, await plane.bootstrap(token, dataplane("web-a"))) == (200, 200)
+    assert "another machine has joined" in (await plane.enroll(join, dataplane("web-a"), "c"))[1]
 
 
 async def test_workers_that_race_exceed_no_count_and_give_no_name_twice(

@@ -1,0 +1,38 @@
+"""Notes that an enrolled machine has registered its proxy, so that its name is free once the proxy is gone (ADR 244)."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from cp.auth.proxy_binding import describe
+from cp.enrollment.join_tokens import name_suffix
+from cp.proxies.lifecycle.presence import proxy_key
+from cp.runtime.reconciliation.controller import Context, Controller, own_key
+from cp.runtime.reconciliation.reconciler import Result, Writes
+from mesh.proxies.credential import credential_in
+from mesh.records import JOINED_NAME
+from mesh.resource import ResourceKey
+from mesh.transactions import put_of, require_unchanged
+from mesh.view import View
+
+
+def note_registration(context: Context, key: ResourceKey, view: View, now: float) -> Result:
+    """Write the services of an insight's proxy to the record of its name, once."""
+    suffix = name_suffix(key.mesh, key.name)
+    holder = JOINED_NAME.get(view, suffix)
+    dataplane = view.get(*proxy_key(key))
+    if holder is None or holder.services is not None or dataplane is None:
+        return None
+    # The insight may still be that of the name's former holder.
+    if credential_in(view.get(*key)).id != holder.id:
+        return None
+    services = sorted(describe(dataplane, view).services)
+    record = JOINED_NAME.resource(replace(holder, services=services), suffix)
+    return Writes(
+        (put_of(record),), (require_unchanged(view, record.key),), "enrolled proxies have registered"
+    )
+
+
+CONTROLLER = Controller(
+    name="enrolled-names", mode="zone", watches={"DataplaneInsight": own_key}, reconcile=note_registration
+)
