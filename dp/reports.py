@@ -189,13 +189,13 @@ class Reports:
                     continue
             on_problem(problem)
 
-    async def watch_omitted_sni(self) -> None:
-        """Report each change of the omitted server names, until cancelled. This is `watch` without an Envoy."""
-        reported: Mapping[str, str] = {}
+    async def watch_proxyless(self) -> None:
+        """Report storage errors and omitted server names, until cancelled. This is `watch` without an Envoy."""
+        reported: tuple[str, Mapping[str, str]] = ("", {})
         while True:
             await asyncio.sleep(CHECK_S)
-            omitted = self._omitted_sni()
-            if omitted == reported:
+            news = (self._cache_error(), self._omitted_sni())
+            if news == reported:
                 continue
             try:
                 async with asyncio.timeout(ASK_S):
@@ -203,7 +203,7 @@ class Reports:
             except (NotRecorded, TimeoutError):
                 await asyncio.sleep(ASK_PAUSE_S_MAX)
             else:
-                reported = omitted
+                reported = news
 
     async def _explain_start(self, admin: Admin) -> None:
         """Return once Envoy has a configuration. Meanwhile, warn once of each obstacle to its start."""

@@ -159,7 +159,7 @@ async def _serve(options: Options, signals: Signals) -> None:
             refusal = watch_refusals(log_path, admin, credential.remedy, report)
             reports = Reports(
                 options,
-                lambda: credential.write_error or (cache.error if cache else ""),
+                lambda: credential.storage_problem or (cache.error if cache else ""),
                 lambda: redirection.problem,
                 redirection.unknown_name,
                 opa_problem,

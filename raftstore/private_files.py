@@ -50,9 +50,14 @@ def private_file(path: Path, *, mode: int = 0o600, durable: bool = True) -> Iter
 
 
 def write_private(path: Path, content: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
-    """Replace `path` by a file with this content; see `private_file`. Raises OSError."""
-    with private_file(path, mode=mode, durable=durable) as file:
-        file.write(content)
+    """Replace `path` by a file with this content; see `private_file`. Raises OSError with `path` as its file name."""
+    try:
+        with private_file(path, mode=mode, durable=durable) as file:
+            file.write(content)
+    except OSError as error:
+        # A failed write names no file, and a failed creation the temporary one.
+        error.filename = str(path)
+        raise
 
 
 def remove_unfinished(path: Path) -> None:

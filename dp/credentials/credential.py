@@ -60,10 +60,23 @@ class Credential:
         self._renew = renew or Renewer(options).renew
         self._state = self._kept = State()  # in use; in the state file
         self.write_error = ""
+        self._has_renewed = False
         self._life_s = 0.0  # as far as it is known
         self._backoff = Backoff(PAUSE_S_MIN, RETRY_S_MAX)
         self._reported: Outcome | None = None
         self._unusable = self._join_error = ""
+
+    @property
+    def storage_problem(self) -> str:
+        """Why Envoy or the next runner may lack the current token; "" if they will have it."""
+        directory = self._file.ephemeral_dir
+        if self.write_error or directory is None:
+            return self.write_error
+        # A container that enrolls at each start and ends before its first renewal needs no volume.
+        is_renewed = self._has_renewed if self._options.enrolls else self._state is self._kept
+        if not is_renewed:
+            return ""
+        return f"token: its renewal is lost with a reboot or a new container, because it is kept only in {directory}"
 
     @property
     def remedy(self) -> str:
@@ -255,6 +268,7 @@ class Credential:
         if response.outcome is Outcome.VALID:
             if response.text != self._state.token:
                 self._use(replace(self._state, token=response.text))
+                self._has_renewed = True
                 log.info("token: renewed; valid for %.0f s", response.expires_in_s)
             self._life_s = 2 * (response.expires_in_s - response.renew_in_s)
             self._backoff.succeeded()

@@ -24,6 +24,8 @@ from raftstore.private_files import remove_unfinished, write_private
 
 log = logging.getLogger("raftmesh.dp")
 
+_MOUNTS = Path("/proc/self/mounts")
+
 
 @dataclass(frozen=True, slots=True, repr=False)
 class State:
@@ -46,38 +48,54 @@ class Place(NamedTuple):
 
 
 class StateFile:
-    """places: in the order of preference. volatile: the directory that may be gone after a reboot."""
+    """places: in the order of preference. volatile: the directory that may be gone after a reboot.
+
+    Attributes:
+        ephemeral_dir: The directory of the newest state, if a reboot or a new container may lose it; otherwise None.
+    """
 
     def __init__(self, places: Sequence[Place], volatile: Path | None = None) -> None:
         self._places = places
         self._volatile = volatile
         self._written: Path | None = None
         self._saved_s = 0.0
+        self.ephemeral_dir: Path | None = None
 
     def load(self) -> State:
         """Return the newest state; an empty one if there is none. A file that cannot be used is reported in the log."""
-        states = [State()]
+        newest = State()
         for place in self._places:
             try:
                 kept = json.loads(read_own_file(place))
                 source, token, secret = (str(kept[each]) for each in ("source", "token", "secret"))
-                states.append(State(source, token, secret, float(kept["saved_s"])))
+                state = State(source, token, secret, float(kept["saved_s"]))
+                if state.saved_s > newest.saved_s:
+                    newest = state
+                    self._note_directory(place.path.parent)
             except FileNotFoundError:
                 continue
             except (OSError, ValueError, TypeError, KeyError) as error:
                 log.warning("token: %s is ignored: %s", place.path, error)
-        newest = max(states, key=lambda each: each.saved_s)
         self._saved_s = newest.saved_s
         return newest
 
     def save(self, state: State) -> None:
-        """Write it durably. Raises OSError if no directory can be written."""
+        """Write it durably. Raises the OSError of the preferred directory if none can be written."""
         self._saved_s = max(time.time(), self._saved_s + 1)  # the clock may have been set back
         content = json.dumps(asdict(replace(state, saved_s=self._saved_s))).encode()
-        for place in self._places[:-1]:
-            with contextlib.suppress(OSError):
+        errors = []
+        for place in self._places:
+            try:
                 return self._write(place, content)
-        return self._write(self._places[-1], content)
+            except OSError as error:
+                errors.append(error)
+        raise errors[0]
+
+    def _note_directory(self, directory: Path) -> None:
+        is_lost = directory == self._volatile
+        with contextlib.suppress(OSError):
+            is_lost = is_lost or is_ephemeral(directory.resolve(), _MOUNTS.read_text(errors="replace"))
+        self.ephemeral_dir = directory if is_lost else None
 
     def _write(self, place: Place, content: bytes) -> None:
         if place.key is None:
@@ -90,6 +108,7 @@ class StateFile:
         if place.path == self._written:
             return
         self._written = place.path
+        self._note_directory(place.path.parent)
         if place.path.parent == self._volatile:
             log.warning(
                 "token: is kept only in %s, and is lost with it; set --state-dir to a writable directory that "
@@ -98,6 +117,16 @@ class StateFile:
             )
         else:
             log.info("token: is kept in %s", place.path)
+
+
+def is_ephemeral(directory: Path, mounts: str) -> bool:
+    """Return whether a directory is in memory, or in a container's own file system. mounts: as in fstab(5)."""
+    types = {}
+    for line in mounts.splitlines():
+        _, mount_point, file_system, *_ = line.split(" ")
+        types[Path(mount_point.replace(r"\040", " "))] = file_system
+    nearest = next((types[path] for path in (directory, *directory.parents) if path in types), "")
+    return nearest in ("tmpfs", "ramfs", "overlay", "fuse.fuse-overlayfs")
 
 
 def read_own_file(place: Place) -> bytes:

@@ -94,8 +94,8 @@ async def serving(options: Options) -> AsyncIterator[Relay]:
         (shared / files.SOCKET).chmod(0o666)
         files.write_bootstrap(shared, config["node"]["id"])
         stack.callback(asyncio.ensure_future(relay.run()).cancel)
-        reports = Reports(options, omitted_sni=relay.omitted_sni)
-        stack.callback(asyncio.ensure_future(reports.watch_omitted_sni()).cancel)
+        reports = Reports(options, lambda: credential.storage_problem, omitted_sni=relay.omitted_sni)
+        stack.callback(asyncio.ensure_future(reports.watch_proxyless()).cancel)
         yield relay
 
 

@@ -341,8 +341,8 @@ CODES: dict[str, Code] = {
     ),
     "cache-not-written": Code(
         "warning",
-        "free some space or correct the permissions of its directories; until then it may start with an outdated "
-        "configuration or token, or not at all",
+        "free some space, correct the permissions of its directories, or put --state-dir on a persistent volume; "
+        "until then it may start with an outdated configuration or token, or not at all",
     ),
     "redirection-broken": Code(
         "error",

@@ -144,7 +144,7 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
         yield diagnostic(
             "cache-not-written",
             subject,
-            "has a runner that cannot write its cache or token",
+            "has a runner that cannot persist its cache or token",
             proxy.cache_error,
         )
     if proxy.redirection_error:

@@ -119,7 +119,7 @@ def write_files(
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
     except OSError as error:
-        raise CommandError(f"--dir: cannot write {error.filename}: {error.strerror}") from None
+        raise CommandError(f"--dir: cannot write {error.filename or directory}: {error.strerror}") from None
     show(output, {"files": list(map(str, files))}, *(f"wrote {path}" for path in files), advice)
 
 

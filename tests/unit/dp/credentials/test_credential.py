@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 from collections.abc import AsyncIterator
 from dataclasses import replace
@@ -18,7 +19,7 @@ from cp.auth.token_keys import Verifier
 from cp.auth.tokens import InvalidToken, issue, key_document, new_key, of_dataplanes, verify
 from dp.credentials.credential import Credential
 from dp.credentials.renewal import Outcome, TokenResponse
-from dp.credentials.state import State, state_file
+from dp.credentials.state import State, is_ephemeral, state_file
 from dp.errors import BadInput
 from dp.options import Options
 
@@ -60,12 +61,12 @@ class Host:
         )
 
     @contextlib.asynccontextmanager
-    async def runner(self) -> AsyncIterator[None]:
+    async def runner(self) -> AsyncIterator[Credential]:
         options = replace(self.options, token=self.file.read_text().strip())
         credential = Credential(options, state_file(options), self.renew, lambda: now() - 86_400)
         await credential.start()
         running = asyncio.create_task(credential.run())
-        yield
+        yield credential
         running.cancel()
         options.current_token_path.unlink()
 
@@ -189,3 +190,44 @@ def test_a_state_file_that_is_damaged_or_not_ours_is_ignored(
     for content in ("", "[]", '{"token": 1, "saved_s": "x"}'):
         next(tmp_path.rglob("*.credential")).write_text(content)
         assert file.load().token == ""
+
+
+def test_a_renewal_that_only_the_work_directory_has_is_reported(tmp_path: Path) -> None:
+    async def work() -> None:
+        host = Host(tmp_path)
+        host.give()
+        host.file.with_name("default.web-1.credential").mkdir()  # unwritable, even for root
+        async with host.runner() as credential:
+            assert not credential.storage_problem
+            await asyncio.sleep(LIFE_S)
+            assert f"kept only in {host.options.work_dir}" in credential.storage_problem
+        async with host.runner() as credential:
+            assert credential.storage_problem
+            host.give()
+            await asyncio.sleep(2)
+            assert not credential.storage_problem
+
+    run(work())
+
+
+@pytest.mark.parametrize(
+    ("directory", "expected"), [("/etc", True), ("/run/a", True), ("/run/a b/c", False), ("/state", False)]
+)
+def test_only_a_volume_of_a_container_is_persistent(directory: str, expected: bool) -> None:
+    mounts = ["overlay / overlay rw", "tmpfs /run tmpfs rw", r"sda /run/a\040b xfs rw", "sdb /state ext4 rw"]
+    assert is_ephemeral(Path(directory), "\n".join(mounts)) is expected
+
+
+def test_the_error_of_a_full_disk_names_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(descriptor: int) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    async def work() -> None:
+        host = Host(tmp_path)
+        host.give()
+        async with host.runner() as credential:
+            await asyncio.sleep(LIFE_S)
+            assert f"{host.file.parent}/default.web-1.credential cannot be" in credential.storage_problem
+
+    monkeypatch.setattr(os, "fsync", fail)
+    run(work())

@@ -126,7 +126,7 @@ async def test_an_omitted_server_name_is_a_problem_only_for_other_zones(
     monkeypatch.setattr("dp.reports.CHECK_S", 0.01)
     api, options = await connected(make_api, tmp_path, "sidecar")
     omitted = {"default": "local{mesh=default}", "east": "backend{mesh=default}"}
-    watching = asyncio.create_task(Reports(options, omitted_sni=omitted.copy).watch_omitted_sni())
+    watching = asyncio.create_task(Reports(options, omitted_sni=omitted.copy).watch_proxyless())
 
     async def has_problems(*expected: str) -> bool:
         items = (await api.get("/problems")).json["items"]
