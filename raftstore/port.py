@@ -53,6 +53,7 @@ class Status:
     read_only_reason: str = ""  # e.g. "disk full"; "" when writes are possible
     # The ID and the host of each replica that keeps connecting, although it is not a member.
     non_members: tuple[tuple[str, str], ...] = ()
+    sync_s: float = 0.0  # the median duration of the log's recent syncs; 0 if there were too few
 
 
 @dataclass(frozen=True, slots=True)

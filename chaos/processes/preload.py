@@ -1,7 +1,8 @@
 """Small C libraries for LD_PRELOAD, compiled when needed, for what no setting can change.
 
-wallclock a separate wall clock (clocks.py) unsynced fdatasync does nothing: the log is not durable, which
-the test must detect
+- wallclock: a separate wall clock (clocks.py).
+- unsynced: fdatasync does nothing. The log is not durable, which the test must detect.
+- slowsync: fdatasync takes 600 ms longer.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from chaos.commands import run
 
 COMPILER = "cc"
 WALL_CLOCK, UNSYNCED = "wallclock", "unsynced"
+SLOW_SYNC = "slowsync"
 
 
 async def build(name: str, directory: Path) -> Path:

@@ -87,6 +87,8 @@ class Metrics:
         self.term = self._gauge("raft_term", "Current term of Raft.")
         self.applied_index = self._gauge("raft_applied_index", "Log index applied by this replica's store.")
         self.read_only = self._gauge("raft_read_only", "Whether this replica cannot write to its disk.")
+        self.sync = self._gauge("raft_disk_sync_seconds", "Median duration of the log's recent syncs.")
+        self.last_backup = self._gauge("raft_last_backup_timestamp_seconds", "Time of the last backup, or 0.")
         self.member_lag = Gauge(
             "raft_member_lag_entries",
             "Commits that a replica lacks; on the leader.",
@@ -136,6 +138,7 @@ class Metrics:
             self.term.set(status.term)
             self.applied_index.set(status.applied_index)
             self.read_only.set(bool(status.read_only_reason))
+            self.sync.set(status.sync_s)
             for member in status.members:
                 if member.match_index is not None:
                     self.member_lag.labels(member.id).set(max(status.commit_index - member.match_index, 0))

@@ -453,6 +453,7 @@ CODES: dict[str, Code] = {
     "open access": Code("warning", ""),
     "localhost": Code("warning", ""),
     "disk": Code("warning", ""),
+    "backup": Code("warning", ""),
     "members": Code("warning", ""),
     "upgrade": Code("warning", ""),
     "clock": Code("warning", ""),

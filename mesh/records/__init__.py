@@ -44,6 +44,8 @@ STRICT_PROFILE = Record("strict-profile", bool)
 CLUSTER_ID = Record("kuma-cluster-id", str, synced=True)
 # By the number of the restore epoch (cp/restore/epoch.py).
 RESTORE_EPOCH = Record("restore-epoch.", Epoch, cached=4)
+# When a replica last sent a complete backup, in Unix seconds.
+LAST_BACKUP = Record("last-backup", int, unreadable=None)
 # Exists once the first administrators have been bound to their role.
 ADMINISTRATORS_BOUND = Record("administrators-bound", bool)
 # By the number of the restore epoch: the log has the keys that Kubernetes Secrets kept (kube/replicas/keys.py).

@@ -318,6 +318,15 @@ class Session:
         self._next_search_at = time.monotonic() + SEARCH_PAUSE_S
         return False
 
+    def find_replica(self, timeout_s: float) -> None:
+        """Prefer the first replica that responds within this time, with any status. Raises Unreachable."""
+        usual_s = self._timeout_s
+        self._timeout_s = timeout_s
+        try:
+            self._with_failover(Request("GET", "/", {}), Response.read, None)
+        finally:
+            self._timeout_s = usual_s
+
     def prefer_next_replica(self) -> None:
         """Send the next request to another replica first."""
         self._addresses.append(self._addresses.pop(0))

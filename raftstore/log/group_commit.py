@@ -13,6 +13,7 @@ should lead. Any other disk failure ends the process (see errors.DiskFailed).
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 
@@ -25,6 +26,10 @@ log = logging.getLogger(__name__)
 RETRY_S = 1.0
 # Longer than a short delay of a busy disk, shorter than a client's timeout (5 s).
 STALLED_S = 2.0
+# The disk's speed is judged by its last syncs, if there are enough recent ones.
+SAMPLES_MIN = 3
+SAMPLES_MAX = 9
+SAMPLE_AGE_S_MAX = 900.0
 
 
 class ReplicaWal(Wal):
@@ -60,6 +65,16 @@ class GroupCommit:
         self._on_failed = on_failed
         self._writing_since = 0.0
         self._closed = False
+        self._samples: deque[tuple[float, float]] = deque(
+            maxlen=SAMPLES_MAX
+        )  # the end and duration of each sync
+
+    @property
+    def sync_s(self) -> float:
+        """The median duration of the recent syncs, in seconds; 0 if there were too few."""
+        oldest = self._driver.clock() - SAMPLE_AGE_S_MAX
+        durations = sorted(duration_s for ended_at, duration_s in self._samples if ended_at >= oldest)
+        return durations[(len(durations) - 1) // 2] if len(durations) >= SAMPLES_MIN else 0.0
 
     @property
     def problem(self) -> str:
@@ -88,20 +103,27 @@ class GroupCommit:
 
     def _start(self, batch: Batch) -> None:
         self.under_way, self._writing_since = batch, self._driver.clock()
-        self._driver.run(Lane.LOG, partial(self._wal.write, batch), partial(self._written, batch))
+        self._driver.run(Lane.LOG, partial(self._timed_write, batch), partial(self._written, batch))
 
-    def _written(self, batch: Batch, error: BaseException | None) -> None:
+    def _timed_write(self, batch: Batch) -> float:
+        """Write a batch, and return the seconds that it took. Measured in the lane, they exclude a busy event loop."""
+        began = self._driver.effort()
+        self._wal.write(batch)
+        return self._driver.effort() - began
+
+    def _written(self, batch: Batch, result: float | BaseException) -> None:
         self.under_way = None
-        if isinstance(error, DiskFull):
-            self._wait_for_space(str(error))
+        if isinstance(result, DiskFull):
+            self._wait_for_space(str(result))
             return
-        if error is not None:
-            self._on_failed(error)
+        if isinstance(result, BaseException):
+            self._on_failed(result)
             return
         if self.full:
             log.warning("disk space is available again: writes resume")
             self.full = ""
         self.syncs += 1
+        self._samples.append((self._driver.clock(), result))
         self._wal.mark_durable(batch.lsn)
         if not self._closed:
             self.schedule()

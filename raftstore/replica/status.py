@@ -50,6 +50,7 @@ class StatusReporter:
             has_quorum=has_quorum,
             members=tuple(self._member(peer) for peer in self._present()),
             read_only_reason=self._disk.problem or self._membership.excluded or self._positions.problem(),
+            sync_s=self._disk.sync_s,
         )
 
     def why_no_leader(self) -> str:

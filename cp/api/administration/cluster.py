@@ -28,11 +28,13 @@ from cp.auth.rights import Right, Scope
 from cp.enrollment.addresses import published_url, replica_urls, server_ca
 from cp.http_errors import Problem
 from cp.pki.certificates.kept_certificate import kept_certificate
-from cp.runtime.provenance import ACTOR
+from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.view.progress import view_indexes
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
 from mesh.features import cluster_version
+from mesh.records import LAST_BACKUP
+from mesh.transactions import put_of
 from raftmesh_api.cluster import (
     ADD_MEMBER,
     GET_ADDRESSES,
@@ -50,6 +52,7 @@ from raftmesh_api.cluster import (
 )
 from raftstore.errors import StoreError, UnknownOutcome
 from raftstore.port import Operable
+from raftstore.types import Txn
 
 log = logging.getLogger(__name__)
 
@@ -189,8 +192,20 @@ async def download_backup(request: web.Request, context: Context) -> web.StreamR
         await response.write(first)
         async for chunk in chunks:
             await response.write(chunk)
+    await _record_backup(context)
     await response.write_eof()
     return response
+
+
+async def _record_backup(context: Context) -> None:
+    """Write the time of a backup to the log. The backup is valid even if that fails."""
+    record = LAST_BACKUP.resource(int(context.live.clock.now()))
+    try:
+        await context.store.submit(
+            Txn((put_of(record),), actor=ACTOR, request_id=request_id(), cause="a backup was made")
+        )
+    except StoreError as error:
+        log.warning("backup: is complete, but `raftmesh doctor` may not know of it: %s", error)
 
 
 async def _keep_certificate(context: Context) -> None:

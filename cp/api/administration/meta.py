@@ -32,7 +32,7 @@ from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
 from mesh.kinds.base import Kind
 from mesh.kinds.mesh import MESH
-from mesh.records import CLUSTER_ID
+from mesh.records import CLUSTER_ID, LAST_BACKUP
 from mesh.registry import KINDS, PolicyKind
 from raftmesh_api.version import BASED_ON_KUMA, PRODUCT, version
 from raftstore.errors import StoreError
@@ -50,6 +50,7 @@ async def current_metrics(context: Context) -> bytes:
     for kind in KINDS.values():
         context.metrics.resources_count.labels(kind.name).set(view.count(kind.name))
     context.metrics.cluster_version.set(cluster_version(view))
+    context.metrics.last_backup.set(LAST_BACKUP.get(view) or 0)
     context.metrics.unreadable_records.set(len(context.live.unreadable))
     context.metrics.dataplanes.clear()
     for mesh in MESH.list(view):

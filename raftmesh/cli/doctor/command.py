@@ -46,6 +46,9 @@ PROXIES = {"dataplane": "Dataplane", "zoneingress": "ZoneIngress", "zoneegress":
 OF_SERVICES = ("service", "call")
 PARTS = ("replicas", *OF_SERVICES, *PROXIES, "pod", "namespace")
 RETRY_S = 0.5
+# A frozen replica accepts connections, so it gets only this share of --api-timeout for a first, trivial request.
+PROBE_SHARE = 1 / 6
+PROBE_S_MIN = 10.0
 
 
 def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
@@ -170,6 +173,7 @@ def _check_arguments(part: str | None, name: str, to: str, mesh: str, config: Pa
 def _of_named(connection: Connection, part: str, name: str, to: str, mesh: str) -> list[CheckResult]:
     client, mesh = connection.client(), (mesh or "default") if part in ("dataplane", *OF_SERVICES) else ""
     try:
+        client.find_replica(_probe_s(connection))
         if part == "pod":
             return pods.of_pod(client, name)
         if part == "namespace":
@@ -196,6 +200,7 @@ def _of_cluster(
     for address in control_plane.addresses if config else _with_fallback(connection, answered):
         client = connection.client(control_plane=replace(control_plane, addresses=(address,)))
         try:
+            client.find_replica(_probe_s(connection))
             answered[client] = replicas.examine(client)
             results += answered[client].results
         except CommandError as error:
@@ -225,10 +230,17 @@ def _with_fallback(connection: Connection, answered: Sized) -> Iterator[str]:
     client = connection.client()
     yield from client.addresses
     if not answered and client.known_addresses != client.addresses:
+        # The configured addresses have just failed.
+        for _ in client.addresses:
+            client.prefer_next_replica()
         with contextlib.suppress(CommandError):
-            client.call("GET", "/")
+            client.find_replica(_probe_s(connection))
             if client.last_url not in client.addresses:
                 yield client.last_url
+
+
+def _probe_s(connection: Connection) -> float:
+    return min(connection.timeout_s, max(connection.timeout_s * PROBE_SHARE, PROBE_S_MIN))
 
 
 def _unanswered(where: str, name: str, error: CommandError, status: Status = "error") -> CheckResult:

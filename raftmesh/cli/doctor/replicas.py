@@ -73,7 +73,10 @@ def examine_others(answered: Mapping[Client, Replica]) -> Iterator[Replica]:
 def _results_of(response: ReplicaChecks, before_s: float) -> list[CheckResult]:
     results = [
         CheckResult(
-            CLUSTER if check.name == "members" else response.id, check.name, check.status, check.message
+            CLUSTER if check.name in ("members", "backup") else response.id,
+            check.name,
+            check.status,
+            check.message,
         )
         for check in response.checks
     ]

@@ -5,13 +5,18 @@ from __future__ import annotations
 import datetime
 import json
 import socket
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from chaos.stored_resources import transaction_of
+from mesh.features import version_record
+from mesh.records import LAST_BACKUP
+from mesh.view import View
 from observe.diagnosis.analyzers.host import certificate_check
 from observe.diagnosis.analyzers.replica import check_members, check_quorum
+from observe.diagnosis.analyzers.storage import DAY_S, check_backup
 from observe.diagnosis.runner import snapshot_replica
 from raftstore.net.certificates import create_ca
 from raftstore.port import Member, Status
@@ -248,3 +253,23 @@ async def test_settings_are_compared(make_api: ApiFactory, cli: Cli) -> None:
 async def test_arguments_that_do_not_fit(cli: Cli, arguments: str) -> None:
     ran = await cli("doctor", "--no-config", *arguments.split())
     assert (ran.status, ran.out, ran.err[:7]) == (1, "", "Error: ")
+
+
+@pytest.mark.parametrize(
+    ("today", "backups", "severity", "text"),
+    [
+        (7, [], "info", "no backup"),
+        (9, [], "warning", "no backup"),
+        (30, [23], "info", "7 days ago"),
+        (30, [21], "warning", "9 days ago"),
+    ],
+)
+async def test_backups_are_missed_after_eight_days(
+    api: Api, today: int, backups: list[int], severity: str, text: str
+) -> None:
+    view = View.of(
+        [replace(version_record(), created_ms=1), *(LAST_BACKUP.resource(day * DAY_S) for day in backups)]
+    )
+    replica = await snapshot_replica(api.worker.context)
+    (check,) = check_backup(replica._replace(view=view, now_s=today * DAY_S))
+    assert (check.severity, text in check.message) == (severity, True)

@@ -31,6 +31,8 @@ HEALTHY = {
     "raft_disk_free_bytes": "50000000000+0",
     "raft_disk_size_bytes": "1000000000000+0",
     "raft_read_only": "0+0",
+    "raft_disk_sync_seconds": "0.01+0",
+    "raft_last_backup_timestamp_seconds": "1+0",
     "encryption_locked": "0+0",
     "external_authority_failing": "0+0",
 }
@@ -57,6 +59,8 @@ FAULTS = {
     "ReplicaCertificateExpiresSoon": ("a", "certificate_file_expiration_timestamp_seconds", "86400+0"),
     "TokenExpiresSoon": ("ab", "token_expiration_timestamp_seconds", "86400+0"),
     "DiskAlmostFull": ("a", "raft_disk_free_bytes", "1000000+0"),
+    "DiskSlow": ("a", "raft_disk_sync_seconds", "0.6+0"),
+    "BackupTooOld": ("ab", "raft_last_backup_timestamp_seconds", "-200000+0"),
     "ReplicaReadOnly": ("a", "raft_read_only", "1+0"),
 }
 

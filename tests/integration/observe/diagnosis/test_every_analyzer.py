@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from types import SimpleNamespace
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -39,6 +39,7 @@ from mesh.documents.kubernetes import to_kubernetes
 from mesh.kinds.security.rollout import RECORD
 from mesh.proxies.external_access import STANDS_FOR
 from mesh.quarantine.failures import record_of
+from mesh.records import LAST_BACKUP
 from mesh.records.kubernetes import SourceStatus
 from mesh.records.links import LinkStatus
 from mesh.records.tokens import IssuedToken
@@ -109,11 +110,15 @@ def opa(**rego: str) -> Json:
 
 
 def with_members(*members: Member) -> Fault:
+    return with_status(members=members)
+
+
+def with_status(**fields: Any) -> Fault:
     def inject(api: Api, patch: pytest.MonkeyPatch) -> None:
         original = api.store.status
 
         async def status() -> Status:
-            return replace(await original(), members=members)
+            return replace(await original(), **fields)
 
         patch.setattr(api.store, "status", status)
 
@@ -450,6 +455,8 @@ EXAMPLES = {
     "check_open_access": Example("open access", "openToNetwork", environ=OPEN),
     "check_loopback_admin": Example("localhost", "localhostIsAdmin is true"),
     "check_disk_space": Example("disk", "free up space", fault=fill_disk),
+    "check_disk_speed": Example("disk", "a sync takes 600 ms", fault=with_status(sync_s=0.6)),
+    "check_backup": Example("backup", "days ago; run", stored=[LAST_BACKUP.resource(1)]),
     "check_quorum": Example(
         "replicas", "cannot reach b", fault=with_members(Member("b", "", "follower", False))
     ),

@@ -154,3 +154,21 @@ async def test_closing_writes_what_waits() -> None:
     written.disk.gate.set()
     await closing
     assert ReplicaWal.open(written.disk, cluster_id="c", node_id="n1").last_index == 2
+
+
+async def test_the_speed_of_the_disk_is_the_median_of_its_recent_syncs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    written = Written(GatedDisk())
+    medians = []
+    for duration_s in (5.0, 0.01, 0.01, 0.6, 0.6):
+        monkeypatch.setattr(written.driver, "effort", iter((0.0, duration_s)).__next__)
+        written.add()
+        written.commit.schedule()
+        await written.driver.finished(Lane.LOG, int)
+        medians.append(written.commit.sync_s)
+    assert medians == [0, 0, 0.01, 0.01, 0.6]
+    an_hour_later = written.driver.clock() + 3600
+    monkeypatch.setattr(written.driver, "clock", lambda: an_hour_later)
+    assert written.commit.sync_s == 0
+    await written.close()
