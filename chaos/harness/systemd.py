@@ -72,6 +72,15 @@ class SystemdMachine(Machine):
         self.write("/etc/machine-id", f"{uuid.uuid4().hex}\n")
         self.write("/etc/hosts", f"127.0.0.1 localhost {self.name}\n")
         self.write("/etc/resolv.conf", f"nameserver {self.network.client_address}\n")
+        self._write_network()
+
+    async def renumber(self, hostname: str = "") -> None:
+        await super().renumber(hostname)
+        self._write_network()
+        if self.process.running:
+            await self.shell("networkctl reload")
+
+    def _write_network(self) -> None:
         addresses = f"Address={self.address}/24\nAddress={self.address_v6}/64\nIPv6AcceptRA=no\n"
         self.write("/etc/systemd/network/eth.network", f"[Match]\nName={DEVICE}\n[Network]\n{addresses}")
 
@@ -85,7 +94,7 @@ class SystemdMachine(Machine):
             "--boot",
             f"--directory={self.root}",
             f"--machine={self.network.namespace(self.number)}",
-            f"--hostname={self.name}",
+            f"--hostname={self.hostname or self.name}",
             f"--network-namespace-path={self.network.path(self.number)}",
             *(f"--bind-ro={path}" for path in shared),
             *("--register=no", "--keep-unit", "--resolv-conf=off", "--link-journal=no", "--console=pipe"),

@@ -1,4 +1,4 @@
-"""Notes that an enrolled machine has registered its proxy, so that its name is free once the proxy is gone (ADR 244)."""
+"""Notes that an enrolled machine has registered its proxy, whose name is free once it is gone (ADR 244)."""
 
 from __future__ import annotations
 

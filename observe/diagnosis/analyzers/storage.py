@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
-from mesh.records import CLUSTER_VERSION, LAST_BACKUP
+from mesh.records import LAST_BACKUP
 from observe.diagnosis.inputs import Replica, replica_check
 
 # The alert RaftmeshDiskSlow has the same threshold.
@@ -28,7 +28,7 @@ def check_disk_speed(replica: Replica) -> Iterator[Diagnostic]:
 
 @analyzer("backup", needs=Needs.REPLICA)
 def check_backup(replica: Replica) -> Iterator[Diagnostic]:
-    """Report the age of the last backup, and warn if backups have stopped or never begun."""
+    """Report the age of the last backup, and warn if backups have stopped."""
     remedy = "run `raftmesh backup` regularly, see `raftmesh docs operations/backup`"
     made_s = LAST_BACKUP.get(replica.view)
     if made_s is not None:
@@ -40,11 +40,7 @@ def check_backup(replica: Replica) -> Iterator[Diagnostic]:
             yield replica_check("backup", "info", text)
     # On Kubernetes, the API server has the resources and the keys.
     elif not replica.config.on_kubernetes:
-        first_record = CLUSTER_VERSION.stored(replica.view)
-        is_old = (
-            first_record is not None and replica.now_s - first_record.created_ms / 1000 > BACKUP_AGE_S_MAX
-        )
-        yield replica_check("backup", "warning" if is_old else "info", f"no backup is recorded; {remedy}")
+        yield replica_check("backup", "info", f"no backup is recorded; {remedy}")
 
 
 def _format_age(seconds: float) -> str:

@@ -212,7 +212,7 @@ async def test_a_host_serves_at_its_new_address(site: Site) -> None:
     await site.install(site.database)
     await site.served_in_mesh()
     await site.database.kill()
-    await site.database.renumber()
+    await site.database.renumber("renamed")
     async with site.never_open():
         await site.database.boot()
         await finish_boot(site.database)

@@ -5,13 +5,11 @@ from __future__ import annotations
 import datetime
 import json
 import socket
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from chaos.stored_resources import transaction_of
-from mesh.features import version_record
 from mesh.records import LAST_BACKUP
 from mesh.view import View
 from observe.diagnosis.analyzers.host import certificate_check
@@ -258,8 +256,7 @@ async def test_arguments_that_do_not_fit(cli: Cli, arguments: str) -> None:
 @pytest.mark.parametrize(
     ("today", "backups", "severity", "text"),
     [
-        (7, [], "info", "no backup"),
-        (9, [], "warning", "no backup"),
+        (30, [], "info", "no backup"),
         (30, [23], "info", "7 days ago"),
         (30, [21], "warning", "9 days ago"),
     ],
@@ -267,9 +264,7 @@ async def test_arguments_that_do_not_fit(cli: Cli, arguments: str) -> None:
 async def test_backups_are_missed_after_eight_days(
     api: Api, today: int, backups: list[int], severity: str, text: str
 ) -> None:
-    view = View.of(
-        [replace(version_record(), created_ms=1), *(LAST_BACKUP.resource(day * DAY_S) for day in backups)]
-    )
-    replica = await snapshot_replica(api.worker.context)
+    view = View.of([LAST_BACKUP.resource(day * DAY_S) for day in backups])
+    replica = snapshot_replica(api.worker.context, await api.store.status())
     (check,) = check_backup(replica._replace(view=view, now_s=today * DAY_S))
     assert (check.severity, text in check.message) == (severity, True)
