@@ -75,7 +75,7 @@ class Options:
     pod_address: there, the address that the pod has now.
     proxyless_dir: for the files of a proxyless workload (dp/proxyless); None to run an Envoy.
     follows_address: whether the proxy takes the host's new address if the host loses that of `resource`.
-    has_former_name: whether `name` contains an earlier name of the host, or that of a host that it was copied from.
+    yields_name: whether `name` is from an earlier host name, and is given up if another machine turns out to have it.
     """
 
     cp_addresses: tuple[str, ...]
@@ -133,7 +133,7 @@ class Options:
     probes: Sequence[str] | None = None
     proxyless_dir: Path | None = None
     follows_address: bool = False
-    has_former_name: bool = False
+    yields_name: bool = False
 
     @property
     def current_token_path(self) -> Path:

@@ -156,7 +156,9 @@ async def _serve(options: Options, signals: Signals) -> None:
             await launcher.hand_over(config, stopping)
             readiness.finish_handover(launcher.failure)
             admin, report = Admin(address), partial(setattr, readiness, "refusal")
-            refusal = watch_refusals(log_path, admin, credential.remedy, report)
+            refusal = watch_refusals(
+                log_path, admin, credential.remedy, report, yields_name=options.yields_name
+            )
             reports = Reports(
                 options,
                 lambda: credential.storage_problem or (cache.error if cache else ""),

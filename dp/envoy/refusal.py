@@ -14,6 +14,7 @@ from pathlib import Path
 
 from dp.envoy.admin import Admin
 from dp.envoy.log_file import Tail
+from dp.errors import IN_USE
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -64,17 +65,22 @@ async def watch_refusals(
     admin: Admin,
     remedy: str,
     report: Callable[[str], None],
+    *,
+    yields_name: bool = False,
 ) -> str:
     """Log a lasting refusal, and call `report` with its reason, and with "" when it is over.
 
     remedy: for a refused token. Returns the reason once an Envoy without any configuration has been refused for
     PATIENCE_S; one that has a configuration goes on serving, and this never returns.
+    yields_name: return at once if such an Envoy is refused because another machine has its name.
     """
     clock, tail, refusals, has_served = asyncio.get_running_loop().time, Tail(log_path), Refusals(), False
     while True:
         await asyncio.sleep(CHECK_S)
         has_served = has_served or await admin.is_live()
         reasons, before = _REFUSED.findall(tail.read()), refusals.reason
+        if yields_name and not has_served and reasons and IN_USE in reasons[-1]:
+            return str(reasons[-1])
         if not (reasons or refusals.count):
             continue
         refusals.observe(reasons, await admin.is_connected(), clock())

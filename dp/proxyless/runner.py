@@ -64,7 +64,7 @@ async def run(options: Options) -> None:
 
 async def _check_former_name(options: Options, relay: Relay) -> None:
     """Raise BootstrapRefused if another machine has the name that this one has kept; otherwise wait for ever."""
-    while options.has_former_name and not relay.has_started:
+    while options.yields_name and not relay.has_started:
         if IN_USE in relay.refusal:
             raise BootstrapRefused(relay.refusal)
         await asyncio.sleep(READY_POLL_S)

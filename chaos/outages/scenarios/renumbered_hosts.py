@@ -33,7 +33,8 @@ async def _host(rig: Rig, name: str, token: str, *options: str) -> JoinedProxy:
     host = await rig.machine(JoinedProxy, name)
     host.hostname = name
     host.token = token
-    host.options = list(options)
+    # The replicas of the harness have certificates from its own CA, which their join tokens lack.
+    host.options = [*options, f"--ca-cert-file={rig.directory}/ca/ca.pem"]
     return host
 
 

@@ -226,3 +226,19 @@ groups:
     annotations:
       summary: Replica {{ $labels.instance }} cannot write to its disk
       description: Run `raftmesh doctor` for the reason. Writes resume automatically when space is available.
+  - alert: RaftmeshDiskSlow
+    expr: max by (control_plane, instance) (raft_disk_sync_seconds{job="raftmesh"}) > 0.2
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: The disk of replica {{ $labels.instance }} needs {{ $value | humanizeDuration }} for a sync
+      description: Writes are slow. Move raft.dataDir to a faster disk, or stop the other programs that use this one.
+  - alert: RaftmeshBackupTooOld
+    expr: time() - (max by (control_plane) (raft_last_backup_timestamp_seconds{job="raftmesh"}) != 0) > 2 * 86400
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: The last backup of {{ $labels.control_plane }} was made {{ $value | humanizeDuration }} ago
+      description: Check the job that runs `raftmesh backup`.

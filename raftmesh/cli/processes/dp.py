@@ -342,7 +342,7 @@ def _with_kept_name(options: Options, service: str, flags: RunFlags) -> Options:
         name=name,
         resource={**(options.resource or {}), "name": name},
         work_dir=_work_dir(flags, options.mesh, name),
-        has_former_name=True,
+        yields_name=not options.token,  # a given token is for one name only
     )
 
 
@@ -382,9 +382,7 @@ def run_proxy(service: str | None, described: ServiceFlags, flags: RunFlags, log
         try:
             _run(options, flags)
         except BootstrapRefused as refusal:
-            # A given token is for one name only.
-            has_given_token = options.issuer_file is None
-            if not options.has_former_name or has_given_token or IN_USE not in str(refusal):
+            if not options.yields_name or IN_USE not in str(refusal):
                 raise
             log.warning("%s: %s, so this host is a copy, and joins under its own name", options.name, IN_USE)
             _run(complete_options(service, described, flags, keeps_name=False), flags)
