@@ -78,7 +78,7 @@ class SystemdMachine(Machine):
         await super().renumber(hostname)
         self._write_network()
         if self.process.running:
-            await self.shell("networkctl reload")
+            await self.shell("systemctl restart systemd-networkd")
 
     def _write_network(self) -> None:
         addresses = f"Address={self.address}/24\nAddress={self.address_v6}/64\nIPv6AcceptRA=no\n"
