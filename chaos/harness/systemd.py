@@ -76,9 +76,7 @@ class SystemdMachine(Machine):
 
     async def renumber(self, hostname: str = "") -> None:
         await super().renumber(hostname)
-        self._write_network()
-        if self.process.running:
-            await self.shell("systemctl restart systemd-networkd")
+        self._write_network()  # for the next boot
 
     def _write_network(self) -> None:
         addresses = f"Address={self.address}/24\nAddress={self.address_v6}/64\nIPv6AcceptRA=no\n"
