@@ -6,8 +6,12 @@ import pytest
 
 from chaos.stored_resources import view_of
 from cp.auth.tokens import ZONE, InvalidToken, issue, key_document, new_key, verify
-from cp.enrollment.zone_tokens import ZoneJoin, issue_zone_token, verify_zone_join
+from cp.enrollment.join_tokens import CannotEnroll
+from cp.enrollment.zone_tokens import ZoneJoin, enroll_ingress, issue_zone_token, verify_zone_join
+from mesh.documents.codec import decode_value
+from mesh.resource import ResourceKey
 from mesh.signing_secrets import KNOWN_TO_ZONE
+from raftstore.types import Put
 
 NOW_S = 1_800_000_000
 KEY = key_document(ZONE, new_key())
@@ -38,3 +42,15 @@ def test_it_has_no_other_purpose() -> None:
 def test_a_key_that_a_zone_knows_admits_no_zone() -> None:
     with pytest.raises(InvalidToken, match="known to a zone"):
         verify_zone_join(view_of([KEY | {"labels": {KNOWN_TO_ZONE: "west"}}]), TOKEN, "cp", NOW_S)
+
+
+def test_the_name_of_an_ingress_is_taken_only_while_it_is_registered() -> None:
+    token = issue(VIEW, ZONE, ZoneJoin("ingress", 7200, uses=2).claims("east"), NOW_S, 60)
+    _, first = enroll_ingress(VIEW, token, "ingress-a", "first", NOW_S)
+    assert first is not None
+    puts = [write for write in first.writes if isinstance(write, Put)]
+    records = [decode_value(ResourceKey(*put.key), put.value, 1, 0, 0) for put in puts]
+    ingress = {"type": "ZoneIngress", "name": "ingress-a", "networking": {"address": "10.0.0.1", "port": 1}}
+    with pytest.raises(CannotEnroll, match="another machine"):
+        enroll_ingress(view_of([KEY, *records, ingress]), token, "ingress-a", "second", NOW_S)
+    assert enroll_ingress(view_of([KEY, *records]), token, "ingress-a", "second", NOW_S).txn
