@@ -13,27 +13,15 @@ import msgspec
 
 from mesh.reader import Reader
 from mesh.records import CONFIRMATION, ZONE_HOLDER, ZONE_PERMISSIONS
+from mesh.records.epochs import is_current
 from mesh.records.links import KEY_CHARS_MAX, Allowed, Held, Holder, LinkStatus
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record
-from mesh.resource import ResourceKey
 from mesh.view import View
-from raftstore.limits import RESTORE_EPOCH_GAP
 
 REQUEST_KEY = "zone-link-request-key"  # GlobalSecret: signs the requests between replicas of Global
 _REASON_CHARS_MAX = 1000
 _DEFAULT_PERMISSIONS = Permissions()
-
-
-def epoch_of(index: int) -> int:
-    """The restore epoch of a log index: after a restore, the log continues RESTORE_EPOCH_GAP above its last index."""
-    return index // RESTORE_EPOCH_GAP
-
-
-def is_current(view: View, key: ResourceKey) -> bool:
-    """Return whether a record exists, and was written since the last restore of this cluster."""
-    stored = view.get(*key)
-    return stored is not None and epoch_of(stored.version) == epoch_of(view.index)
 
 
 def truncate_problem(kind: str, mesh: str, name: str, reason: str) -> tuple[str, str, str, str]:

@@ -27,6 +27,10 @@ class History(Protocol):
         """The oldest index after which all commits are available."""
         ...
 
+    def commit_time_ms(self, index: int) -> int:
+        """Return the time that the log has for the last commit up to `index`; 0 if that commit is not retained."""
+        ...
+
     def oldest_first(self, after: int) -> Iterator[tuple[View, Entry]]:
         """Yield the entries later than `after`, each with the view before it. Raises Compacted."""
         ...

@@ -30,12 +30,12 @@ from urllib.parse import unquote
 from kds.kuma import messages
 from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER, PERMITTED_HEADER
-from kds.link_status import epoch_of, is_current
 from kds.port import CallRefused, LiveViews
 from kds.submission import submit_and_wait
 from mesh.kinds.zone import ZONE, ZONE_INSIGHT, Zone
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID, LINK_STATUS, ZONE_PERMISSIONS, ZONE_TAKEOVER
+from mesh.records.epochs import current_epoch, first_index, is_current
 from mesh.records.links import Takeover
 from mesh.registry import KINDS
 from mesh.resource import Resource
@@ -63,7 +63,7 @@ def takeover_of(reader: Reader, zone: str) -> Takeover | None:
 
 def zones_ahead(view: View) -> list[str]:
     """Return the zones that may know more than this Global: it was restored, and has not caught up with them."""
-    epoch = epoch_of(view.index)
+    epoch = current_epoch(view)
 
     def is_ahead(zone: str) -> bool:
         takeover, link = takeover_of(view, zone), LINK_STATUS.get(view, zone)
@@ -206,7 +206,7 @@ class Takeovers:
             if (
                 known is None
                 or known.state != "confirmed"
-                or not epoch_of(view.index)
+                or not current_epoch(view)
                 or is_current(view, key)
             ):
                 return
@@ -232,9 +232,8 @@ class Takeovers:
 
 def _was_served(view: View, zone: str) -> bool:
     """Whether a zone has connected since the restore, so under a release that did not record it."""
-    insight, epoch = ZONE_INSIGHT.get(view, "", zone), epoch_of(view.index)
+    insight = ZONE_INSIGHT.get(view, "", zone)
+    first = first_index(view)
     times = [each.connect_time for each in insight.spec.subscriptions if each.connect_time] if insight else []
-    since_ms = min(
-        (each.modified_ms for each in view.unordered() if epoch_of(each.version) == epoch), default=0
-    )
+    since_ms = min((each.modified_ms for each in view.unordered() if each.version >= first), default=0)
     return bool(times and since_ms) and datetime.fromisoformat(times[-1]).timestamp() * 1000 >= since_ms

@@ -17,11 +17,8 @@ from mesh.resource import Resource
 OLDEST = 3
 
 
-class Feature(Enum):
-    """The cluster version that each feature needs, and the feature's name in messages.
-
-    A member looks like `SILENCES = 4, "a silence"`. It is deleted, with its checks, when OLDEST reaches its version.
-    """
+class Gate(Enum):
+    """The cluster version that a feature needs, and the feature's name in messages."""
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version
@@ -39,6 +36,12 @@ class Feature(Enum):
             f"{self.title} needs cluster version {self.version}, and this cluster is at version "
             f"{cluster_version(reader)}; upgrade all replicas, then run `raftmesh cluster finish-upgrade`"
         )
+
+
+class Feature(Gate):
+    """The features. A member is deleted, with its checks, when OLDEST reaches its version."""
+
+    WATERMARKS = 4, "noticing reverted disks"
 
 
 FEATURE_OF_KIND: dict[str, Feature] = {}

@@ -7,7 +7,7 @@ from raftstore.errors import WrongDataDir
 # The same as `version` in pyproject.toml.
 RELEASE = "0.3.0"
 # The newest and the oldest cluster version that this build supports (ADR 177).
-VERSION = 3
+VERSION = 4
 OLDEST_VERSION = 3
 
 

@@ -75,6 +75,12 @@ def with_version(type_url: str, resource: Encoded, version: str) -> Encoded:
     return _framed(type_url, resource.name, resource.body, version)
 
 
+@lru_cache(maxsize=16)  # many streams send the same change, but each suffix is soon outdated
+def with_version_suffix(type_url: str, resource: Encoded, suffix: str) -> Encoded:
+    """Return the resource with a text appended to its version."""
+    return _framed(type_url, resource.name, resource.body, resource.version + suffix)
+
+
 def any_bytes(type_url: str, body: bytes) -> bytes:
     """Return the bytes of a google.protobuf.Any. An empty value is absent, as protobuf has it."""
     return field(1, type_url.encode()) + (field(2, body) if body else b"")

@@ -267,6 +267,20 @@ class Cluster:
         await self.raftmesh("backup", "-o", str(path))
         return path
 
+    def snapshot_disks(self) -> Path:
+        """Copy the data directories of all replicas, which must not be running."""
+        path = self._peers_dir.with_name(f"{self.name}-{time.monotonic_ns()}.disks")
+        for number, replica in enumerate(self.replicas):
+            shutil.copytree(replica.data_dir, path / str(number), ignore=shutil.ignore_patterns("*.sock"))
+        return path
+
+    async def revert_disks(self, snapshots: Path) -> None:
+        """Kill all replicas, and replace their data with a result of `snapshot_disks`. `start` starts them."""
+        await self.kill()
+        for number, replica in enumerate(self.replicas):
+            shutil.rmtree(replica.data_dir)
+            shutil.copytree(snapshots / str(number), replica.data_dir)
+
     async def restore(self, backup: Path | None) -> None:
         """Kill all replicas, and replace their data with the backup, or with nothing. `start` starts them."""
         await self.kill()

@@ -382,9 +382,9 @@ class Cluster:
         for replica in self.replicas:
             replica.applied -= count
 
-    def restore(self, backup: State) -> None:
-        """Kill all replicas, and put a backup on their disks."""
+    def restore(self, backup: State, *, is_revert: bool = False) -> None:
+        """Kill all replicas, and put a backup on their disks. After a revert, the log uses its indexes again."""
         self.entries = []
         for replica in self.replicas:
             replica.kill()
-            replica.format(backup.at(backup.index + RESTORE_EPOCH_GAP, backup.term))
+            replica.format(backup if is_revert else backup.at(backup.index + RESTORE_EPOCH_GAP, backup.term))

@@ -19,16 +19,7 @@ from cp.write.operations import Expect, Operation, PutOp
 from cp.zones.admission import is_zone_name
 from cp.zones.claims import is_connected
 from cp.zones.links import known_links, why_waiting
-from kds.link_status import (
-    allowed_deletions,
-    count_of,
-    epoch_of,
-    holder_of,
-    is_current,
-    permissions_of,
-    plan_of,
-    read_allowed,
-)
+from kds.link_status import allowed_deletions, count_of, holder_of, permissions_of, plan_of, read_allowed
 from kds.takeover import CONFIRMED, takeover_of
 from mesh.records import (
     CONFIRMATION,
@@ -38,6 +29,7 @@ from mesh.records import (
     ZONE_PERMISSIONS,
     ZONE_TAKEOVER,
 )
+from mesh.records.epochs import current_epoch, is_current
 from mesh.records.links import Held, Holder, LinkStatus
 from mesh.view import View
 from raftmesh_api.confirmations import HeldChange
@@ -98,7 +90,7 @@ def release_changes(config: Config, view: View, changes: Sequence[HeldChange]) -
 def take_over(view: View, zone: str) -> Iterator[Operation]:
     """Yield the writes that let Global manage a zone. If the zone is disconnected, a new cluster may take its name."""
     takeover = takeover_of(view, zone)
-    is_from_backup = epoch_of(view.index) and not is_current(view, ZONE_TAKEOVER.key(zone))
+    is_from_backup = current_epoch(view) and not is_current(view, ZONE_TAKEOVER.key(zone))
     if takeover is None or takeover.state != "confirmed" or takeover.restored or is_from_backup:
         yield PutOp(ZONE_TAKEOVER.document(CONFIRMED, zone))
     holder = holder_of(view, zone)

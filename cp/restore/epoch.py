@@ -2,7 +2,8 @@
 
 A restore from a backup, a quorum recovery and a start with empty storage each begin a new epoch. Its ID is random,
 because the same backup may be restored twice. Each restore also moves the log to a new range of indexes (ADR 22). The
-ID is stored under the number of that range, so an ID that came with the backup is ignored.
+ID is stored under the number of that range, so an ID that came with the backup is ignored. A revert of all disks
+begins an epoch, too, once it is noticed (ADR 243).
 """
 
 from __future__ import annotations
@@ -16,25 +17,20 @@ from cp.runtime.settings.schema import Config
 from cp.write.provisioning import Need
 from mesh.reader import Reader
 from mesh.records import KEYS_RESTORED, RESTORE_EPOCH
+from mesh.records.epochs import current_epoch, index_range
 from mesh.records.values import Epoch
 from mesh.view import View
-from raftstore.limits import RESTORE_EPOCH_GAP
 
 # The most confirmations in an epoch's record. Each has 12 characters, and a record may have 1 MiB.
 CONFIRMED_MAX = 50_000
 
 
-def first_index(view: View) -> int:
-    """Return the Raft log index at which the latest restore began. Lower indexes were written before it."""
-    return view.index - view.index % RESTORE_EPOCH_GAP
-
-
 def epoch_number(view: View) -> str:
-    """Return the number of the Raft log's current index range, which grows with each restore.
+    """Return the number of the current epoch, which changes with each restore and each noticed revert.
 
     Records that are valid only until the next restore have this number in their names.
     """
-    return str(view.index // RESTORE_EPOCH_GAP)
+    return str(current_epoch(view))
 
 
 def epoch_of(view: View) -> Epoch:
@@ -53,7 +49,7 @@ def awaits_keys(config: Config, reader: Reader) -> bool:
     # Only replicas in a StatefulSet back their keys up in Secrets.
     if not config.raft.stateful_set.name or not isinstance(reader, View):
         return False
-    return KEYS_RESTORED.stored(reader, epoch_number(reader)) is None
+    return KEYS_RESTORED.stored(reader, index_range(reader)) is None
 
 
 def new_epoch(reader: Reader) -> Iterator[Need]:

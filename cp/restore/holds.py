@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Set
+from collections.abc import Callable, Collection, Mapping, Set
+from functools import partial
 
 from cp.limits import RECONNECT_S, UNRETURNED_S_MAX
 from cp.proxies.lifecycle.connections import Connections
@@ -19,9 +20,12 @@ from cp.restore.epoch import epoch_of
 from cp.restore.hold import NewProxy, Phase, RestoreState, RunningProxy, trusts_lost_ca
 from cp.restore.reconnections import HoldReason, ReconnectionTracker, last_held
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
+from cp.runtime.reconciliation.reconciler import Writes
 from cp.runtime.view.live import LiveView
+from kds import watermarks
 from mesh.kinds.observability.insights import HeldChanges
-from mesh.proxies.types import CACHED_EPOCHS, KIND_OF_TYPE, type_in
+from mesh.proxies.types import CACHED_EPOCHS, CACHED_WATERMARKS, KIND_OF_TYPE, type_in
+from mesh.records.epochs import revert_count
 from mesh.records.values import Epoch
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
@@ -66,6 +70,10 @@ class Holds:
         self._certificate_names = certificate_names
         self._clock = asyncio.get_running_loop().time
         self._reconnections = ReconnectionTracker(live.view)
+        self._reverts = revert_count(live.view)
+        # A presented watermark that the log lacks, until a new epoch has begun.
+        self._lost: watermarks.Watermark | None = None
+        self._issued = (0, "")  # the newest watermark, after its log index
         self._epoch = Epoch()
         self._confirmed: frozenset[str] = frozenset()
         self._held: dict[Stream, RunningProxy | NewProxy] = {}
@@ -86,6 +94,8 @@ class Holds:
         session = stream.session
         mesh, _, name = stream.node.id.partition(".")
         key = ResourceKey(KIND_OF_TYPE.get(type_in(stream.node.metadata), "Dataplane"), mesh, name)
+        session.watermarks.current = self._watermark
+        session.watermarks.on_presented = partial(self._check_running_proxy, stream, key, self._reverts)
         if session.presented_epochs and self._epoch.id not in session.presented_epochs:
             # The proxy keeps its old epoch ID until it is released, so any replica holds it again after a reconnect.
             session.set_epoch(min(session.presented_epochs))
@@ -93,13 +103,13 @@ class Holds:
             return
         session.set_epoch(self._epoch.id)
         if not session.is_resumed:
-            cached_epochs = str(stream.node.metadata.get(CACHED_EPOCHS, "")).split()
-            self._check_new_proxy(stream, key, cached_epochs)
+            self._check_new_proxy(stream, key, stream.node.metadata)
 
     def stream_effect(self, stream: Stream, effect: Effect) -> None:
         return
 
     def stream_closed(self, stream: Stream) -> None:
+        stream.session.watermarks.on_presented = None  # it refers to the stream
         self._held.pop(stream, None)
         self._opened_at.pop(stream, None)
 
@@ -112,12 +122,19 @@ class Holds:
         self._enqueue = context.enqueue
         return self
 
-    async def reconcile(self, key: None, view: View, now: float) -> float | None:
+    async def reconcile(self, key: None, view: View, now: float) -> Writes | float | None:
         """Check each xDS stream with withheld updates again, and send the updates that have become safe.
 
         Returns:
-            The event-loop time of the next check, or None if nothing is withheld any more.
+            The event-loop time of the next check, or None if nothing is withheld any more. If a proxy has proven
+            that the log has lost entries, the write that begins a new epoch.
         """
+        while (lost := self._lost) is not None:
+            await self._live.become_current()
+            if (txn := watermarks.epoch_after(self._live, lost)) is not None:
+                return Writes(txn.writes, txn.preconditions, txn.cause, on_applied=self._notify)
+            if self._lost is lost:
+                self._lost = None
         for stream, hold in list(self._held.items()):
             if not stream.closed:
                 self._evaluate(stream, hold)
@@ -129,12 +146,42 @@ class Holds:
         is_idle = self._clock() > self._changed_at + ACTIVE_S
         return self._clock() + (IDLE_INTERVAL_S if is_idle else 0.0)
 
-    def _check_new_proxy(self, stream: Stream, key: ResourceKey, cached_epochs: list[str]) -> None:
+    def _watermark(self) -> str:
+        if self._issued[0] != self._live.index:
+            self._issued = self._live.index, watermarks.issue(self._live)
+        return self._issued[1]
+
+    def _note_loss(self, presented: Collection[str], reverts: int) -> bool:
+        """Return whether the log lacks a proxy's newest watermark. If so, the controller begins a new epoch.
+
+        Args:
+            reverts: The number of reverts that were known when the proxy's stream opened.
+        """
+        watermark = watermarks.newest_verified(self._live.view, presented)
+        # Unchanged resources keep their watermarks of earlier epochs. For those, the proxy's epoch ID decides.
+        if watermark is None or watermark.reverts < reverts or not watermarks.is_lost(self._live, watermark):
+            return False
+        self._lost = max(watermark, self._lost or watermark)
+        self._notify()
+        return True
+
+    def _check_running_proxy(
+        self, stream: Stream, key: ResourceKey, reverts: int, presented: Collection[str]
+    ) -> None:
+        if self._note_loss(presented, reverts) and stream not in self._held:
+            stream.session.set_epoch(min(stream.session.presented_epochs, default=""))
+            self._hold(stream, RunningProxy(key, stream.session))
+
+    def _check_new_proxy(self, stream: Stream, key: ResourceKey, metadata: Mapping[str, object]) -> None:
+        cached_epochs = str(metadata.get(CACHED_EPOCHS, "")).split()
+        is_ahead = self._note_loss(str(metadata.get(CACHED_WATERMARKS, "")).split(), self._reverts)
         view = self._live.view
         held_before = last_held(view.get(*insight_key(key)), view)
-        has_cache = bool(cached_epochs) and self._epoch.id not in cached_epochs
+        has_cache = is_ahead or (bool(cached_epochs) and self._epoch.id not in cached_epochs)
         hold = NewProxy(key, held_before, has_cache=has_cache)
-        if hold.evaluate({}, (), self._restore_state()) is not None:
+        # Without a quorum, this replica may merely be behind the watermark.
+        awaits_epoch = self._lost is not None and not self._live.stale_reason
+        if awaits_epoch or hold.evaluate({}, (), self._restore_state()) is not None:
             self._hold(stream, hold)
 
     def _hold(self, stream: Stream, hold: RunningProxy | NewProxy) -> None:
@@ -148,10 +195,23 @@ class Holds:
         self._enqueue()
 
     def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
+        if self._reverts != revert_count(view):
+            self._follow_revert(view)
         self._reconnections.update(view, changes.keys)
         self._follow_epoch(view)
         if self._held:
             self._notify()
+
+    def _follow_revert(self, view: View) -> None:
+        """Wait for the proxies to reconnect, as if the cluster had just been restored."""
+        self._reverts = revert_count(view)
+        self._reconnections = ReconnectionTracker(view)
+        if self._serving_since is not None:
+            log.warning("%s; see `raftmesh confirm --list`", watermarks.LOSS)
+            self._serving_since = self._clock()
+        # Only a status from the new epoch shows that a proxy is connected.
+        for connection in self._connections:
+            self._connections.report_soon(connection.stream.node_id)
 
     def _follow_epoch(self, view: View) -> None:
         before = self._epoch
@@ -180,6 +240,9 @@ class Holds:
         snapshot = stream.snapshot()
         # A proxy that was released without an epoch ID would not be recognized after the next restore.
         if snapshot is None or not self._epoch.id:
+            return
+        if self._lost is not None:
+            # Until the new epoch begins, the endpoints and confirmations in the log would pass for current.
             return
         certificates = self._certificate_names(hold.key)
         is_issued = all(name in snapshot.get(SECRET, ()) for name in certificates)

@@ -16,10 +16,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from cp.auth.revocations import parse
-from kds.link_status import epoch_of, is_current
 from kds.takeover import takeover_of
 from mesh.kinds.zone import ZONE
 from mesh.records import LINK_STATUS, ZONE_TAKEOVER
+from mesh.records.epochs import current_epoch, first_index, is_current
 from mesh.records.links import LinkStatus
 from mesh.view import View
 
@@ -31,7 +31,7 @@ def with_first_report(status: LinkStatus, before: LinkStatus | None, view: View)
         status: The status that the zone reports now.
         before: The status that the global control plane has stored for the zone.
     """
-    epoch = epoch_of(view.index)
+    epoch = current_epoch(view)
     if before is not None and before.revoked_epoch == epoch:
         # A later report cannot add revocations. It ends them once the zone has accepted Global's revocation list.
         keeps_own_list = any(held.kind == "GlobalSecret" for held in status.held_by_peer)
@@ -41,7 +41,7 @@ def with_first_report(status: LinkStatus, before: LinkStatus | None, view: View)
         return status
     # A zone that joined after the restore cannot know of earlier revocations.
     zone = ZONE.get(view, "", status.zone)
-    is_in_backup = zone is not None and epoch_of(zone.version) < epoch
+    is_in_backup = zone is not None and zone.version < first_index(view)
     return replace(status, revoked=status.revoked if is_in_backup else "", revoked_epoch=epoch)
 
 
@@ -52,7 +52,7 @@ def zone_reporting_revocation(view: View, zone: str, claims: Mapping[str, Any]) 
         zone: The zone that presents the token to the global control plane.
         claims: The token's verified claims.
     """
-    epoch = epoch_of(view.index)
+    epoch = current_epoch(view)
     if not epoch:
         # This cluster was never restored, so its own revocation list is complete.
         return ""

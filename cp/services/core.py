@@ -29,7 +29,6 @@ from cp.services.limits import CONNECTING_S, ROUND_KEYS, SLICE
 from cp.services.proxies import WORKLOAD_MANAGER, wanted_workload
 from cp.services.statuses import found_of, observe_service, status_of
 from cp.write.checks import control_plane_of
-from kds.link_status import epoch_of
 from mesh.admission.admit import complete
 from mesh.documents.codec import encode_value
 from mesh.hostnames import SELECTORS
@@ -41,6 +40,7 @@ from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.services.others import Workload
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.unreachable import LAST_RESORT, with_unreachable_label
+from mesh.records.epochs import current_epoch, first_index
 from mesh.resource import (
     DISPLAY_NAME,
     ENV,
@@ -124,7 +124,7 @@ class Generators:
         for key in changes.keys:
             if key.kind in KINDS:
                 self._look_at(key)
-            elif key.kind == "ZoneIngressInsight" and epoch_of(view.index):
+            elif key.kind == "ZoneIngressInsight" and current_epoch(view):
                 self._look_at(key._replace(kind="ZoneIngress"))
         for index_key in changes.index_keys:
             match index_key:
@@ -344,7 +344,7 @@ class Generators:
     def _is_of_backup(self, ingress: str) -> bool:
         """Whether nothing is known of an ingress since a restore. A write would tell other zones that it exists."""
         insight = ZONE_INGRESS_INSIGHT.get(self._view, "", ingress)
-        return insight is not None and epoch_of(insight.version) < epoch_of(self._view.index)
+        return insight is not None and insight.version < first_index(self._view)
 
     def _generated(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
         resource = stored or Resource(*key, labels=_first_labels(key))

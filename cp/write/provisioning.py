@@ -22,7 +22,7 @@ from cp.write.operations import Expect, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.reader import Reader
-from mesh.records import KEYS_RESTORED, KUBERNETES_COPIED
+from mesh.records import KEYS_RESTORED, KUBERNETES_COPIED, REVERTS
 from mesh.records.record import RECORD_KIND
 from mesh.view import Changes, View
 
@@ -80,7 +80,7 @@ def all_needs(context: Context, view: View) -> Iterable[Need]:
 def changed_needs(context: Context, view: View, changes: Changes) -> Iterable[Need]:
     """Return the missing resources of the meshes, or of the global scope, that these changes may have affected."""
     records = (key for key in changes.keys if key.kind == RECORD_KIND)
-    if any(each.matches(key) for key in records for each in (KEYS_RESTORED, KUBERNETES_COPIED)):
+    if any(each.matches(key) for key in records for each in (KEYS_RESTORED, KUBERNETES_COPIED, REVERTS)):
         return all_needs(context, view)
     decisive = (key for key in changes.keys if key.kind in _DECISIVE)
     return _needs_of(

@@ -26,7 +26,7 @@ from cp.runtime.view.live import LiveView
 from cp.zones.connection import ZoneConnection
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import close_subscriptions, update_subscription, with_streams
-from kds.link_status import REQUEST_KEY, epoch_of, newly_held, read_allowed, urgent
+from kds.link_status import REQUEST_KEY, newly_held, read_allowed, urgent
 from kds.submission import submit_and_wait
 from mesh.documents.codec import decode, encode_value
 from mesh.kinds.security.secrets import GLOBAL_SECRET
@@ -39,6 +39,7 @@ from mesh.records import (
     ZONE_HOLDER,
     ZONE_PERMISSIONS,
 )
+from mesh.records.epochs import current_epoch
 from mesh.records.links import LinkStatus
 from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of
@@ -275,7 +276,7 @@ class Reporter:
                 self.side.follow_permissions(ZONE_PERMISSIONS.suffix_of(key))
             elif ZONE_HOLDER.matches(key):
                 self.side.follow([ZONE_HOLDER.suffix_of(key)])
-            elif LINK_STATUS.matches(key) and epoch_of(view.index):
+            elif LINK_STATUS.matches(key) and current_epoch(view):
                 self._follow_revocations(LINK_STATUS.suffix_of(key), view)
 
     def _follow_revocations(self, zone: str, view: View) -> None:

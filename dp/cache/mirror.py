@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from google.protobuf import descriptor_pb2, message_factory
 
-from mesh.proxies.types import CACHED_EPOCHS
+from mesh.proxies.types import CACHED_EPOCHS, CACHED_WATERMARKS, split_watermark
 
 _FILES = descriptor_pb2.FileDescriptorSet.FromString(Path(__file__).with_name("messages.bin").read_bytes())
 _MESSAGES: dict[str, Any] = message_factory.GetMessages(_FILES.file)
@@ -41,8 +41,8 @@ def name_of(resource: bytes) -> str:
 
 
 def epoch_note(resources: Resources) -> bytes:
-    """What to append to the first request of a new Envoy: the restore epochs in the versions of these clusters, as
-    metadata of its node. A control plane of another epoch then lets it start from the cache (docs/adr/0070)."""
+    """What to append to the first request of a new Envoy: the restore epochs and watermarks of these resources, as
+    metadata of its node. A control plane that is behind them lets it start from the cache (docs/adr/0070)."""
     clusters = (
         each for url, found in resources.items() if url.endswith(".Cluster") for each in found.values()
     )
@@ -52,7 +52,20 @@ def epoch_note(resources: Resources) -> bytes:
     note = Request()
     if epochs:
         note.node.metadata.fields[CACHED_EPOCHS].string_value = epochs
+    if watermarks := _newest_watermarks(resources):
+        note.node.metadata.fields[CACHED_WATERMARKS].string_value = " ".join(watermarks)
     return bytes(note.SerializeToString())
+
+
+def _newest_watermarks(resources: Resources) -> list[str]:
+    """Return the newest watermark of each lineage in the versions of these resources (kds/watermarks.py)."""
+    newest: dict[str, str] = {}
+    for of_type in resources.values():
+        for resource in of_type.values():
+            _, watermark = split_watermark(Resource.FromString(resource).version)
+            lineage = watermark.partition(".")[0]
+            newest[lineage] = max(watermark, newest.get(lineage, ""))
+    return sorted(filter(None, newest.values()))
 
 
 class _WarmingListeners:

@@ -17,8 +17,10 @@ from kds.events.frames import Ask, Change, Compared, Contents, Differences, Dige
 from kds.events.limits import BATCH_BYTES, LISTED_MAX, RANGES_MAX, SLICE
 from kds.rules.held_changes import IDENTITY
 from mesh.documents.codec import encode_value
+from mesh.records.epochs import first_index, revert_count
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftstore.limits import RESTORE_EPOCH_GAP
 
 Copy = Callable[[ResourceKey, View], Resource | None]
 
@@ -160,8 +162,19 @@ class Comparison:
         while (self._first or self._send) and len(changes) < SLICE and size < BATCH_BYTES:
             copy = self._copy((self._first or self._send).popleft(), self._view)
             assert copy is not None
-            changes.append(Change(*copy.key, encode_value(copy), copy.version))
+            changes.append(change_of(copy, self._view, is_event=False))
             size += len(changes[-1].value or b"")
         self._taken += len(changes)
         absent, self._absent = tuple(self._absent[:SLICE]), self._absent[SLICE:]
         return Differences(tuple(changes), absent)
+
+
+def change_of(copy: Resource, view: View, *, is_event: bool) -> Change:
+    """Return the change that sends a copy, with a version that shows whether it is from an earlier restore epoch."""
+    version = copy.version
+    # A derived copy has no version. It is only known to be new if an event has changed it.
+    is_earlier = version < first_index(view) if version else not is_event
+    if is_earlier and revert_count(view):
+        # Receivers of all releases tell epochs by their ranges of indexes, but a revert keeps the range.
+        version += (view.index // RESTORE_EPOCH_GAP + 1) * RESTORE_EPOCH_GAP
+    return Change(*copy.key, encode_value(copy), version)

@@ -8,6 +8,7 @@ Each cluster is the *sender* of its own events, and the *receiver* of its peer's
 
     both      Hello              is the first frame in each direction
     receiver  Resume             says where to resume, or requests a comparison
+    sender    Watermark          precedes events; with it, the receiver can later prove that the sender has lost them
     sender    Commit             carries the events of one log index
     sender    Bookmark           reports progress without events
     receiver  Applied            acknowledges events, which frees the flow-control window
@@ -62,7 +63,8 @@ class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     Attributes:
         value: The resource as encoded by `mesh.documents.codec.encode_value`, or None if it was deleted.
-        version: The index of the sender's log entry that wrote the resource, or 0 if it is unknown.
+        version: The index of the sender's log entry that wrote the resource, or 0 if it is unknown. If the
+            resource may be outdated, this lies in another range of indexes than the log's end (ADR 22, ADR 243).
     """
 
     kind: str
@@ -105,11 +107,19 @@ class Resume(Frame, frozen=True):
         cluster: The ID of the sender's log that the position belongs to, or "" if there is no position yet.
         index: The index in that log up to which all events are applied, or 0.
         compare: Whether the receiver needs a comparison, even if the sender could resume at the position.
+        watermark: The text of the last Watermark frame, or "".
     """
 
     cluster: str = ""
     index: int = 0
     compare: bool = False
+    watermark: str = ""
+
+
+class Watermark(Frame, frozen=True):
+    """The sender's signed position in its log, which covers the frames that follow it (kds/watermarks.py)."""
+
+    text: str
 
 
 class Commit(Frame, frozen=True):
@@ -254,6 +264,7 @@ class Confirmed(Frame, frozen=True):
 _NAMES: dict[type[Frame], str] = {
     Hello: "hello",
     Resume: "resume",
+    Watermark: "watermark",
     Commit: "commit",
     Bookmark: "bookmark",
     Applied: "applied",

@@ -16,13 +16,14 @@ from itertools import islice
 
 from msgspec import structs
 
+from kds import watermarks
 from kds.events.limits import PROBLEMS_MAX, VIEW_WAIT_S, WRITE_RETRY_S, WRITE_TIMEOUT_S
 from kds.events.receiver import Superseded
 from kds.events.session import Session
-from kds.link_status import epoch_of, is_current
 from kds.port import LiveViews
 from kds.submission import submit
 from mesh.records import LINK_POSITION, LOG_ID
+from mesh.records.epochs import current_epoch, is_current
 from mesh.records.links import LinkStatus, Problem
 from mesh.tasks.concurrency import race
 from mesh.transactions import put_of, require_unchanged
@@ -165,7 +166,7 @@ class EventLink:
             problems=tuple(problems[:PROBLEMS_MAX]),
             held=receiver.held,
             held_by_peer=holding.held if holding is not None else (),
-            peer_epoch=epoch_of(self._cluster.live.index) if holding is not None else None,
+            peer_epoch=current_epoch(self._cluster.live.view) if holding is not None else None,
             roots=session.zone_roots,
             notice=holding.notice if holding is not None else "",
             revoked=holding.revoked if holding is not None and self._is_global else "",
@@ -176,6 +177,13 @@ class EventLink:
         committed = await self._cluster.store.read_index(timeout_s=WRITE_TIMEOUT_S)
         while not await self._cluster.live.wait_for(committed, VIEW_WAIT_S):
             log.info("zone %s: waiting for this replica's view", self._zone)
+
+    async def _note_loss(self, watermark: watermarks.Watermark | None) -> None:
+        """Begin a new restore epoch if the log lacks the peer's watermark, and then raise Superseded."""
+        if (txn := watermarks.epoch_after(self._cluster.live, watermark)) is not None:
+            log.warning("link of zone %s: %s; see `raftmesh confirm --list`", self._zone, watermarks.LOSS)
+            await self._submit(txn)
+            raise Superseded(watermarks.LOSS)
 
     async def log_id(self) -> str:
         """Return an ID for the local log's history since its last restore. Create and store one if there is none.
@@ -220,6 +228,7 @@ class EventLink:
             self._may_write.set()
             if session.sender is not None and session.sender.awaits_view:
                 await self._become_current()
+                await self._note_loss(session.sender.presented)
                 session.sender.confirm()
                 continue
             with contextlib.suppress(TimeoutError):

@@ -7,10 +7,10 @@ response to a write is lost, or two replicas receive the same events.
 
 from __future__ import annotations
 
-from kds.link_status import epoch_of, is_current
 from mesh.kinds.zone import ZONE
 from mesh.reader import Reader
 from mesh.records import LINK_POSITION
+from mesh.records.epochs import current_epoch, is_current
 from mesh.records.links import Position
 from mesh.view import View
 
@@ -28,6 +28,6 @@ def current_zones(view: View) -> tuple[str, ...]:
 
     Global has caught up with a zone once it has completed a comparison, and holds none of that zone's changes.
     """
-    zones = (each.name for each in ZONE.list(view)) if epoch_of(view.index) else ()
+    zones = (each.name for each in ZONE.list(view)) if current_epoch(view) else ()
     positions = ((zone, read(view, zone)[0]) for zone in zones if is_current(view, LINK_POSITION.key(zone)))
     return tuple(zone for zone, each in positions if not each.incomplete and not each.held)

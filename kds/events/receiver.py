@@ -33,18 +33,19 @@ from kds.events import frames, position
 from kds.events.differences import Differences
 from kds.events.frames import Frame, Resume
 from kds.events.limits import PROBLEMS_MAX, UNWRITTEN_INDEXES_MAX, WRITE_BYTES_MAX, WRITES_MAX
-from kds.link_status import epoch_of, is_current, read_allowed, truncate_problem
+from kds.link_status import read_allowed, truncate_problem
 from kds.rules.held_changes import Age, LinkHold, zone_of
 from kds.rules.incoming import NAME_IN_USE, IncomingRules
 from kds.rules.receiver import Refused
 from mesh.documents.codec import decode_value
 from mesh.errors import BadRequest
 from mesh.records import CONFIRMATION, LINK_POSITION
+from mesh.records.epochs import is_current
 from mesh.records.links import Allowed, Held, Position
 from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of
 from mesh.view import View
-from raftstore.limits import MIB, TXN_BYTES_MAX, TXN_WRITES_MAX
+from raftstore.limits import MIB, RESTORE_EPOCH_GAP, TXN_BYTES_MAX, TXN_WRITES_MAX
 from raftstore.types import Delete, Key, Outcome, Precondition, Txn, VersionIs, Write
 
 # A received commit is only split if it exceeds the log's limits for a transaction, less some room for the position.
@@ -72,7 +73,8 @@ class State(Enum):
 class Superseded(Exception):
     """The connection is obsolete, and must be closed.
 
-    Another replica has taken over the link, the link was removed, or a finished upgrade has enabled new kinds.
+    Another replica has taken over the link, the link was removed, a restore epoch has begun, or a finished upgrade has
+    enabled new kinds.
     """
 
 
@@ -109,6 +111,7 @@ class Receiver:
         hold: Tracks the changes that await an operator's confirmation.
         index: The index in the peer's log up to which all events are applied.
         last: The index of the last applied event or comparison. Unlike `index`, it does not advance with bookmarks.
+        watermark: The newest watermark from the peer, which is stored with each write.
         received: The number of writes that were committed for the peer on this connection.
         processed: The number of frames that were taken from the queue.
         processed_bytes: The total size of their messages, which is acknowledged to the sender for flow control.
@@ -147,6 +150,7 @@ class Receiver:
         self._has_deferred = False
         self._last = 0  # The log index of the last event that was taken from the queue.
         self.index = self.last = 0
+        self.watermark = ""
         self.received = 0
         self.processed = 0
         self.processed_bytes = 0
@@ -170,6 +174,7 @@ class Receiver:
         self._stored, self._version = position.read(view, self._zone)
         self.index = self._last = self.last = self._stored.index
         stored = self._stored
+        self.watermark = stored.watermark
         # After a local restore, replaying the events since the position would pass through obsolete states.
         self._is_outdated = bool(self._version) and not is_current(view, LINK_POSITION.key(self._zone))
         is_other = stored.cluster != "" and stored.releases != self._releases
@@ -250,7 +255,7 @@ class Receiver:
         self._responses.append(self._resume(compare=True))
 
     def _resume(self, *, compare: bool) -> Resume:
-        return Resume(self._stored.cluster, self.index, compare)
+        return Resume(self._stored.cluster, self.index, compare, self.watermark)
 
     # --- transactions --------------------------------------------------------------------------
 
@@ -270,8 +275,9 @@ class Receiver:
         self._after = None
         step = self._steps[0]
         own = VersionIs(Key(*LINK_POSITION.key(self._zone)), self._version)
+        after = msgspec.structs.replace(step.position, watermark=self.watermark)
         return Txn(
-            (*step.writes, put_of(LINK_POSITION.resource(step.position, self._zone))),
+            (*step.writes, put_of(LINK_POSITION.resource(after, self._zone))),
             (own, *step.preconditions),
         )
 
@@ -379,7 +385,8 @@ class Receiver:
             current: In a comparison, the zones with which a restored Global has caught up. None for a live event.
         """
         is_event = current is None
-        is_new = epoch_of(version) == epoch_of(index) if version else is_event or not epoch_of(index)
+        restores = index // RESTORE_EPOCH_GAP
+        is_new = version // RESTORE_EPOCH_GAP == restores if version else is_event or not restores
         is_of_current_zone = self._rules.sends_meshes and zone_of(new) in (current or ())
         return Age(is_new or is_of_current_zone, is_event, version)
 

@@ -14,14 +14,14 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
-from kds.events.comparison import Comparison
+from kds import watermarks
+from kds.events.comparison import Comparison, change_of
 from kds.events.frames import Applied, Bookmark, Change, Commit, Compare, Contents, Digests, Frame, Resume
 from kds.events.limits import BATCH_BYTES, BOOKMARK_S, SLICE, UNWRITTEN_INDEXES_MAX
 from kds.port import LiveViews
 from kds.rules.outgoing import UNSHARED_KINDS, OutgoingRules
 from kds.rules.receiver import Withheld
 from kds.rules.sent import changed_copies
-from mesh.documents.codec import encode_value
 from mesh.records import LINK_POSITION, LINK_STATUS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
@@ -148,14 +148,23 @@ class Sender:
 
     @property
     def awaits_view(self) -> bool:
-        """Whether the sender is paused because the receiver's position is ahead of this replica's view.
+        """Whether the sender is paused because the receiver's position or watermark is not in this replica's view.
 
         Either the view is lagging, or the log has lost entries. To tell which, the caller must wait until the view
         includes all committed writes, and then call `confirm`.
         """
         wanted = self._wanted
-        is_ahead = wanted is not None and wanted.cluster == self._cluster and wanted.index > self._live.index
-        return is_ahead and not self._confirmed
+        if wanted is None or self._confirmed:
+            return False
+        is_ahead = wanted.cluster == self._cluster and wanted.index > self._live.index
+        return is_ahead or watermarks.epoch_after(self._live, self.presented) is not None
+
+    @property
+    def presented(self) -> watermarks.Watermark | None:
+        """The watermark of a receiver that waits to resume; None if it has no valid one."""
+        if self._wanted is None:
+            return None
+        return watermarks.newest_verified(self._live.view, [self._wanted.watermark])
 
     def confirm(self) -> None:
         """Record that the view is up to date, so that a receiver which is still ahead proves a loss of log entries."""
@@ -242,7 +251,7 @@ class Sender:
         self.withheld.update((each.key, each.reason) for each in copies.withheld)
         there = {copy.key for copy in copies.copies}
         yield from (Change(*key) for key in copies.removed if key not in there)
-        yield from (Change(*copy.key, encode_value(copy), copy.version) for copy in copies.copies)
+        yield from (change_of(copy, after, is_event=True) for copy in copies.copies)
 
     def _copy(self, key: ResourceKey, view: View) -> Resource | None:
         """Return a resource as it is sent to the receiver, or None if it is not sent. This also updates `withheld`."""

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from kds import watermarks
 from kds.events import frames, position
 from kds.events.frames import PROTOCOL, Applied, Decoder, Frame, Hello, ProtocolError, encode_message
 from kds.events.limits import (
@@ -36,6 +37,7 @@ from mesh.features import disabled_kinds
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.records import CONFIRMATION_FOR_ZONE, ZONE_PERMISSIONS, ZONE_TAKEOVER
+from mesh.records.epochs import current_epoch
 from mesh.records.links import Allowed
 from mesh.records.permissions import ZONE_REVOCATIONS
 from mesh.registry import KINDS
@@ -88,6 +90,8 @@ class Session:
         self._hello = Hello(
             PROTOCOL, cluster, zone, release, replica, WINDOW_BYTES, kinds, rules=frames.RULES
         )
+        self._epoch = current_epoch(live.view)
+        self._told_watermark = ""
         self._greeted = False
         self._decoder = Decoder()
         self._heard_at = self._sent_at = self._looked_at = now
@@ -119,6 +123,8 @@ class Session:
                 raise ProtocolError("the first frame must be hello")
             elif isinstance(frame, frames.Holding):
                 self.holding = self._bounded(frame)
+            elif isinstance(frame, frames.Watermark):
+                self.receiver.watermark = frame.text[: watermarks.WATERMARK_CHARS_MAX]
             elif isinstance(frame, frames.Confirmed):
                 if not self._is_global:
                     self.receiver.confirm(frame.allowed)
@@ -138,10 +144,12 @@ class Session:
 
         Raises:
             Silent: The peer has sent nothing for SILENCE_S seconds.
-            Superseded: A finished upgrade has enabled new kinds, which only a new connection can announce.
+            Superseded: There are new kinds or a new restore epoch, which only a new connection can announce.
         """
         if self._disabled_kinds and self._disabled_kinds != disabled_kinds(self._live.view):
             raise Superseded("the upgrade is finished; a new connection subscribes to the new kinds")
+        if self._epoch != current_epoch(self._live.view):
+            raise Superseded(watermarks.LOSS)
         if not self._greeted:
             self._greeted = True
             return encode_message([self._hello], counted=False)
@@ -172,7 +180,7 @@ class Session:
             self._sent_at = now
         messages = encode_message(responses, counted=False) if responses else []
         if events:
-            counted = encode_message(events, counted=True)
+            counted = encode_message([*self._new_watermark(), *events], counted=True)
             self._sent_bytes += sum(map(len, counted))
             messages += counted
         return messages
@@ -182,7 +190,10 @@ class Session:
 
         This may process frames even if it returns None. So call `next` afterwards whenever `processed` has changed.
         """
-        return self.receiver.next_write(self._live.view) if self.receiver is not None else None
+        # A position from this connection must not count as one of a new epoch.
+        if self.receiver is None or self._epoch != current_epoch(self._live.view):
+            return None
+        return self.receiver.next_write(self._live.view)
 
     @property
     def processed(self) -> int:
@@ -244,6 +255,12 @@ class Session:
             self.sender.oldest = max(
                 self.sender.permitted, ZONE_TAKEOVER.version(self._live.view, self._zone)
             )
+
+    def _new_watermark(self) -> list[Frame]:
+        """Return a Watermark frame if the log has advanced since the last one."""
+        told = self._told_watermark
+        self._told_watermark = watermarks.issue(self._live)
+        return [] if self._told_watermark == told else [frames.Watermark(self._told_watermark)]
 
     def _news(self, receiver: Receiver) -> list[Frame]:
         """Return the Holding and Confirmed frames that update the peer about held changes and their confirmation."""

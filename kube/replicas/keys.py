@@ -16,7 +16,6 @@ from dataclasses import dataclass, field, replace
 
 import msgspec
 
-from cp.restore.epoch import epoch_number
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
 from kds.rules.held_changes import is_revocation_list, with_revocations
@@ -27,6 +26,7 @@ from mesh.documents.kubernetes import DEFAULT_MESH, SECRET_TYPES
 from mesh.documents.ownership import MIRROR, is_from_kubernetes
 from mesh.kinds.security.secrets import SecretSpec
 from mesh.records import CLUSTER_ID, KEYS_RESTORED
+from mesh.records.epochs import index_range
 from mesh.records.record import RECORD_KIND
 from mesh.resource import MESH, ORIGIN, Resource, ResourceKey
 from mesh.transactions import put_of, require_unchanged
@@ -130,12 +130,12 @@ def resync(keys: Keys, view: View) -> Iterable[None]:
 
 
 async def reconcile(keys: Keys, key: None, view: View, now: float) -> Result:
-    """Restore the secrets once in each epoch of the log; afterwards, mirror them."""
+    """Restore the secrets once after each restore of the log; afterwards, mirror them."""
     pod = keys.context.services.get(Pod)
     try:
         if not keys.is_listed:
             await _list(keys, pod)
-        if KEYS_RESTORED.stored(view, epoch_number(view)) is None:
+        if KEYS_RESTORED.stored(view, index_range(view)) is None:
             return _restoration(keys, view)
         await _mirror(keys, pod, view)
     except ApiFailure as failure:
@@ -163,7 +163,7 @@ def _restoration(keys: Keys, view: View) -> Writes:
     absent = list(lost_secrets(view, kept))
     resources = list(_first_bytes(absent))
     if len(resources) == len(absent):
-        resources.append(KEYS_RESTORED.resource(True, epoch_number(view)))
+        resources.append(KEYS_RESTORED.resource(True, index_range(view)))
     return Writes(
         tuple(map(put_of, resources)),
         tuple(require_unchanged(view, each.key) for each in resources),

@@ -26,6 +26,18 @@ def type_in(metadata: Mapping[str, Any]) -> str:
 
 # In the metadata of a node whose runner has a cached configuration: the restore epochs of that, separated by spaces.
 CACHED_EPOCHS = "cachedEpochs"
+# Likewise, the newest watermarks in that configuration (ADR 243).
+CACHED_WATERMARKS = "cachedWatermarks"
+# The version of an xDS resource has the form HASH[^WATERMARK][@EPOCH].
+WATERMARK_SEPARATOR = "^"
+
+
+def split_watermark(version: str) -> tuple[str, str]:
+    """Return an xDS version without its watermark, and the watermark, which is "" if it has none."""
+    before, _, rest = version.partition(WATERMARK_SEPARATOR)
+    watermark, separator, epoch = rest.partition("@")
+    return before + separator + epoch, watermark
+
 
 # Announced by a runner without an Envoy, and repeated in the response of a control plane that serves such runners.
 PROXYLESS_FEATURE = "feature-proxyless"

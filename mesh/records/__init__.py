@@ -29,6 +29,7 @@ from mesh.records.values import (
     JoinedName,
     JoiningReplica,
     JoinTokenUses,
+    Lineage,
     ServiceAccountKeys,
     ZoneName,
 )
@@ -46,9 +47,13 @@ CLUSTER_ID = Record("kuma-cluster-id", str, synced=True)
 RESTORE_EPOCH = Record("restore-epoch.", Epoch, cached=4)
 # When a replica last sent a complete backup, in Unix seconds.
 LAST_BACKUP = Record("last-backup", int, unreadable=None)
+# By the range of indexes (mesh/records/epochs.py): the history against which watermarks are checked.
+LINEAGE = Record("lineage.", Lineage, cached=4)
+# By the range of indexes: how many reverts of all disks were noticed. Each write begins a restore epoch.
+REVERTS = Record("reverts.", int, cached=4)
 # Exists once the first administrators have been bound to their role.
 ADMINISTRATORS_BOUND = Record("administrators-bound", bool)
-# By the number of the restore epoch: the log has the keys that Kubernetes Secrets kept (kube/replicas/keys.py).
+# By the range of indexes: the log has the keys that Kubernetes Secrets kept (kube/replicas/keys.py).
 KEYS_RESTORED = Record("keys-restored.", bool)
 # By a hash of the certificate: the self-signed certificate or CA of the servers and its key, as PEM, for backups.
 SERVER_CERTIFICATE = Record("server-certificate-", str)

@@ -145,6 +145,7 @@ class Position(Struct, frozen=True, omit_defaults=True):
     has_deferred: events were refused for the zone's budget or for a name in use, so the next connection compares.
     held: differences that wait for the operator. behind: the sender has not caught up (kds/rules/held_changes.py).
     permitted: in a zone, the index of Global's log that last changed the zone's permissions (kds/takeover.py).
+    watermark: the newest one from the sender (kds/watermarks.py).
     """
 
     cluster: str = ""
@@ -155,6 +156,7 @@ class Position(Struct, frozen=True, omit_defaults=True):
     has_deferred: bool = field(default=False, name="over_budget")
     behind: bool = False
     permitted: int = 0
+    watermark: str = ""
 
 
 class Takeover(Struct, frozen=True, omit_defaults=True):

@@ -29,6 +29,21 @@ class Epoch(msgspec.Struct, frozen=True):
     confirmed: tuple[str, ...] = ()
 
 
+class Lineage(msgspec.Struct, frozen=True):
+    """The periods of leadership since the last restore, and the key that signs watermarks (kds/watermarks.py).
+
+    Attributes:
+        id: A public, random name of the key.
+        term: The random ID of the current period, which began when this record was written.
+        former: The first log index and the ID of the latest earlier periods, oldest first.
+    """
+
+    id: str
+    key: str
+    term: int
+    former: tuple[tuple[int, int], ...] = ()
+
+
 class Called(msgspec.Struct, frozen=True):
     """What a workload has called (mesh/records/loading.py).
 

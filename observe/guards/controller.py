@@ -22,7 +22,6 @@ from msgspec.structs import replace
 
 from cp.auth.access import Access
 from cp.http_errors import Problem
-from cp.restore.epoch import first_index
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
@@ -31,6 +30,7 @@ from cp.write.enforcement.reverting import opening_access
 from cp.write.plan import Plan
 from cp.write.writer import run_check
 from mesh.records import GUARD, GUARD_PLAN, is_split
+from mesh.records.epochs import first_index
 from mesh.records.guards import PREPARING, Call, Content, Guard, GuardPlan
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.features import FEATURE_OF_KIND, Feature
+from mesh.features import FEATURE_OF_KIND, Gate
 from raftstore import build
 
 CURRENT = build.VERSION
 NEXT = CURRENT + 1
 
 
-class NextFeature(Feature):
+class NextFeature(Gate):
     PROFILES = NEXT, "a MeshServiceProfile"
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from xds.demand_requests import PREFIX, parse_on_demand_request
 from xds.ecds.stream import AUTHORIZING, FilterDiscovery, discovery_features
-from xds.encode import delta_response, with_version
+from xds.encode import delta_response, with_version, with_version_suffix
 from xds.limits import NAMES_PER_TYPE_MAX
 from xds.proto import msg, parse
 from xds.protocol.effects import Effect
@@ -69,7 +69,8 @@ class DeltaSession(Session):
         dropped = set(request.resource_names_unsubscribe)
         first = not subscription.started
         if first:
-            versions = request.initial_resource_versions
+            presented = request.initial_resource_versions.items()
+            versions = {name: self.watermarks.take_from(version) for name, version in presented}
             subscription.start(self._unmarked(versions) if subscription.type_url == CLUSTER else versions)
             self.status.of(subscription.type_url).presented = len(subscription.has)
         if WILDCARD in names or (first and not names and subscription.type_url in WILDCARD_TYPES):
@@ -104,6 +105,13 @@ class DeltaSession(Session):
 
     def _frame(self, subscription: Subscription, content: ResponseContent, nonce: str) -> bytes:
         upserts = content.upserts
+        suffix = self.watermarks.suffix()
+        if suffix and upserts:
+            first, *others = upserts
+            upserts = [with_version_suffix(subscription.type_url, first, suffix), *others]
+        elif suffix and content.removed and subscription.type_url in WILDCARD_TYPES and self._marked:
+            # A removal has no version, so an unchanged cluster follows it with the watermark.
+            self._subscriptions[CLUSTER].follow([self._marked])
         if subscription.type_url == CLUSTER and self._epoch:
             mark = EPOCH_MARK + self._epoch
             upserts = [

@@ -53,6 +53,7 @@ from xds.protocol.renamed_certificates import has_all_secrets, has_rejections, u
 from xds.protocol.status import StreamStatus
 from xds.protocol.subscription import UNKNOWN, Change, InFlight, ResponseContent, Subscription
 from xds.protocol.waits import Waits
+from xds.protocol.watermarks import Watermarks
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, SECRET, Delta, Encoded, Snapshot
 
 # A first request without names means "everything" for these types only (xDS protocol).
@@ -98,6 +99,7 @@ class Session(ABC):
         self.is_resumed = False  # the client has resources from an earlier stream
         # The epochs in the versions that the client presented, each with a cluster that has it.
         self.presented_epochs: dict[str, str] = {}
+        self.watermarks = Watermarks()
         self.on_demand_requests: list[OnDemandRequest] = []  # the caller takes them
         self._epoch = ""
         self._marked = ""  # the cluster whose version has the epoch
@@ -381,6 +383,7 @@ class Session(ABC):
         if self.only_certificates:
             self._drop_withheld()
             return self._send_certificates(now)
+        self.watermarks.report()
         self._keep_marked()
         if secrets := self._subscriptions.get(SECRET):
             is_needed = self._is_withheld is None and self.has_rejections()
@@ -453,7 +456,9 @@ class Session(ABC):
         )
         waits.look_again(type_url, blocked.retry_at)
         subscription.lacks_secret = blocked.found and math.isinf(blocked.retry_at)
-        if held and not subscription.dirty.difference(content_names(content)):
+        if held and not subscription.dirty.difference(
+            (each.name for each in content.upserts), content.removed
+        ):
             waits.no_removals(type_url)
         if waits.first_response(subscription, blocked, now) or not (content or subscription.owed):
             return []
@@ -498,7 +503,3 @@ class Session(ABC):
         names = {endpoints_of(cluster.body) for cluster in changed}
         names |= {endpoints_of(cluster.body) for cluster in added} & subscription.names
         subscription.follow(name for name in names if name is not None)
-
-
-def content_names(content: ResponseContent) -> list[str]:
-    return [resource.name for resource in content.upserts] + content.removed

@@ -88,10 +88,11 @@ class SotwSession(Session):
         wildcard = WILDCARD in names or (not names and implied)
         names.discard(WILDCARD)
         if not subscription.started:
-            self._presented[type_url] = request.version_info
-            if type_url == CLUSTER and (epoch := request.version_info.partition(EPOCH_MARK)[2]):
+            version_info = self.watermarks.take_from(request.version_info)
+            self._presented[type_url] = version_info
+            if type_url == CLUSTER and (epoch := version_info.partition(EPOCH_MARK)[2]):
                 self.presented_epochs[epoch[:EPOCH_CHARS_MAX]] = ""
-            subscription.start(self._recognise(type_url, names, wildcard, request.version_info))
+            subscription.start(self._recognise(type_url, names, wildcard, version_info))
             subscription.has_unnamed = bool(request.version_info) and not subscription.has
         if wildcard and not subscription.wildcard:
             subscription.subscribe_wildcard(self._resources(type_url))
@@ -135,12 +136,13 @@ class SotwSession(Session):
         return sotw_response(type_url, self._version(type_url, state), nonce, resources, self._control_plane)
 
     def _version(self, type_url: str, state: Mapping[str, Encoded]) -> str:
+        version = state_version(state) + self.watermarks.suffix()
         if self._epoch and type_url == CLUSTER:
-            return state_version(state) + EPOCH_MARK + self._epoch
+            return version + EPOCH_MARK + self._epoch
         if self._epoch and type_url != LISTENER and (type_url == SECRET or len(state) <= LISTED_MAX):
             parts = (each.version[:LISTED_CHARS] for each in state.values())
-            return state_version(state) + EPOCH_MARK + ".".join(parts)
-        return state_version(state)
+            return version + EPOCH_MARK + ".".join(parts)
+        return version
 
     def _carried(self, subscription: Subscription) -> dict[str, Encoded]:
         """The rejected resources that responses repeat. The client may run a version from an earlier stream, which this

@@ -116,6 +116,15 @@ class History:
         position = self._after(index)
         return self._entries[position - 1].time_ms if position > self._start else self._base_time_ms or None
 
+    def commit_time_ms(self, index: int) -> int:
+        """Return the time that the log has for the last commit up to `index`; 0 if that commit is not retained.
+
+        Unlike `time_ms_at`, this does not depend on earlier commits, so it is the same on all replicas.
+        """
+        position = self._after(index)
+        events = self._entries[position - 1].commit.events if position > self._start else ()
+        return events[0].time_ms if events else 0
+
     def between(self, after: int, until: int) -> list[Entry]:
         """Return the retained entries later than `after` and not later than `until`, oldest first."""
         return self._entries[self._after(after) : self._after(until)]

@@ -42,6 +42,7 @@ COVERED_BY: dict[str | Feature, str] = {
     "ZoneIngressInsight": "zone-proxies-stop",
     "ZoneInsight": "zone-is-restored",
     "ZoneServices": "many-sets-of-tags",
+    Feature.WATERMARKS: "all-disks-are-reverted",
 }
 REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
 

@@ -1,0 +1,40 @@
+"""Give each period of leadership a random ID, because a reverted cluster repeats Raft's terms (kds/watermarks.py)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from cp.runtime.reconciliation.controller import Controller, single_key
+from cp.runtime.reconciliation.reconciler import Writes
+from kds.watermarks import with_new_term
+from mesh.features import Feature
+from mesh.records import CLUSTER_VERSION
+from mesh.transactions import put_of, require_unchanged
+from mesh.view import View
+
+
+@dataclass
+class _Term:
+    """One period of leadership."""
+
+    is_recorded: bool = False
+
+    def reconcile(self, key: None, view: View, now: float) -> Writes | None:
+        # A replica of release 0.3.0 would take a watermark for a part of the resource's version.
+        if self.is_recorded or not Feature.WATERMARKS.is_enabled(view):
+            return None
+        record = with_new_term(view)
+        unchanged = require_unchanged(view, record.key)
+        return Writes((put_of(record),), (unchanged,), "a leader was elected", on_applied=self._finish)
+
+    def _finish(self) -> None:
+        self.is_recorded = True
+
+
+CONTROLLER = Controller(
+    name="lineage",
+    state=lambda context: _Term(),
+    resync=single_key,
+    follow=lambda term, view, changes: [None] if CLUSTER_VERSION.key() in changes.keys else [],
+    reconcile=_Term.reconcile,
+)
