@@ -20,7 +20,7 @@ from typing import Any
 
 from mesh.work import spend
 from xds.proto import msg, serialize, struct
-from xds.types import ENDPOINT, Encoded
+from xds.types import ENDPOINT, VARIANT_MARK, Encoded
 
 LB_METADATA = "envoy.lb"
 SOCKET_METADATA = "envoy.transport_socket_match"
@@ -79,6 +79,13 @@ def with_version(type_url: str, resource: Encoded, version: str) -> Encoded:
 def with_version_suffix(type_url: str, resource: Encoded, suffix: str) -> Encoded:
     """Return the resource with a text appended to its version."""
     return _framed(type_url, resource.name, resource.body, resource.version + suffix)
+
+
+def as_variant(type_url: str, resource: Encoded, plain: Encoded) -> Encoded:
+    """Return a resource under a version that begins with the one of its plain form (see VARIANT_MARK)."""
+    if resource.version == plain.version:
+        return resource
+    return _framed(type_url, resource.name, resource.body, plain.version + VARIANT_MARK + resource.version)
 
 
 def any_bytes(type_url: str, body: bytes) -> bytes:

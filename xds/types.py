@@ -24,7 +24,9 @@ CHECKED = "#checked"
 """Ends the name of an assignment in which unreachable endpoints get traffic: only a health-checked cluster may use it.
 It takes the place of the assignment without this suffix (xds/envoy/messages/load_assignment.py)."""
 VARIANT_MARK = "+"
-"""In the version of the cluster of such an assignment, it follows the version that the cluster has without checks."""
+"""In the version of a resource that depends on which instances run, it follows the version of the plain resource: a
+cluster without such checks, or a listener that has a whole MeshGlobalRateLimit to itself. A restore compares only that.
+"""
 
 
 class Encoded(NamedTuple):
@@ -103,6 +105,7 @@ class SplitListener:
         access: By the names of the filters and route configurations that decide on access.
         authorizers: For each chain, the names in `access` that drain it when they take access away.
         has_http: Whether an HTTP connection manager was split.
+        plain: The whole listener of which this one is a variant (see VARIANT_MARK), if any.
         completed_routes: A cache: the version of a route configuration, and that configuration with its suffix.
     """
 
@@ -114,6 +117,7 @@ class SplitListener:
     access: Mapping[str, Access] = field(compare=False)
     authorizers: tuple[tuple[str, ...], ...] = field(compare=False)
     has_http: bool = field(compare=False)
+    plain: Encoded | None = field(default=None, compare=False)
     completed_routes: dict[str, tuple[str, Encoded]] = field(default_factory=dict, compare=False)
 
     @property

@@ -52,7 +52,7 @@ class Difference(NamedTuple):
         type_url: The resource's xDS type.
         name: The resource's name, or SOME if a state-of-the-world stream does not reveal which resource differs.
         change: "added", "replaced" or "removed"; or "switched" for a cluster that only starts or stops health-checking
-            the endpoints that have lost contact with the control plane.
+            the endpoints that have lost contact with the control plane, and for another share of the same rate limit.
     """
 
     type_url: str

@@ -12,6 +12,7 @@ connection manager is outdated, so that the client's next connection has the cur
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import cache
 from typing import Any
 
@@ -27,7 +28,7 @@ from xds.ecds.access import (
 )
 from xds.ecds.conditions import ALWAYS, NEVER, Condition, all_of, any_of
 from xds.ecds.early_denial import connect_after_handshake, denial_filter
-from xds.encode import encode, version_of
+from xds.encode import as_variant, encode, version_of
 from xds.proto import TYPE_PREFIX, msg, msg_of_url, pack_any, serialize, unpack_any
 from xds.types import FILTER, LISTENER, ROUTE, Access, Encoded, HttpDiscovery, SplitListener, SplitOptions
 
@@ -78,6 +79,21 @@ def encode_listener(name: str, listener: Any | bytes, options: SplitOptions) -> 
     """Encode a listener that carries application traffic, both whole and split."""
     whole = encode(LISTENER, name, listener)
     return whole._replace(split=_Splitter(whole, options).split())
+
+
+def as_listener_variant(listener: Encoded, plain: Encoded) -> Encoded:
+    """Return a result of `encode_listener` in which the whole and each part are variants of those in another one."""
+    split, other = listener.split, plain.split
+    assert split is not None and other is not None
+    filters = {
+        name: as_variant(FILTER, part, other.filters.get(name, part)) for name, part in split.filters.items()
+    }
+    routes = {
+        name: as_variant(ROUTE, part, other.routes.get(name, part)) for name, part in split.routes.items()
+    }
+    rest = as_variant(LISTENER, split.listener, other.listener)
+    split = replace(split, listener=rest, filters=filters, routes=routes, plain=plain, completed_routes={})
+    return as_variant(LISTENER, listener, plain)._replace(split=split)
 
 
 def listener_of(part: str) -> str:

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from xds.ecds.access import from_token, is_revoked
 from xds.ecds.split import METADATA, listener_of
-from xds.encode import encode, version_of, with_version
+from xds.encode import as_variant, encode, version_of, with_version
 from xds.proto import msg_of_url
 from xds.types import FILTER, LISTENER, ROUTE, Access, Delta, Encoded, Snapshot, SplitListener
 
@@ -239,5 +239,9 @@ def _with_suffix(routes: Encoded, owner: SplitListener) -> Encoded:
     version, completed = owner.completed_routes.get(routes.name, ("", routes))
     if version != routes.version:
         completed = encode(ROUTE, routes.name, routes.body + owner.route_suffixes[routes.name])
+        plain = owner.plain.split if owner.plain is not None else None
+        if plain is not None and routes.name in plain.route_suffixes:
+            plain_routes = _with_suffix(plain.routes.get(routes.name, routes), plain)
+            completed = as_variant(ROUTE, completed, plain_routes)
         owner.completed_routes[routes.name] = routes.version, completed
     return completed

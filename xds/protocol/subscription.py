@@ -23,6 +23,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, field
+from string import hexdigits
 from typing import Literal, NamedTuple
 
 from xds.encode import empty_assignment, renamed_assignment
@@ -39,8 +40,10 @@ Change = Literal["added", "replaced", "switched", "removed"]
 
 
 def without_variant(version: str) -> str:
-    """Return the version that a cluster has without the checks of unreachable endpoints."""
-    return version.partition(VARIANT_MARK)[0]
+    """Return the version of a resource's plain form (see VARIANT_MARK)."""
+    plain, _, variant = version.partition(VARIANT_MARK)
+    # The variant's hash may be followed by the state of a filter (xds/ecds/stream.py).
+    return plain + variant.lstrip(hexdigits)
 
 
 def change_of(before: str, after: str) -> Change:

@@ -17,7 +17,7 @@ from mesh.kinds.proxies import meshproxypatch
 from mesh.work import spend
 from xds import proto
 from xds.constraints import regex_matchers, violations
-from xds.ecds.split import encode_listener
+from xds.ecds.split import as_listener_variant, encode_listener
 from xds.encode import encode
 from xds.engine import Context, Derivation, Query, derivation
 from xds.envoy.messages.cluster import with_checks
@@ -140,13 +140,21 @@ def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, pat
     plain: Encoded | None = ctx.derive(query)
     if plain is None:
         return None
+    patched = _patched_encoding(plain, type_url, origin, patch)
+    return with_checks(patched, value.fallbacks) if patched is not None and is_checked else patched
+
+
+def _patched_encoding(plain: Encoded, type_url: str, origin: str, patch: str) -> Encoded | None:
     # Converting it to JSON and back, and going through it for each modification.
     spend(len(plain.body) // 2 + len(plain.body) * patch.count('"operation"') // 16 + len(patch) // 4)
     message = proto.parse(proto.msg_of_url(type_url), plain.body)
     patched = _patched(type_url, plain.name, origin, proto.to_json(message), patch)
-    if patched is not None and plain.split is not None:
-        return encode_listener(patched.name, patched.body, plain.split.options)
-    return with_checks(patched, value.fallbacks) if patched is not None and is_checked else patched
+    if patched is None or plain.split is None:
+        return patched
+    listener = encode_listener(patched.name, patched.body, plain.split.options)
+    # A variant stays one, of the listener that the same patch makes of its base.
+    base = _patched_encoding(plain.split.plain, type_url, origin, patch) if plain.split.plain else None
+    return listener if base is None else as_listener_variant(listener, base)
 
 
 @derivation

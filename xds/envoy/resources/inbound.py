@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from mesh.naming import ALPN_CHECK, TRUST_BUNDLE_SECRET, contextual
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 from mesh.resource import SERVICE_TAG, ZONE_TAG
-from xds.ecds.split import encode_listener
+from xds.ecds.split import as_listener_variant, encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, copy_draft, named_extension, seconds, serialized, wrap_value
@@ -77,7 +77,11 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     security = inbound.security
     prefixes = security.trust_prefixes if security and security.ca_secret == TRUST_BUNDLE_SECRET else ()
     options = SplitOptions(http, bundle_prefixes=prefixes, denies_early=inbound.denies_early)
-    return encode_listener(name, listener, options)
+    encoded = encode_listener(name, listener, options)
+    if inbound.share is None or inbound.share.instances == 1:
+        return encoded
+    alone = replace(inbound, share=inbound.share._replace(instances=1))
+    return as_listener_variant(encoded, inbound_listener(ctx, alone))
 
 
 @derivation

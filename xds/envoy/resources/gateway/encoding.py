@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 import msgspec
 
-from xds.ecds.split import encode_listener
+from xds.ecds.split import as_listener_variant, encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import (
@@ -168,7 +168,13 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
     traffic_stats.count_handshakes(draft, value.counting, value.port)
     # With HTTPS, each host name has a chain, and adding one must not drain the others.
     http = HttpDiscovery.MANAGER if value.has_one_chain else HttpDiscovery.FILTERS
-    return encode_listener(value.name, serialized(hcm.LISTENER, draft), SplitOptions(http))
+    encoded = encode_listener(value.name, serialized(hcm.LISTENER, draft), SplitOptions(http))
+    alone = tuple(
+        replace(host, share=host.share._replace(instances=1)) if host.share else host for host in value.hosts
+    )
+    if alone == value.hosts:
+        return encoded
+    return as_listener_variant(encoded, gateway_listener(ctx, replace(value, hosts=alone)))
 
 
 def _chains(value: GatewayListener) -> Iterator[Draft]:

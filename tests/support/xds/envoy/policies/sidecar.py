@@ -41,7 +41,8 @@ class Sidecar:
         self.source = DerivedConfigSource(view_of(documents))
         stream = self.source.connect(node("web", **metadata), lambda deltas: None)
         self.failures = self.source.failures
-        self.config = rendered(stream.snapshot())
+        self.snapshot = stream.snapshot()
+        self.config = rendered(self.snapshot)
 
     def listener(self, name: str) -> Json:
         found: Json = self.config[LISTENER][name]

@@ -19,6 +19,9 @@ from tests.support.mesh.analysis.running import (
 from tests.support.policies.tokens import FIXED_JWKS, Issuer
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar, client, rules, to
 from tests.support.xds.envoy.worlds import resource, view_of
+from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE, FilterDiscovery
+from xds.protocol.subscription import change_of
+from xds.types import LISTENER, ROUTE
 
 Json = dict[str, Any]
 LIMIT = "MeshGlobalRateLimit"
@@ -136,6 +139,28 @@ def instance(name: str, service: str = "web", **inbound: Any) -> Json:
     document = dataplane(name, 8080, service=service, address=f"10.0.0.{len(name)}", tags=HTTP)
     document["networking"]["inbound"][0] |= inbound
     return document
+
+
+@pytest.mark.parametrize("is_patched", [False, True])
+def test_versions_tell_another_share_from_another_limit(is_patched: bool) -> None:
+    """After a restore, only a resource that would be "replaced" holds the proxy."""
+    change = {"listener": {"operation": "Patch", "value": "perConnectionBufferLimitBytes: 4096"}}
+    patches = [policy("MeshProxyPatch", "p", default={"appendModifications": [change]})] if is_patched else []
+
+    def versions(*documents: Json) -> list[str]:
+        snapshot = Sidecar(*documents, *patches).snapshot
+        assert snapshot is not None
+        discovery = FilterDiscovery(frozenset({HTTP_FEATURE, TCP_FEATURE}))
+        discovery.follow(snapshot, ())
+        parts = [discovery.snapshot[url][name] for url, name in discovery.parts_of(HTTP_IN) if url == ROUTE]
+        return [resource.version for resource in (snapshot[LISTENER][HTTP_IN], *parts)]
+
+    alone = versions(rules(LIMIT, RATE))
+    shared = versions(rules(LIMIT, RATE), instance("a"))
+    doubled = versions(rules(LIMIT, {"http": {"requestRate": {"num": 20, "interval": "1s"}}}), instance("a"))
+    assert len(alone) > 1 and alone != shared
+    assert set(map(change_of, alone, shared)) == {"switched"}
+    assert list(map(change_of, shared, doubled)).count("replaced") > 1
 
 
 def test_only_ready_instances_with_the_same_limit_share_it() -> None:
