@@ -7,16 +7,18 @@ covers the whole cluster. This module does no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from datetime import datetime
 from enum import StrEnum
 
 from cp.proxies.lifecycle.presence import PROXIES, belongs_to_proxy, insight_key, is_open, newest, proxy_key
+from cp.restore.epoch import epoch_number
 from mesh.kinds.base import required
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
 from mesh.proxies.host_addresses import ip_of
-from mesh.records import LINK_STATUS
-from mesh.records.epochs import first_index
+from mesh.records import LINK_STATUS, RESTORE_EPOCH
+from mesh.records.epochs import current_epoch, first_index
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
@@ -59,6 +61,19 @@ def held_proxies(view: View) -> Iterator[tuple[ResourceKey, HeldChanges]]:
         for insight in view.list(kind):
             if is_open(newest(insight)) and (held := last_held(insight, view)):
                 yield proxy_key(insight.key), held
+
+
+def has_not_returned(insight: Resource | None, view: View) -> bool:
+    """Return whether a proxy was connected when the backup was made, and has not been heard since the restore."""
+    stream = newest(insight)
+    epoch = RESTORE_EPOCH.stored(view, epoch_number(view))
+    if insight is None or stream is None or epoch is None or not current_epoch(view):
+        return False
+    if insight.version < first_index(view):
+        return is_open(stream)
+    # The restored cluster closes the streams of the backup, so a new insight alone does not show a return.
+    heard = (stream.status.last_update_time if stream.status else None) or stream.connect_time
+    return heard is not None and datetime.fromisoformat(heard).timestamp() * 1000 < epoch.created_ms
 
 
 class ReconnectionTracker:

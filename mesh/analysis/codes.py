@@ -52,6 +52,11 @@ CODES: dict[str, Code] = {
         "start an instance; if the service is retired, remove the outbounds and routes that lead to it",
     ),
     "no-healthy-endpoint": Code("error", "start its proxies and applications, or delete their Dataplanes"),
+    "not-reconnected": Code(
+        "error",
+        "such proxies keep serving until their certificates expire, so do not restart or delete them: make the control "
+        "plane reachable at a name or address that they dial (see the log of a runner)",
+    ),
     "configuration-rejected": Code("error", "correct or undo the change that caused it"),
     "authority-expired": Code("error", _ROTATE),
     "token-expired": Code(
@@ -409,6 +414,10 @@ CODES: dict[str, Code] = {
     ),
     "no-proxies": Code("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": Code("warning", "check that the application is running and listening on its port"),
+    "proxy-awaited": Code(
+        "warning",
+        "it may still be serving: check in its runner's log that it reaches the restored control plane",
+    ),
     "proxy-offline": Code("warning", "check the log of its runner, or delete it if it is gone"),
     "zone-token-on-proxy": Code(
         "warning",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from datetime import datetime
 
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
@@ -18,7 +18,7 @@ from mesh.proxies.credential import Credential
 from mesh.proxies.unreachable import is_unreachable, unreachable_proxies
 from mesh.quarantine.failures import failures
 from mesh.reader import Reader
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 from raftmesh_api.topology import ServiceSummary
 
 # A certificate is near its end if less than this share of its lifetime is left. Then its renewal is overdue: raftmesh
@@ -29,11 +29,27 @@ LEFT_OUT = "strict mTLS keeps callers from its pods without a sidecar (see `raft
 _HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies became unreachable at once"}
 
 
-def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
-    """Yield the health, certificate and token problems of all services and proxies at the Unix time `now_s`."""
+def diagnose_topology(
+    topology: Topology, now_s: float, awaited: Set[ResourceKey] = frozenset()
+) -> Iterator[Diagnostic]:
+    """Yield the health, certificate and token problems of all services and proxies at the Unix time `now_s`.
+
+    Args:
+        awaited: The proxies that have not reconnected since a restore, so that their recorded state is outdated.
+    """
+    names = {(key.mesh, key.name) for key in awaited}
     for service in topology.services:
-        yield from _of_service(service)
+        if service.status == "offline" and any((service.mesh, name) in names for name in service.proxies):
+            message = "may be serving, but its proxies have not reconnected since the restore"
+            yield diagnostic(
+                "not-reconnected", ("Service", service.mesh, service.name, service.zone), message
+            )
+        else:
+            yield from _of_service(service)
     for key, proxy in topology.proxies.items():
+        if key in awaited:
+            yield diagnostic("proxy-awaited", (*key, proxy.zone), "has not reconnected since the restore")
+            continue
         yield from _of_proxy(proxy, now_s)
         if proxy.omitted_sni:
             yield from _of_omitted_sni(proxy)
@@ -49,12 +65,14 @@ def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -
             yield diagnostic("no-identity", (*key, proxy.zone), f"has no identity: {gap.reason}")
 
 
-def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Diagnostic]:
+def held_removals(
+    reader: Reader, topology: Topology, zone: str, awaited: Set[ResourceKey] = frozenset()
+) -> Iterator[Diagnostic]:
     """Report the unreachable proxies of a zone whose automatic deletion is overdue, but suspended for safety."""
     offline = [key for key, proxy in topology.proxies.items() if proxy.status == "offline"]
     for mesh in sorted({key.mesh for key in offline if is_unreachable(reader, *key)}):
         for key, _, hold in unreachable_proxies(reader, mesh, zone):
-            if hold is not None:
+            if hold is not None and key not in awaited:
                 yield diagnostic(
                     "removal-held", (*key, zone), f"is unreachable, and its removal is held: {_HOLDS[hold]}"
                 )

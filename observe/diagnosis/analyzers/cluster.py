@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from cp.enrollment.problems import admission_problems
+from cp.restore.reconnections import has_not_returned
 from mesh.analysis import proxy_state
 from mesh.analysis.analyzers.log_files import unwritten_logs
 from mesh.analysis.analyzers.opa import proxies_without_opa
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
+from mesh.resource import ResourceKey
 from observe.diagnosis.expirations import diagnose_expirations
 from observe.diagnosis.inputs import ClusterState
 
@@ -32,6 +34,8 @@ def check_controllers(state: ClusterState) -> Iterator[Diagnostic]:
     "no-healthy-endpoint",
     "no-proxies",
     "configuration-rejected",
+    "not-reconnected",
+    "proxy-awaited",
     "proxy-offline",
     "inbound-not-ready",
     "proxy-duplicated",
@@ -48,7 +52,7 @@ def check_controllers(state: ClusterState) -> Iterator[Diagnostic]:
 )
 def check_proxies(state: ClusterState) -> Iterator[Diagnostic]:
     """Report the connection, configuration and credential faults of proxies, and services without a healthy proxy."""
-    for problem in proxy_state.diagnose_topology(state.topology, state.now_s):
+    for problem in proxy_state.diagnose_topology(state.topology, state.now_s, _awaited_proxies(state)):
         # Certificates are also renewed without a quorum, but then the insights cannot record it.
         if not (state.is_stale and problem.code in _CERTIFICATE_CODES):
             yield problem
@@ -58,7 +62,15 @@ def check_proxies(state: ClusterState) -> Iterator[Diagnostic]:
 def check_held_removals(state: ClusterState) -> Iterator[Diagnostic]:
     """Report the unreachable proxies that are kept beyond their retention time."""
     if state.zone and state.config.xds_server.unreachable_proxies.hold_removals:
-        yield from proxy_state.held_removals(state.view, state.topology, state.zone)
+        yield from proxy_state.held_removals(state.view, state.topology, state.zone, _awaited_proxies(state))
+
+
+def _awaited_proxies(state: ClusterState) -> set[ResourceKey]:
+    """Return the proxies of this zone that are only offline because they have not reconnected since a restore."""
+    if not state.zone:
+        return set()
+    offline = (key for key, proxy in state.topology.proxies.items() if proxy.status == "offline")
+    return {key for key in offline if has_not_returned(state.topology.sources[key][1], state.view)}
 
 
 @analyzer("no-identity", needs=Needs.CLUSTER)

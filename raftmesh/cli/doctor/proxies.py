@@ -35,6 +35,8 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
             f"has been disconnected since {proxy.since}" if proxy and proxy.since else "has never connected"
         )
         remedy = "start `raftmesh dp run`; its log shows whether the address, CA or token is wrong"
+        if any(each.name == "proxy-awaited" for each in results):
+            remedy = "do not restart it while it cannot reach the control plane"
         return [*results, CheckResult(where, "connection", "error", f"{state}; {remedy}")]
     is_proxyless = f"{PROXYLESS}=true" in proxy.tags
     if _is_starting(client, path) and not any(each.status == "error" for each in results):

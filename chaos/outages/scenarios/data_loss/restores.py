@@ -10,6 +10,7 @@ import os
 import time
 from collections.abc import Awaitable, Callable
 
+from chaos import builders
 from chaos.harness.clusters import POLL_S, Cluster
 from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS, Style
 from chaos.harness.proxies import Proxy
@@ -211,3 +212,35 @@ async def restore_before_a_switch_of_mtls(rig: Rig) -> None:
         await cluster.start()
         await watch_until(rig, "both proxies are held", are_held)
         await switch(mtls)
+
+
+@scenario(NeverBackwards)
+async def restore_with_a_shared_rate_limit(rig: Rig) -> None:
+    """An instance that shared a MeshGlobalRateLimit dies with the control plane. The others reconnect late."""
+    cluster = await rig.cluster(size=1)
+    await rig.mesh(cluster)
+    limit = {"http": {"requestRate": {"num": 10_000, "interval": "1s"}}}
+    await cluster.put(builders.policy("MeshGlobalRateLimit", "limit", rules=[{"default": limit}]))
+    web, survivor = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"]), rig.proxy(cluster, "backend-1")
+    )
+    backup = await cluster.backup()
+    added = await rig.proxy(cluster, "backend-2")
+    await rig.traffic(web, "backend", survivor, added)
+    await rig.verdict()
+    await cluster.restore(backup)
+    await added.kill()
+
+    async def is_diagnosed() -> bool:
+        report = await cluster.raftmesh("doctor", check=False)
+        rig.check("no healthy endpoint" not in report, f"doctor takes serving proxies for dead: {report}")
+        return "its proxies have not reconnected" in report
+
+    async with rig.cut([web, survivor], cluster.replicas):
+        await cluster.start()
+        await watch_until(rig, "doctor names the proxies that have not reconnected", is_diagnosed)
+    replacement = await rig.proxy(cluster, "backend-3", start=False)
+    await replacement.start(wait=False)
+    await watch_until(rig, "the replacement is configured, without an operator", replacement.is_ready)
+    await watch_until(rig, "nothing is held", lambda: is_released(cluster))
+    await rig.traffic(web, "backend", survivor, replacement)

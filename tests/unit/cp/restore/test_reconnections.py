@@ -7,10 +7,11 @@ from dataclasses import replace
 import pytest
 
 from chaos.builders import Json, dataplane
-from cp.restore.reconnections import ReconnectionTracker, held_proxies
+from cp.restore.reconnections import ReconnectionTracker, has_not_returned, held_proxies
 from mesh.documents.codec import decode
-from mesh.records import LINK_STATUS
+from mesh.records import LINK_STATUS, RESTORE_EPOCH
 from mesh.records.links import LinkStatus
+from mesh.records.values import Epoch
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
@@ -125,3 +126,13 @@ def test_a_backup_is_stale_if_most_services_that_could_compare_it_differ(
         resources += [written_at(BACKUP, dataplane(f"s{number}")), insight(f"s{number}", held=reason)]
     tracker = ReconnectionTracker(restored(*resources))
     assert bool(tracker.staleness_reason(ResourceKey("Dataplane", "default", "new"))) is is_stale
+
+
+def test_a_proxy_has_not_returned_if_only_the_restored_cluster_has_closed_its_stream() -> None:
+    june_ms = 1_780_272_000_000
+    july = "2026-07-01T00:00:00Z"
+    view = restored(replace(RESTORE_EPOCH.resource(Epoch("after"), "1"), created_ms=june_ms))
+    assert has_not_returned(insight("web", BACKUP), view)
+    assert has_not_returned(insight("web", disconnectTime=july), view)
+    assert not has_not_returned(insight("web", BACKUP, disconnectTime=TIME), view)
+    assert not has_not_returned(insight("web", status={"lastUpdateTime": july}, disconnectTime=july), view)
