@@ -166,6 +166,8 @@ def _difference(link: LinkStatus, id_suffix: str, sides: dict[str, Held], digest
         message += (
             "; the zone's proxies may still use these CAs, so run `raftmesh confirm proxies` there first"
         )
+        if any(line.startswith("+") for line in diff):
+            message += "; a CA that would be added may have been retired, so rotate it there instead"
     return HeldChange(
         id=f"zone/{link.zone}/{id_suffix}",
         requires_id=withdraws_ca,

@@ -143,8 +143,8 @@ class LinkHold:
             return False
         if stored is not None and (stored.labels, stored.spec) == (new.labels, new.spec):
             return False
-        if MESH_TRUST.owns(new) and stored is not None:
-            # Global derives the CAs that other zones trust from it.
+        if MESH_TRUST.owns(new):
+            # Global derives the CAs that other zones trust from it. One that Global lacks may have been retired.
             return True
         return self._from_global or new.kind in SHARED_KINDS
 

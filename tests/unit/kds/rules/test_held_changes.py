@@ -81,6 +81,15 @@ def test_global_keeps_the_lost_ca_of_a_zone_until_its_removal_is_confirmed() -> 
     assert hold.admit(sent, kept, VIEW, Age()) is sent
 
 
+def test_global_holds_a_retired_ca_that_comes_back_with_a_zone() -> None:
+    trust = zone_trust("west", "retired")
+    hold = LinkHold(from_global=False)
+    hold.begin(is_behind=True)
+    assert hold.admit(trust, None, VIEW, Age(is_new=False)) is None
+    assert [held.changes for held in hold.summary()] == [("+ default/main",)]
+    assert hold.admit(trust, None, VIEW, Age(is_new=True)) is trust
+
+
 def test_the_ca_that_the_zone_uses_is_not_deleted() -> None:
     hold = behind()
     assert hold.keeps(CA.key, VIEW) and not hold.keeps(KEY.key, VIEW)
