@@ -278,7 +278,7 @@ class Cluster:
         """Kill all replicas, and replace their data with a result of `snapshot_disks`. `start` starts them."""
         await self.kill()
         for number, replica in enumerate(self.replicas):
-            shutil.rmtree(replica.data_dir)
+            shutil.rmtree(replica.data_dir, ignore_errors=True)
             shutil.copytree(snapshots / str(number), replica.data_dir)
 
     async def restore(self, backup: Path | None) -> None:

@@ -95,6 +95,12 @@ BROKEN = {
     "restore-holds-nothing": Build(
         validator.OlderEndpoints, 3, {"cp.restore.holds:Holds._hold": returns(None)}, plain("restore")
     ),
+    "disks-are-believed": Build(
+        validator.OlderEndpoints,
+        3,
+        {"kds.watermarks:is_lost": returns(False)},
+        plain("all-disks-are-reverted"),
+    ),
     "newest-stream-is-the-proxy": Build(
         validator.InstanceDisplaced,
         5,

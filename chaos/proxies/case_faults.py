@@ -33,6 +33,10 @@ async def _restore(world: World, faults: Faults, random: Random) -> Tasks:
     return [world.spawn(faults.restore(random))]
 
 
+async def _revert_disks(world: World, faults: Faults, random: Random) -> Tasks:
+    return [world.spawn(faults.revert_disks(random))]
+
+
 async def _duplicate_machine(world: World, faults: Faults, random: Random) -> Tasks:
     """Boot a copy of a server's disk at another address. It is killed during the random faults."""
     original = random.choice([proxy for proxy in world.proxies if not proxy.calls])
@@ -121,4 +125,5 @@ CASE_FAULTS: Mapping[str, Callable[[World, Faults, Random], Awaitable[Tasks]]] =
     "five-weeks-pass": partial(_switch_off, 5),
     "disk-is-unwritable": _fail_writes,
     "disk-is-lost": _lose_disk,
+    "all-disks-are-reverted": _revert_disks,
 }

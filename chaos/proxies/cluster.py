@@ -320,6 +320,7 @@ class Cluster:
         self.term = 0
         self.steady_since = math.inf
         self._newest_view = View.empty()
+        self._lost_views: list[View] = []
         self._progress = asyncio.Event()
         self._election: asyncio.TimerHandle | None = None
         self._consensus = Process(Machine())
@@ -335,7 +336,7 @@ class Cluster:
     def newest_view(self) -> View:
         """The most recent view that any worker has had."""
         views = [self._newest_view, *(worker.live.view for worker in self.workers)]
-        self._newest_view = max(views, key=lambda view: view.index)
+        self._newest_view = max(views, key=lambda view: 1 if view in self._lost_views else view.index)
         return self._newest_view
 
     async def until(self, condition: Callable[[], object]) -> None:
@@ -385,6 +386,9 @@ class Cluster:
     def restore(self, backup: State, *, is_revert: bool = False) -> None:
         """Kill all replicas, and put a backup on their disks. After a revert, the log uses its indexes again."""
         self.entries = []
+        if is_revert:
+            # The lost views have higher indexes than the next ones.
+            self._lost_views = [self.newest_view, *(worker.live.view for worker in self.workers)]
         for replica in self.replicas:
             replica.kill()
             replica.format(backup if is_revert else backup.at(backup.index + RESTORE_EPOCH_GAP, backup.term))

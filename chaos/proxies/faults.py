@@ -15,6 +15,7 @@ from chaos.proxies.processes import Process, now
 from chaos.proxies.proxy import KUMA_DP, Proxy
 from chaos.proxies.world import World
 from cp.isolation.liveness import until_frozen
+from raftstore.state.records import State
 
 # Around each timer of proxies and control planes.
 DURATIONS_S = (0.5, 2.0, 4.0, 7.0, 11.0, 16.0, 30.0, 45.0, 70.0, 130.0)
@@ -220,8 +221,21 @@ class Faults:
 
     async def restore(self, random: Random) -> None:
         """Make a backup, let instances change, and restore it."""
+        await self._go_back(random, self._newest_state(), "restored from a backup", is_revert=False)
+
+    async def revert_disks(self, random: Random) -> None:
+        """Boot all replicas from earlier snapshots. Sometimes these are copies, and the originals return later."""
+        original = await self._go_back(random, self._newest_state(), "all disks reverted", is_revert=True)
+        if random.random() < 0.4:
+            await asyncio.sleep(2 * CONFIRM_AFTER_S)
+            await self._go_back(random, original, "originals replace their copies", is_revert=True)
+
+    def _newest_state(self) -> State:
+        return max((each.disk.state for each in self._cluster.replicas), key=lambda state: state.index)
+
+    async def _go_back(self, random: Random, backup: State, situation: str, *, is_revert: bool) -> State:
+        """Let instances change, and then start all replicas with another state. Return the state that they had."""
         world, validator = self._world, self._world.validator
-        backup = max((each.disk.state for each in self._cluster.replicas), key=lambda state: state.index)
         world.note("backup")
         world.spawn(random.choice((self.stop_proxy, self.kill_proxy))(Random(random.random())))
         world.add("backend")
@@ -229,15 +243,17 @@ class Faults:
         while any(each in self._busy for each in self._cluster.replicas):
             await asyncio.sleep(1.0)
         self._busy.update(self._cluster.replicas)
-        world.happens("restored from a backup")
+        world.happens(situation)
+        replaced = self._newest_state()
         validator.restored_at, validator.confirming_since = now(), math.inf
-        self._cluster.restore(backup)
+        self._cluster.restore(backup, is_revert=is_revert)
         await asyncio.sleep(random.choice((1.0, 10.0, 40.0)))
         self._busy.difference_update(self._cluster.replicas)
         validator.confirming_since = now() + CONFIRM_AFTER_S
         for replica in self._cluster.replicas:
             world.happens("replica started", replica.id)
             replica.start()
+        return replaced
 
 
 def _ids(replicas: Iterable[Replica]) -> str:

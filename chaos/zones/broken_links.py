@@ -96,6 +96,14 @@ class _RestoreUnnoticed(Sender):
         ]
 
 
+class _RevertUnnoticed(Sender):
+    """Ignores the receiver's watermark."""
+
+    @property
+    def presented(self) -> None:
+        return None
+
+
 class _DeletesAll(Differences):
     """Deletes whatever a comparison does not find at the sender."""
 
@@ -155,6 +163,7 @@ BROKEN = (
     Build("link: resumes at the newest event", sender=_ResumesAtHead),
     Build("link: skips events when busy", sender=_SkipsWhenBusy),
     Build("link: restored log not noticed", sender=_RestoreUnnoticed),
+    Build("link: reverted disks not noticed", sender=_RevertUnnoticed),
     Build("link: deletes what a comparison lacks", receiver=_TrustsComparisons),
     Build("link: deletes a mesh that has proxies", receiver=_DeletesMeshesInUse),
     Build("link: takes older states from a restored sender", receiver=_TakesOlderStates),

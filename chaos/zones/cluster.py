@@ -138,17 +138,18 @@ class SimCluster:
         self.replicas[number].stop()
         self.replicas[number] = Replica(self, number)
 
-    def restore(self) -> None:
+    def restore(self, *, is_revert: bool = False) -> None:
         """Replace the cluster by one that was restored from `backup` (docs/operations/backup.md).
 
-        It keeps its id, as a control plane without certificates does.
+        It keeps its id, as a control plane without certificates does. After a revert, it also uses its indexes again.
         """
         backup = self.restored_from = self.backup
         for replica in self.replicas:
             replica.stop()
         for write in tuple(self._writes):
             write.cancel()
-        self.store = self._new_store(backup.at(backup.index + RESTORE_EPOCH_GAP, backup.term))
+        gap = 0 if is_revert else RESTORE_EPOCH_GAP
+        self.store = self._new_store(backup.at(backup.index + gap, backup.term))
         self.replicas = [Replica(self, number) for number in range(REPLICAS)]
 
     async def close(self) -> None:

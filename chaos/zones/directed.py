@@ -183,6 +183,28 @@ async def restored_with_older_states(world: World) -> None:
     assert sorted(line[0] for line in held.changes) == ["+", "~"]
 
 
+async def copied_global(world: World) -> None:
+    """The zone moves to an outdated copy of Global, whose log has grown meanwhile, and later back to the original."""
+    global_ = world.global_
+    await world.begin_term(global_)
+    await global_.store.submit(transaction_of(timeout("changed"), timeout("later")))
+    await asyncio.sleep(3)
+    other_disks = global_.store.state
+    for name in ("changed", "later"):
+        await global_.store.submit(transaction_of(timeout(name, value="2s")))
+        await asyncio.sleep(3)
+        global_.backup, other_disks = other_disks, global_.store.state
+        world.revert(global_)
+        await world.begin_term(global_)
+        for number in range(20):
+            filler = {"type": "Config", "name": "own", "config": str(number)}
+            await global_.store.submit(transaction_of(resource(filler)))
+        await asyncio.sleep(5)
+        held = position.read(world.zones[ZONE].replicas[0].live.view, ZONE)[0].held
+        if not any(name in line for each in held for line in each.changes):
+            raise NeverBackwards(f"the zone does not hold the older state of {name!r}")
+
+
 def _proxy() -> Resource:
     return resource(builders.dataplane("web", mesh=SECOND, address="10.0.0.1"), ZONE)
 
@@ -244,6 +266,7 @@ def violation(build: Build) -> Exception | None:
         partial(run, restored_global, build=build),
         partial(run, restored_twice, build=build),
         partial(run, restored_with_older_states, build=build),
+        partial(run, copied_global, build=build),
         partial(run, mesh_deleted_while_cut, build=build),
         *(
             partial(interrupted_hand_over, step, of_global=side, build=build)

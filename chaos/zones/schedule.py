@@ -14,10 +14,14 @@ DURATION_S = 40.0
 
 
 class Schedule:
-    """One seed. Two of three restore Global or a zone from a backup, twice. Odd ones also create and delete a mesh."""
+    """One seed. Two of three restore Global or a zone from a backup, twice. Odd ones also create and delete a mesh.
+
+    In two of five seeds, the cluster's disks are reverted instead.
+    """
 
     def __init__(self, seed: int, build: Build = RIGHT) -> None:
         self.seed, self.build = seed, build
+        self._reverts = seed % 5 >= 3
         self.faults: list[str] = []
 
     def violation(self) -> Exception | None:
@@ -33,6 +37,8 @@ class Schedule:
         world.deletes_meshes = self.seed % 2 == 1
         try:
             await world.prepare()
+            for cluster in world.clusters if self._reverts else ():
+                await world.begin_term(cluster)
             users = [asyncio.ensure_future(self._write(world, cluster)) for cluster in world.clusters]
             await self._break(world)
             for user in users:
@@ -59,11 +65,19 @@ class Schedule:
                 restored.backup = restored.store.state
             if restored is not None and restores and clock() > restores[-1]:
                 restores.pop()
-                self._note(world, f"restore {restored.name}")
-                world.restore(restored)
+                await self._go_back(world, restored)
             fault = world.random.choice(_FAULTS)
             self._note(world, fault.__name__)
             fault(world)
+
+    async def _go_back(self, world: World, cluster: SimCluster) -> None:
+        if self._reverts:
+            self._note(world, f"revert {cluster.name}")
+            world.revert(cluster)
+            await world.begin_term(cluster)
+        else:
+            self._note(world, f"restore {cluster.name}")
+            world.restore(cluster)
 
     def _note(self, world: World, what: str) -> None:
         self.faults.append(f"{asyncio.get_running_loop().time():.3f} {what}")

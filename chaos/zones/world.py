@@ -22,6 +22,7 @@ from kds.events.session import Silent
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver
+from kds.watermarks import with_new_term
 from mesh.documents.codec import decode_value
 from mesh.indexes import SHARED_KINDS
 from mesh.records import CONFIRMATION, LOG_ID
@@ -157,6 +158,22 @@ class World:
                 self._restored_at[zone, receiver.name] = receiver.store.state.index
                 self._confirmed_at.pop((zone, receiver.name), None)
         self._replace_leader(cluster)
+
+    def revert(self, cluster: SimCluster) -> None:
+        """Boot a cluster from the disks that it had at its backup."""
+        cluster.restore(is_revert=True)
+        for zone, sender, receiver in self._directions():
+            if sender is cluster:
+                self._restored_at.pop((zone, receiver.name), None)
+                self._confirmed_at.pop((zone, receiver.name), None)
+                # For a receiver that has seen nothing later, the backup is a step forwards.
+                if position.read(view_of(receiver.store.state), zone)[0].index > cluster.backup.index:
+                    self._restored_at[zone, receiver.name] = receiver.store.state.index
+        self._replace_leader(cluster)
+
+    async def begin_term(self, cluster: SimCluster) -> None:
+        """Write the record with which a leader begins its term (cp/restore/lineage.py)."""
+        await cluster.store.submit(transaction_of(with_new_term(view_of(cluster.store.state))))
 
     def _directions(self) -> Iterator[tuple[str, SimCluster, SimCluster]]:
         """(zone, sender, receiver) of both directions of all links."""

@@ -50,6 +50,10 @@ def test_the_validator_notices_older_states_in_a_random_schedule(build: Build) -
     assert isinstance(Schedule(0, build).violation(), NeverBackwards)
 
 
+def test_neither_a_copy_of_global_nor_its_original_takes_a_zone_backwards() -> None:
+    directed.run(directed.copied_global)
+
+
 def test_a_mesh_that_got_a_proxy_while_global_deleted_it_is_held() -> None:
     directed.run(directed.mesh_deleted_while_cut)
 

@@ -13,12 +13,16 @@ from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.limits import RECONNECT_S
 from cp.proxies.lifecycle.connections import Connection, Connections
+from cp.restore.epoch import epoch_number
 from cp.restore.holds import CERTIFICATE_WAIT_S, CONTROLLER, Holds
 from cp.runtime.view.live import LiveView
 from kds.submission import submit_and_wait
-from mesh.proxies.types import CACHED_EPOCHS
+from kds.watermarks import with_new_term
+from mesh.proxies.types import CACHED_EPOCHS, CACHED_WATERMARKS, split_watermark
 from mesh.records import RESTORE_EPOCH
+from mesh.records.epochs import revert_count
 from mesh.records.values import Epoch
+from raftstore.state.records import State
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.virtualtime import run
 from tests.support.xds.fixtures import StaticSource
@@ -31,8 +35,8 @@ from xds.types import CLUSTER
 class RestoredWorker:
     """Serves one cluster to one proxy."""
 
-    def __init__(self, cluster: str) -> None:
-        self.store = MemoryStore()
+    def __init__(self, cluster: str, disk: State | None = None) -> None:
+        self.store = MemoryStore(state=disk or State())
         self.live = LiveView(self.store)
         self.source = StaticSource()
         self.source.put((CLUSTER, encode(CLUSTER, cluster, b"")))
@@ -42,8 +46,11 @@ class RestoredWorker:
         self.wire = Wire()
 
     async def set_epoch(self, epoch: str, *confirmed: str) -> None:
-        record = RESTORE_EPOCH.resource(Epoch(epoch, confirmed), "0")
+        record = RESTORE_EPOCH.resource(Epoch(epoch, confirmed), epoch_number(self.live.view))
         await submit_and_wait(transaction_of(record), self.store, self.live)
+
+    async def elect(self) -> None:
+        await submit_and_wait(transaction_of(with_new_term(self.live.view)), self.store, self.live)
 
     async def connect(self, envoy: FakeEnvoy) -> Connection:
         self.envoy = envoy
@@ -61,8 +68,8 @@ class RestoredWorker:
 
 
 @contextlib.asynccontextmanager
-async def worker_in(epoch: str, cluster: str) -> AsyncIterator[RestoredWorker]:
-    worker = RestoredWorker(cluster)
+async def worker_in(epoch: str, cluster: str, disk: State | None = None) -> AsyncIterator[RestoredWorker]:
+    worker = RestoredWorker(cluster, disk)
     await asyncio.sleep(1000)  # the wait for proxies must count from the worker's start, not from time zero
     tasks = [
         asyncio.create_task(worker.live.run()),
@@ -174,5 +181,46 @@ def test_a_starting_proxy_keeps_a_cache_from_before_the_restore(cached: str, is_
         async with worker_in("after", "outdated") as worker:
             await worker.connect(envoy)
             assert bool(epochs(envoy)) is is_served
+
+    run(scenario())
+
+
+async def envoy_and_disks() -> tuple[FakeEnvoy, State, State]:
+    """Return a proxy with the cluster "latest", and the log from before and after it got that."""
+    envoy = FakeEnvoy("default.web")
+    async with worker_in("same", "latest") as worker:
+        await worker.elect()
+        snapshot = worker.store.state
+        for _ in range(3):
+            await worker.elect()
+        await worker.connect(envoy)
+        return envoy, snapshot, worker.store.state
+
+
+@pytest.mark.parametrize("is_reverted", [True, False], ids=["revert", "restart"])
+def test_a_revert_holds_a_proxy_and_a_restart_does_not(is_reverted: bool) -> None:
+    async def scenario() -> None:
+        envoy, snapshot, latest = await envoy_and_disks()
+        async with worker_in("same", "other", snapshot if is_reverted else latest) as worker:
+            for _ in range(5):
+                await worker.elect()
+            connection = await worker.connect(envoy)
+            assert revert_count(worker.live.view) == is_reverted
+            await worker.set_epoch("next")
+            await worker.serve(RECONNECT_S + 60)
+            assert epochs(envoy) == ({"latest": "same"} if is_reverted else {"other": "next"})
+            assert (connection.held is not None) is is_reverted
+
+    run(scenario())
+
+
+def test_the_cache_of_a_starting_proxy_shows_a_revert() -> None:
+    async def scenario() -> None:
+        former, snapshot, _ = await envoy_and_disks()
+        _, watermark = split_watermark(former.versions[CLUSTER]["latest"])
+        envoy = FakeEnvoy("default.web", {CACHED_EPOCHS: "same", CACHED_WATERMARKS: watermark})
+        async with worker_in("same", "outdated", snapshot) as worker:
+            await worker.connect(envoy)
+            assert revert_count(worker.live.view) == 1 and not epochs(envoy)
 
     run(scenario())
