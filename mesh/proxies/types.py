@@ -28,8 +28,8 @@ def type_in(metadata: Mapping[str, Any]) -> str:
 CACHED_EPOCHS = "cachedEpochs"
 # Likewise, the newest watermarks in that configuration (ADR 243).
 CACHED_WATERMARKS = "cachedWatermarks"
-# The version of an xDS resource has the form HASH[^WATERMARK][@EPOCH].
-WATERMARK_SEPARATOR = "^"
+# The version of an xDS resource has the form HASH[!WATERMARK][@EPOCH].
+WATERMARK_SEPARATOR = "!"
 
 
 def split_watermark(version: str) -> tuple[str, str]:

@@ -181,7 +181,7 @@ def _forge_watermarks(cache_dir: Path) -> None:
     path = cache_dir / store.FILE
     key = encrypted_file.host_key(cache_dir / store.SECRET)
     chunks = list(encrypted_file.read(path, key))
-    forged = [re.sub(rb"(\^[0-9a-f]{6})\.0000\.", rb"\1.0001.", chunk) for chunk in chunks]
+    forged = [re.sub(rb"(![0-9a-f]{6})\.0000\.", rb"\1.0001.", chunk) for chunk in chunks]
     assert forged != chunks
     encrypted_file.write(path, key, iter(forged))
 
