@@ -11,9 +11,9 @@ from collections.abc import Iterable
 
 import msgspec
 
+from kds.epochs import is_current
 from mesh.reader import Reader
 from mesh.records import CONFIRMATION, ZONE_HOLDER, ZONE_PERMISSIONS
-from mesh.records.epochs import is_current
 from mesh.records.links import KEY_CHARS_MAX, Allowed, Held, Holder, LinkStatus
 from mesh.records.permissions import Permissions
 from mesh.records.record import Record

@@ -27,6 +27,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime
 from urllib.parse import unquote
 
+from kds.epochs import current_epoch, first_index, is_current
 from kds.kuma import messages
 from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER, PERMITTED_HEADER
@@ -35,7 +36,6 @@ from kds.submission import submit_and_wait
 from mesh.kinds.zone import ZONE, ZONE_INSIGHT, Zone
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID, LINK_STATUS, ZONE_PERMISSIONS, ZONE_TAKEOVER
-from mesh.records.epochs import current_epoch, first_index, is_current
 from mesh.records.links import Takeover
 from mesh.registry import KINDS
 from mesh.resource import Resource

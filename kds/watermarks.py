@@ -12,9 +12,9 @@ import secrets
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from kds.epochs import index_range, revert_count
 from kds.port import LiveViews
 from mesh.records import LINEAGE, REVERTS
-from mesh.records.epochs import index_range, revert_count
 from mesh.records.values import Lineage
 from mesh.resource import Resource
 from mesh.transactions import put_of, require_unchanged

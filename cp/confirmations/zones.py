@@ -19,6 +19,7 @@ from cp.write.operations import Expect, Operation, PutOp
 from cp.zones.admission import is_zone_name
 from cp.zones.claims import is_connected
 from cp.zones.links import known_links, why_waiting
+from kds.epochs import current_epoch, is_current
 from kds.link_status import allowed_deletions, count_of, holder_of, permissions_of, plan_of, read_allowed
 from kds.takeover import CONFIRMED, takeover_of
 from mesh.records import (
@@ -29,7 +30,6 @@ from mesh.records import (
     ZONE_PERMISSIONS,
     ZONE_TAKEOVER,
 )
-from mesh.records.epochs import current_epoch, is_current
 from mesh.records.links import Held, Holder, LinkStatus
 from mesh.view import View
 from raftmesh_api.confirmations import HeldChange

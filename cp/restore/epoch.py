@@ -15,9 +15,9 @@ from typing import Any
 
 from cp.runtime.settings.schema import Config
 from cp.write.provisioning import Need
+from kds.epochs import current_epoch, index_range
 from mesh.reader import Reader
 from mesh.records import KEYS_RESTORED, RESTORE_EPOCH
-from mesh.records.epochs import current_epoch, index_range
 from mesh.records.values import Epoch
 from mesh.view import View
 

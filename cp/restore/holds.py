@@ -23,9 +23,9 @@ from cp.runtime.reconciliation.controller import Context, Controller, Placement,
 from cp.runtime.reconciliation.reconciler import Writes
 from cp.runtime.view.live import LiveView
 from kds import watermarks
+from kds.epochs import revert_count
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.proxies.types import CACHED_EPOCHS, CACHED_WATERMARKS, KIND_OF_TYPE, type_in
-from mesh.records.epochs import revert_count
 from mesh.records.values import Epoch
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View

@@ -16,10 +16,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from cp.auth.revocations import parse
+from kds.epochs import current_epoch, first_index, is_current
 from kds.takeover import takeover_of
 from mesh.kinds.zone import ZONE
 from mesh.records import LINK_STATUS, ZONE_TAKEOVER
-from mesh.records.epochs import current_epoch, first_index, is_current
 from mesh.records.links import LinkStatus
 from mesh.view import View
 

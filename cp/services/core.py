@@ -29,6 +29,7 @@ from cp.services.limits import CONNECTING_S, ROUND_KEYS, SLICE
 from cp.services.proxies import WORKLOAD_MANAGER, wanted_workload
 from cp.services.statuses import found_of, observe_service, status_of
 from cp.write.checks import control_plane_of
+from kds.epochs import current_epoch, first_index
 from mesh.admission.admit import complete
 from mesh.documents.codec import encode_value
 from mesh.hostnames import SELECTORS
@@ -40,7 +41,6 @@ from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.services.others import Workload
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.unreachable import LAST_RESORT, with_unreachable_label
-from mesh.records.epochs import current_epoch, first_index
 from mesh.resource import (
     DISPLAY_NAME,
     ENV,

@@ -30,13 +30,13 @@ from cp.runtime.provenance import ACTOR
 from cp.runtime.view.live import LiveView
 from cp.zones.removal import is_being_removed
 from cp.zones.subscriptions import holder, open_subscription
+from kds.epochs import is_current
 from kds.events import position
 from kds.link_status import holder_of
 from kds.port import CallRefused
 from kds.submission import submit_and_wait
 from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, Zone, ZoneInsight
 from mesh.records import LINK_POSITION, ZONE_HOLDER
-from mesh.records.epochs import is_current
 from mesh.records.links import Holder
 from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of, require_unchanged

@@ -26,6 +26,7 @@ from cp.runtime.view.live import LiveView
 from cp.zones.connection import ZoneConnection
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import close_subscriptions, update_subscription, with_streams
+from kds.epochs import current_epoch
 from kds.link_status import REQUEST_KEY, newly_held, read_allowed, urgent
 from kds.submission import submit_and_wait
 from mesh.documents.codec import decode, encode_value
@@ -39,7 +40,6 @@ from mesh.records import (
     ZONE_HOLDER,
     ZONE_PERMISSIONS,
 )
-from mesh.records.epochs import current_epoch
 from mesh.records.links import LinkStatus
 from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of

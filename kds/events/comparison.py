@@ -11,13 +11,13 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
+from kds.epochs import first_index, revert_count
 from kds.events import digests
 from kds.events.digests import Range
 from kds.events.frames import Ask, Change, Compared, Contents, Differences, Digests, Frame
 from kds.events.limits import BATCH_BYTES, LISTED_MAX, RANGES_MAX, SLICE
 from kds.rules.held_changes import IDENTITY
 from mesh.documents.codec import encode_value
-from mesh.records.epochs import first_index, revert_count
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP

@@ -17,13 +17,13 @@ from itertools import islice
 from msgspec import structs
 
 from kds import watermarks
+from kds.epochs import current_epoch, is_current
 from kds.events.limits import PROBLEMS_MAX, VIEW_WAIT_S, WRITE_RETRY_S, WRITE_TIMEOUT_S
 from kds.events.receiver import Superseded
 from kds.events.session import Session
 from kds.port import LiveViews
 from kds.submission import submit
 from mesh.records import LINK_POSITION, LOG_ID
-from mesh.records.epochs import current_epoch, is_current
 from mesh.records.links import LinkStatus, Problem
 from mesh.tasks.concurrency import race
 from mesh.transactions import put_of, require_unchanged

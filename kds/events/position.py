@@ -7,10 +7,10 @@ response to a write is lost, or two replicas receive the same events.
 
 from __future__ import annotations
 
+from kds.epochs import current_epoch, is_current
 from mesh.kinds.zone import ZONE
 from mesh.reader import Reader
 from mesh.records import LINK_POSITION
-from mesh.records.epochs import current_epoch, is_current
 from mesh.records.links import Position
 from mesh.view import View
 

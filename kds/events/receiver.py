@@ -29,6 +29,7 @@ import msgspec
 from kds.apply.batch import Batch, Unit, transactions
 from kds.apply.deletions import meshes_in_use
 from kds.budget import EXCEEDED
+from kds.epochs import is_current
 from kds.events import frames, position
 from kds.events.differences import Differences
 from kds.events.frames import Frame, Resume
@@ -40,7 +41,6 @@ from kds.rules.receiver import Refused
 from mesh.documents.codec import decode_value
 from mesh.errors import BadRequest
 from mesh.records import CONFIRMATION, LINK_POSITION
-from mesh.records.epochs import is_current
 from mesh.records.links import Allowed, Held, Position
 from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of

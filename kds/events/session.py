@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kds import watermarks
+from kds.epochs import current_epoch
 from kds.events import frames, position
 from kds.events.frames import PROTOCOL, Applied, Decoder, Frame, Hello, ProtocolError, encode_message
 from kds.events.limits import (
@@ -37,7 +38,6 @@ from mesh.features import disabled_kinds
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.records import CONFIRMATION_FOR_ZONE, ZONE_PERMISSIONS, ZONE_TAKEOVER
-from mesh.records.epochs import current_epoch
 from mesh.records.links import Allowed
 from mesh.records.permissions import ZONE_REVOCATIONS
 from mesh.registry import KINDS

@@ -18,6 +18,7 @@ import msgspec
 
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
+from kds.epochs import index_range
 from kds.rules.held_changes import is_revocation_list, with_revocations
 from kube.api.client import ApiFailure
 from kube.api.objects import SECRET, Json
@@ -26,7 +27,6 @@ from mesh.documents.kubernetes import DEFAULT_MESH, SECRET_TYPES
 from mesh.documents.ownership import MIRROR, is_from_kubernetes
 from mesh.kinds.security.secrets import SecretSpec
 from mesh.records import CLUSTER_ID, KEYS_RESTORED
-from mesh.records.epochs import index_range
 from mesh.records.record import RECORD_KIND
 from mesh.resource import MESH, ORIGIN, Resource, ResourceKey
 from mesh.transactions import put_of, require_unchanged

@@ -29,8 +29,8 @@ from cp.write.delegation import rights_of
 from cp.write.enforcement.reverting import opening_access
 from cp.write.plan import Plan
 from cp.write.writer import run_check
+from kds.epochs import first_index
 from mesh.records import GUARD, GUARD_PLAN, is_split
-from mesh.records.epochs import first_index
 from mesh.records.guards import PREPARING, Call, Content, Guard, GuardPlan
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey

@@ -9,8 +9,8 @@ from chaos.stored_resources import transaction_of
 from cp.runtime.view.history import History
 from cp.runtime.view.live import LiveView
 from kds import watermarks
+from kds.epochs import current_epoch, first_index, is_current
 from mesh.records import LOG_ID
-from mesh.records.epochs import current_epoch, first_index, is_current
 from raftstore.types import Commit, Event, Op, Put, Txn
 
 

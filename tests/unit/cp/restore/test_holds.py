@@ -16,11 +16,11 @@ from cp.proxies.lifecycle.connections import Connection, Connections
 from cp.restore.epoch import epoch_number
 from cp.restore.holds import CERTIFICATE_WAIT_S, CONTROLLER, Holds
 from cp.runtime.view.live import LiveView
+from kds.epochs import revert_count
 from kds.submission import submit_and_wait
 from kds.watermarks import with_new_term
 from mesh.proxies.types import CACHED_EPOCHS, CACHED_WATERMARKS, split_watermark
 from mesh.records import RESTORE_EPOCH
-from mesh.records.epochs import revert_count
 from mesh.records.values import Epoch
 from raftstore.state.records import State
 from tests.support.cp.runtime.controllers import run_controller
