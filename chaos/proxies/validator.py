@@ -185,6 +185,9 @@ class Validator:
     def _check_service(self, caller: Proxy, service: str, before: Route, after: Route) -> None:
         if (after.listed or not before.listed) and (after.speaks_http or not before.speaks_http):
             return
+        former = [self._at(address) for address in before.listed]
+        if former and all(instance.is_pod and instance.is_replaced for instance in former):
+            return  # Kubernetes has deleted these pods, whether or not their successors start
         instances = self._instances(service)
         since = min((self._heard_at[self._at(each)] for each in before.listed), default=-math.inf)
         # Not for a loss of contact alone: the last instance deregistered, or its successor is starting.
