@@ -125,7 +125,7 @@ class Worker:
             number: The number of this worker in its replica, from 0.
             shared_ports: Whether other workers listen on the same ports.
             identities: Replaces the issuer of the proxies' certificates.
-            generate: Whether to run the controller that generates MeshServices.
+            generate: Whether to run the controllers that write unasked: MeshServices, and the record of each election.
             owns_data_dir: Whether `raft.dataDir` is the directory of this store, so that files may be saved there.
             local_token: The administrator's token to write to `raft.dataDir`; "" for none.
             watchdog: The watchdog of this process.
@@ -471,6 +471,7 @@ def _component_of(controller: Controller[Any]) -> Component[Worker]:
         worker.background.keep(controller.name, partial(controller.run, worker.environment))
 
     def is_enabled(worker: Worker) -> bool:
-        return controller.enabled(worker.config) and (worker.generates or controller.name != "generators")
+        is_generator = controller.name in ("generators", "lineage")
+        return controller.enabled(worker.config) and (worker.generates or not is_generator)
 
     return Component(start, controller.mode, controller.runs_on, is_enabled)

@@ -211,7 +211,10 @@ class Session:
 
     def due(self) -> float:
         """Return the time by which `next` must be called, to send a heartbeat or to detect a dead connection."""
-        bookmark = self.sender.due() if self.sender is not None and self._has_credit() else float("inf")
+        if self.sender is None:
+            # No heartbeat is sent before the peer's Hello frame, so an overdue one would make the caller spin.
+            return min(self._looked_at + BOOKMARK_S, self._heard_at + SILENCE_S)
+        bookmark = self.sender.due() if self._has_credit() else float("inf")
         return min(bookmark, self._sent_at + BOOKMARK_S, self._heard_at + SILENCE_S)
 
     # --- inside --------------------------------------------------------------------------------

@@ -186,7 +186,7 @@ def _forge_watermarks(cache_dir: Path) -> None:
     encrypted_file.write(path, key, iter(forged))
 
 
-@scenario(NeverBackwards, broken={"watermarks-are-unsigned": {"kds.watermarks:_signature": returns("")}})
+@scenario(NeverBackwards, broken={"watermarks-are-unsigned": {"kds.watermarks:_signature": returns("0")}})
 async def proxy_feigns_a_revert(rig: Rig) -> None:
     """A proxy claims to be ahead of the log. Another one, which has missed a denial, still gets it."""
     cluster = await rig.cluster(size=1)

@@ -39,9 +39,10 @@ async def test_directories_and_backups_have_the_format_of_the_cluster_version(
     leader = await replicas.leader()
     await leader.submit(put("a"))
     before = b"".join([chunk async for chunk in backup.stream(leader)])
-    assert (before[:7], format_of(tmp_path / leader.id)) == (b"RMSNAP%c" % CURRENT, CURRENT), (
-        "the former build reads these"
-    )
+    assert (before[:7], format_of(tmp_path / leader.id)) == (
+        b"RMSNAP%c" % build.OLDEST_VERSION,
+        build.OLDEST_VERSION,
+    ), "the former build reads these"
 
     await leader.submit(Txn((put_version(NEXT),)))
     await eventually(

@@ -15,7 +15,8 @@ from chaos.zones.schedule import Schedule
 
 # 302: a replica that did not know its successor compared its old view with what that had sent.
 # 17: a zone deleted a proxy with its mesh, of which Global had not heard yet.
-FOUND = (302, 17)
+# 4: a link whose peer had not introduced itself never waited for its timer.
+FOUND = (302, 17, 4)
 
 
 @pytest.mark.slow

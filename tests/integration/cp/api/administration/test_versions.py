@@ -82,7 +82,7 @@ async def test_finishing_is_refused_while_a_voter_or_observer_is_older_or_unknow
     assert "cp-2 runs raftmesh former" in refused.text and "cp-3 is not connected" in refused.text
     status = (await api.get("/cluster")).json
     assert [status["version"], *(each["version"] for each in status["members"])] == [
-        CURRENT,
+        build.OLDEST_VERSION,
         NEXT,
         CURRENT,
         None,
@@ -91,7 +91,7 @@ async def test_finishing_is_refused_while_a_voter_or_observer_is_older_or_unknow
     assert level == "warning" and "cp-2 runs" in reminder and "cluster finish-upgrade" in reminder
 
     store.others = ()
-    assert (await api.call("POST", FINISH)).json == {"previousVersion": CURRENT, "version": NEXT}
+    assert (await api.call("POST", FINISH)).json == {"previousVersion": build.OLDEST_VERSION, "version": NEXT}
     assert (version_of(store.state), await checks(api, "upgrade")) == (NEXT, [])
     store.others = (away,)
     assert (await api.call("POST", FINISH)).json == {"previousVersion": NEXT, "version": NEXT}
