@@ -47,7 +47,6 @@ CLUSTER_ID = Record("kuma-cluster-id", str, synced=True)
 RESTORE_EPOCH = Record("restore-epoch.", Epoch, cached=4)
 # When a replica last sent a complete backup, in Unix seconds.
 LAST_BACKUP = Record("last-backup", int, unreadable=None)
-# By the range of indexes (mesh/records/epochs.py): the history against which watermarks are checked.
 # By the range of indexes (kds/epochs.py): the history against which watermarks are checked.
 LINEAGE = Record("lineage.", Lineage, cached=4)
 # By the range of indexes: how many reverts of all disks were noticed. Each write begins a restore epoch.
