@@ -5,16 +5,22 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import logging
 import socket
+import time
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from ipaddress import ip_address
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from dp.errors import BadInput
-from dp.host.checks import is_loopback, route_to
+from dp.credentials.issuer import load_issuer
+from dp.errors import BadInput, NoControlPlane
+from dp.host.checks import is_loopback, own_address, route_to
 from dp.options import Options
+from mesh.tasks.backoff import Backoff
+
+log = logging.getLogger("raftmesh.dp")
 
 CHECK_S: Final = 2.0
 CONNECT_S: Final = 2.0
@@ -53,6 +59,30 @@ def with_current_address(options: Options) -> Options:
                 return moved_to(options, new_address)
     # Without a network, the proxy can still start from its cache.
     return options
+
+
+def wait_for_address(options: Options) -> str:
+    """Return this host's address towards the control plane. At boot, the resolver or the route may come later.
+
+    Raises:
+        NoControlPlane: There was none within the bootstrap timeout.
+    """
+    issuer = load_issuer(options.issuer_file) if options.issuer_file else None
+    former = address_of(issuer.dataplane) if issuer else ""
+    deadline = time.monotonic() + options.bootstrap_timeout_s
+    backoff = Backoff(min(CHECK_S, options.backoff_max_s), options.backoff_max_s)
+    while True:
+        try:
+            return own_address(options.current_addresses())
+        except BadInput as error:
+            # With that address, the proxy can start from its cache.
+            if former and not is_lost(former):
+                return former
+            pause_s = backoff.failed()
+            if time.monotonic() + pause_s > deadline:
+                raise NoControlPlane(str(error)) from None
+            log.warning("control plane: cannot be located yet, retrying in %.1f s: %s", pause_s, error)
+            time.sleep(pause_s)
 
 
 async def next_address(options: Options) -> str:

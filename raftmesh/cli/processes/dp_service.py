@@ -12,7 +12,8 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from dp.errors import BadInput, Busy
-from dp.host.checks import is_loopback, own_address
+from dp.host.address import wait_for_address
+from dp.host.checks import is_loopback
 from dp.options import INGRESS_PORT, Options
 from mesh.formats.dns_names import is_1035_label
 from mesh.proxies.types import SIDECAR
@@ -146,7 +147,7 @@ def with_address(options: Options, flags: RunFlags) -> Options:
     """Complete the Dataplane with this host's address, and check its ports. Raises BadInput, Busy."""
     assert options.resource is not None
     networking = dict(options.resource["networking"])
-    networking["address"] = networking["address"] or own_address(options.current_addresses())
+    networking["address"] = networking["address"] or wait_for_address(options)
     # The Envoy of the previous runner may still have the ports.
     if not options.keep_envoy:
         inbounds = networking["inbound"] if _has_own_ports(flags) else []
@@ -258,7 +259,7 @@ def with_ingress_address(options: Options) -> Options:
     """Complete the ZoneIngress with this host's address, and check its port. Raises BadInput, Busy."""
     assert options.resource is not None
     networking = dict(options.resource["networking"])
-    address = networking["address"] or own_address(options.current_addresses())
+    address = networking["address"] or wait_for_address(options)
     networking["address"] = address
     networking["advertisedAddress"] = networking["advertisedAddress"] or address
     # The Envoy of the previous runner may still have the port.
