@@ -158,8 +158,3 @@ def parse_address(name: str, text: str) -> Address:
     if not colon or not port.isascii() or not port.isdigit() or int(port) > 65535:
         raise BadConfig(f"{name}: {text!r} is not HOST:PORT")
     return host.strip("[]"), int(port)
-
-
-def host_port(host: str, port: int) -> str:
-    """Return HOST:PORT, with brackets around an IPv6 address."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -19,6 +19,7 @@ from chaos.harness.machines import Machine
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.proxies import get
 from chaos.waiting import eventually
+from raftmesh.demo.launcher import replica_command
 
 _HOSTS_BYTES = 4096
 
@@ -74,7 +75,7 @@ class Host(Machine):
 
     async def start(self) -> None:
         """Start the replica, without waiting for it."""
-        await self.launch("cp", "run", *self.options)
+        await self.launch(*replica_command(None, *self.options, program=()))
 
     async def raftmesh(self, *arguments: str, check: bool = True) -> str:
         """Return the output of a command on this host, which uses the local token. Raises CommandFailed."""

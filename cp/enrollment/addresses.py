@@ -26,8 +26,8 @@ from mesh.records import REPLICA_URLS
 from mesh.transactions import put_of
 from mesh.view import View
 from raftstore.net.certificates import LOCAL_HOSTS
+from raftstore.net.sockets import host_port
 from raftstore.port import Store
-from raftstore.settings import host_port
 
 Server = Literal["api", "proxies", "kds"]
 

@@ -14,8 +14,9 @@ from cp.pki.certificates.own_names import default_address, own_addresses, source
 from cp.runtime.settings.member import member_dir, seeds_of
 from cp.runtime.settings.schema import Config
 from raftstore.log.data_directory import read_addresses
+from raftstore.net.sockets import host_port
 from raftstore.private_files import write_private
-from raftstore.settings import host_port, parse_address
+from raftstore.settings import parse_address
 
 
 def current_address(config: Config) -> str:

@@ -127,7 +127,7 @@ class Positions:
         if checkpoint.commit_index <= self._node.commit_index and not self._has_entry(checkpoint):
             return (
                 f"{peer} and {self._node.id} have committed different writes at index {checkpoint.commit_index}, "
-                "because reverted or copied disks went on without one of them"
+                "because reverted or copied disks continued without one of them"
             )
         return ""
 

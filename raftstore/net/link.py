@@ -7,23 +7,67 @@ import contextlib
 import socket
 import ssl
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, Protocol, cast
 
 from raftstore import limits
 from raftstore.net.certificates import BadCertificate, peer_identity
 from raftstore.net.frames import FrameDecoder, FrameError, Value, encode
 from raftstore.net.sockets import printable
 
-if TYPE_CHECKING:
-    from raftstore.net.transport import Transport
-
 REASON_CHARS_MAX = 400
+
+
+class Owner(Protocol):
+    """The user of the transport. All methods are called on the event loop and must return quickly."""
+
+    def greeting(self) -> Value:
+        """Return a small value for the hello."""
+        ...
+
+    def check_greeting(self, peer: str, address: str, greeting: Value) -> str:
+        """Return why a peer, which probably listens at this HOST:PORT, must not connect; or ""."""
+        ...
+
+    def peer_up(self, peer: str) -> None: ...
+
+    def peer_down(self, peer: str) -> None: ...
+
+    def frame(self, peer: str, value: Value) -> None:
+        """Raises FrameError for a value that a correct peer does not send; the link is then closed."""
+        ...
+
+    def batch_end(self) -> None:
+        """All frames that have been received are delivered."""
+        ...
+
+    def fail(self, error: BaseException) -> None:
+        """A task of the transport failed unexpectedly, so links would not be re-established."""
+        ...
+
+
+class LinkEvents(Protocol):
+    """The part of the transport that a link calls."""
+
+    owner: Owner
+
+    def now(self) -> float: ...
+    def opened(self, link: Link) -> None: ...
+    def check_identity(self, cluster_id: str, node_id: str, link: Link) -> None: ...
+    def is_needless(self, link: Link) -> bool: ...
+    def hello(self, to: str | None) -> dict[str, object]: ...
+    def hello_error(self, value: Value, link: Link) -> str | None: ...
+    def up(self, link: Link) -> None: ...
+    def is_live(self, link: Link) -> bool: ...
+    def record_failure(self, link: Link, why: str) -> None: ...
+    def refused(self, where: str, what: str, why: str) -> None: ...
+    def refused_as_duplicate(self, frame: tuple[Value, ...]) -> None: ...
+    def lost(self, link: Link, error: Exception | None) -> None: ...
 
 
 class Link(asyncio.Protocol):
     """One TLS connection."""
 
-    def __init__(self, transport: Transport, expected: str | None) -> None:
+    def __init__(self, transport: LinkEvents, expected: str | None) -> None:
         self._owner = transport
         self._decoder = FrameDecoder(limits.HELLO_BYTES_MAX)
         self._out: list[bytes] = []

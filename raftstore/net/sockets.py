@@ -38,6 +38,11 @@ async def resolve(host: str) -> list[str]:
     return sorted({str(answer[4][0]) for answer in answers})
 
 
+def host_port(host: str, port: int) -> str:
+    """Return HOST:PORT, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
 def printable(address: object) -> str:
     """Return a socket's address as HOST:PORT. A dual-stack socket reports IPv4 clients with a prefix."""
     if not isinstance(address, tuple) or len(address) < 2:

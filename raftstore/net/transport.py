@@ -36,7 +36,7 @@ import random
 import secrets
 import socket
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Protocol
+from typing import Any
 
 from raftstore import build, limits
 from raftstore.driver.interface import Address as Address
@@ -44,45 +44,16 @@ from raftstore.errors import WrongDataDir
 from raftstore.net.certificates import BadCertificate
 from raftstore.net.duplicates import Duplicate, DuplicateReplica, is_running_at
 from raftstore.net.frames import FrameError, Value, encode
-from raftstore.net.link import Link
+from raftstore.net.link import Link, Owner
 from raftstore.net.slots import Slots
-from raftstore.net.sockets import host_of, listening_socket, printable, reason_of, resolve
+from raftstore.net.sockets import host_of, host_port, listening_socket, printable, reason_of, resolve
 from raftstore.net.throttled_log import ThrottledLog
 from raftstore.net.tls import Tls
-from raftstore.settings import host_port
 
 log = logging.getLogger(__name__)
 
 # How often to check whether the certificate on disk was renewed.
 RENEWAL_S = 60.0
-
-
-class Owner(Protocol):
-    """The user of the transport. All methods are called on the event loop and must return quickly."""
-
-    def greeting(self) -> Value:
-        """Return a small value for the hello."""
-        ...
-
-    def check_greeting(self, peer: str, address: str, greeting: Value) -> str:
-        """Return why a peer, which probably listens at this HOST:PORT, must not connect; or ""."""
-        ...
-
-    def peer_up(self, peer: str) -> None: ...
-
-    def peer_down(self, peer: str) -> None: ...
-
-    def frame(self, peer: str, value: Value) -> None:
-        """Raises FrameError for a value that a correct peer does not send; the link is then closed."""
-        ...
-
-    def batch_end(self) -> None:
-        """All frames that have been received are delivered."""
-        ...
-
-    def fail(self, error: BaseException) -> None:
-        """A task of the transport failed unexpectedly, so links would not be re-established."""
-        ...
 
 
 class Transport:

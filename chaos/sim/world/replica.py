@@ -21,12 +21,13 @@ from raftstore.consensus.node import LEADER, Node, SnapshotMeta
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.driver.interface import Address
 from raftstore.log.group_commit import GroupCommit, ReplicaWal
+from raftstore.net.sockets import host_port
 from raftstore.replica.core import ReplicaCore
 from raftstore.replica.snapshots.compaction import Compactor
 from raftstore.replica.snapshots.receiving import Receiver
 from raftstore.replica.snapshots.sending import Sender
 from raftstore.requests.reads_and_writes import Requests
-from raftstore.settings import StoreConfig, host_port
+from raftstore.settings import StoreConfig
 from raftstore.state.feed import Feed
 from raftstore.state.machine import Applied
 from raftstore.state.records import State

@@ -21,7 +21,7 @@ from mesh.errors import FieldError
 from mesh.formats.durations import parse_lifetime_s
 from mesh.resource import UNNAMED_ZONE
 from raftmesh_api.zones import CREATE_INGRESS_JOIN_TOKEN, CREATE_ZONE_JOIN_TOKEN, ZoneJoinToken
-from raftstore.settings import host_port
+from raftstore.net.sockets import host_port
 
 
 # The token can create meshes, which the right to generate zone tokens alone does not allow.

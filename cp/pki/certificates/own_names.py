@@ -16,6 +16,9 @@ SIOCGIFCONF = 0x8912
 ENTRY_BYTES = 40 if struct.calcsize("P") == 8 else 32
 ADDRESS = slice(20, 24)
 INTERFACES_MAX = 256
+# See RFC 5014.
+IPV6_ADDR_PREFERENCES = 72
+IPV6_PREFER_SRC_PUBLIC = 2
 
 
 def own_names() -> list[str]:
@@ -45,6 +48,9 @@ def source_address(destination: str) -> str:
     try:
         family, kind, _, _, target = socket.getaddrinfo(destination, 9, type=socket.SOCK_DGRAM)[0]
         with socket.socket(family, kind) as unused:
+            # A temporary IPv6 address is replaced each day. The option fails for IPv4.
+            with contextlib.suppress(OSError):
+                unused.setsockopt(socket.IPPROTO_IPV6, IPV6_ADDR_PREFERENCES, IPV6_PREFER_SRC_PUBLIC)
             unused.connect(target)
             return str(unused.getsockname()[0])
     except OSError:
