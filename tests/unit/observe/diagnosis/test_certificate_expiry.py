@@ -81,7 +81,7 @@ def test_each_setting_with_a_file_is_watched_or_has_no_certificate() -> None:
     names = {
         field.name for field in fields_in(mi.type_info(Config)) if field.name.endswith(("_file", "_dir"))
     }
-    secrets = {"key_file", "tls_key_file", "token_file", "secret_id_file"}
+    secrets = {"key_file", "tls_key_file", "token_file", "secret_id_file", "secret_file"}
     watched_otherwise = {"tls_dir", "work_dir", "data_dir", "data_source_dir"}
     assert {name for name in names if not CERTIFICATE_SETTING.search(name)} == secrets | watched_otherwise
 
