@@ -115,5 +115,7 @@ class Schedule:
         if (host, address) in self._cut:
             return None
         if address in self.clusters:
-            return HostState(address, ca_id=self.clusters[address], has_quorum=True)
+            return HostState(
+                address, ca_id=self.clusters[address], has_quorum=True, members=tuple(self.clusters)
+            )
         return self._formations[address].state if address in self._formations else None

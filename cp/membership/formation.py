@@ -8,6 +8,7 @@ the empty hosts that it has found. The one with the lowest ID founds the cluster
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from itertools import permutations
 from typing import NamedTuple
 
 import msgspec
@@ -114,12 +115,12 @@ class Formation:
 
 
 def _choose_member(members: Mapping[str, HostState]) -> Join | Wait:
-    clusters = {state.ca_id: address for address, state in members.items()}
-    if len(clusters) > 1:
-        addresses = " and ".join(sorted(clusters.values()))
-        return Wait(
-            f"{addresses} belong to different clusters; stop the former one, or remove it from the name"
-        )
+    for (address, state), (other_address, other) in permutations(sorted(members.items()), 2):
+        # After a recovery of the quorum, two clusters have one CA.
+        is_split = state.has_quorum and other.has_quorum and state.host_id not in other.members
+        if is_split or state.ca_id != other.ca_id:
+            remedy = "stop the former one, or remove it from the name"
+            return Wait(f"{address} and {other_address} belong to different clusters; {remedy}")
     for address, state in members.items():
         if state.has_quorum:
             return Join(address)
@@ -127,8 +128,9 @@ def _choose_member(members: Mapping[str, HostState]) -> Join | Wait:
     return Wait(f"the cluster at {', '.join(sorted(members))} has no quorum; {remedy}")
 
 
-def is_replaced(own: HostState, other: HostState) -> bool:
-    """Return whether another member's state shows that this replica was removed, so that its log is not needed."""
+def is_replaced(own: HostState, others: Collection[HostState]) -> bool:
+    """Return whether the states of other members show that this replica was removed, so that its log is not needed."""
+    working = [other for other in others if other.ca_id == own.ca_id and other.has_quorum]
     # A member that lags may not know of this replica yet.
-    is_current = other.ca_id == own.ca_id and other.has_quorum and other.applied_index >= own.applied_index
-    return is_current and own.host_id not in other.members
+    is_known = any(other.applied_index >= own.applied_index for other in working)
+    return is_known and not any(own.host_id in other.members for other in working)

@@ -65,8 +65,12 @@ def next_promotion(
     if len(voters) + len(ready) < VOTERS_MIN or not ready:
         return None
     for member in ready:
-        if replaces := joining[member.id].replaces:
-            return Promotion(member, replaces if replaces in voters else "")
+        replaces = joining[member.id].replaces
+        if replaces in voters:
+            return Promotion(member, replaces)
+        # Its predecessor was removed at the join, but another replica may have filled that gap.
+        if replaces and len(voters) % 2 == 0:
+            return Promotion(member)
     if unreachable := sorted(voters & unreachable_s.keys()):
         lost = max(unreachable, key=unreachable_s.__getitem__)
         return Promotion(ready[0], lost) if unreachable_s[lost] >= LOST_AFTER_S else None
@@ -77,10 +81,15 @@ def next_promotion(
     return Promotion(invited[0]) if len(invited) >= 2 and len(voters) < VOTERS_MAX else None
 
 
-def lost_standby(joining: Mapping[str, JoiningReplica], unreachable_s: Mapping[str, float]) -> str:
+def lost_standby(
+    status: Status, joining: Mapping[str, JoiningReplica], unreachable_s: Mapping[str, float]
+) -> str:
     """Return a joined replica without a vote that is to be removed, or ""."""
+    pending = {member.id for member in status.members if member.wanted == "voter"}
     for node_id, replica in joining.items():
-        if replica.has_cluster_secret and unreachable_s.get(node_id, 0.0) >= STANDBY_LOST_AFTER_S:
+        # An unfinished promotion blocks every other change of the members.
+        is_removable = replica.has_cluster_secret or node_id in pending
+        if is_removable and unreachable_s.get(node_id, 0.0) >= STANDBY_LOST_AFTER_S:
             return node_id
     return ""
 
@@ -138,7 +147,7 @@ class Promoter:
                 await store.inner.add(member.id, member.address, True, replaces)
             else:
                 await store.inner.promote(member.id)
-        elif (lost := lost_standby(joining, unreachable_s)) and isinstance(store.inner, Operable):
+        elif (lost := lost_standby(status, joining, unreachable_s)) and isinstance(store.inner, Operable):
             log.warning("the standby %s cannot be reached, and is removed", lost)
             await store.inner.remove(lost)
         return now + POLL_S

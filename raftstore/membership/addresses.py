@@ -39,8 +39,8 @@ class Addresses:
         self._directory = directory
         self._links = links
         cached, configured = directory.addresses(), dict(config.peers)
-        # The peers of a replica that has joined are only those of that moment.
-        self.known: dict[str, str] = configured | cached if config.join else cached | configured
+        # The peers of a replica that has joined are only those of that moment, and may be removed long ago.
+        self.known = dict(cached) if config.join and len(cached) > 1 else cached | configured
         # Without a configured address it states none: its peers may reach it through a translated one.
         self._is_stated = self._id in configured
         self.known[self._id] = configured.get(self._id) or cached.get(self._id, config.listen)

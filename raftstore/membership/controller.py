@@ -22,7 +22,7 @@ from raftstore.requests.reads_and_writes import Requests
 from raftstore.settings import BadConfig, parse_address
 from raftstore.state import membership_record
 from raftstore.state.machine import StateMachine
-from raftstore.state.membership_record import RECORD_KEY, MembershipRecord, Refused, Step, Wanted
+from raftstore.state.membership_record import RECORD_KEY, Entry, MembershipRecord, Refused, Step, Wanted
 from raftstore.types import Absent, Put, Txn, VersionIs
 
 log = logging.getLogger(__name__)
@@ -132,6 +132,9 @@ class Membership:
         """Remove a member. If it is the leader, leadership is transferred first. Returns and raises as add."""
 
         def change(record: MembershipRecord, voters: tuple[str, ...]) -> MembershipRecord:
+            # A lagging replica may spread a member whose tombstone was dropped.
+            if node_id in self._addresses.known:
+                record = {node_id: Entry("", Wanted.OBSERVER), **record}
             changed = membership_record.removed(record, voters, node_id)
             present = [voter for voter in voters if voter == self._node.id or self._links.connected(voter)]
             if node_id in voters and not membership_record.is_spared(voters, node_id, present):

@@ -30,6 +30,10 @@ log = logging.getLogger(__name__)
 
 REPORT_S = 0.2
 SAVE_S = 1.0
+REVERTED_ALONE = (
+    "the disk of {own} was reverted to a time when it was the only voter, and {peer} has later writes; erase this "
+    "data directory and join again, or see `raftmesh docs operations/recovery`"
+)
 # An entry begins with a time and a random request ID.
 _CHECKED_BYTES = 4096
 

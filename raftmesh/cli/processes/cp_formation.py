@@ -20,7 +20,7 @@ from cp.process.join_challenge import addresses_of, answering, ask_hosts, ask_na
 from cp.runtime.settings.member import member_dir
 from cp.runtime.settings.schema import Config
 from mesh.formats.settings import SettingsError
-from raftmesh.cli.processes.cp_join import CannotJoin, Reload, attempt_file, has_other_data, join
+from raftmesh.cli.processes.cp_join import CannotJoin, Reload, attempt_file, join
 from raftmesh_api.transport.join_token import JoinToken
 from raftstore.errors import StoreError
 from raftstore.log.data_directory import read_meta
@@ -33,6 +33,8 @@ log = logging.getLogger(__name__)
 
 ROUND_S = 1.0
 MEMBERSHIP_POLL_S = 3.0
+# Longer than an election.
+NO_QUORUM_S = 8.0
 HAND_OVER_S = 15.0
 
 
@@ -45,11 +47,11 @@ async def become_member(config: Config, reload: Reload) -> None:
         StoreError, OSError: The files cannot be written.
     """
     read_keys(config.cluster)
+    waiting = ThrottledLog(log, time.monotonic)
     if read_meta(config.raft.data_dir) is not None and not attempt_file(config).exists():
-        await _found_with_data(config)
+        await _found_with_data(config, waiting)
         return
     formation = Formation(secrets.token_hex(8), has_seen_cluster=attempt_file(config).exists())
-    waiting = ThrottledLog(log, time.monotonic)
     while True:
         async with answering(config, formation):
             token = await _next_step(config, formation, waiting)
@@ -64,27 +66,40 @@ async def become_member(config: Config, reload: Reload) -> None:
         await asyncio.sleep(MEMBERSHIP_POLL_S)
 
 
-async def _found_with_data(config: Config) -> None:
-    """Make a restored or a single replica the first member, unless the name already has a working cluster."""
-    for address, state in (await ask_name(config)).states.items():
-        if state.has_quorum:
-            raise CannotJoin(f"{config.cluster.dns_name} has a cluster at {address}", has_other_data(config))
+async def _found_with_data(config: Config, waiting: ThrottledLog) -> None:
+    """Make a restored or a single replica the first member, unless the name leads to another cluster.
+
+    It does not wait for hosts that are off: it is a control plane already, and its proxies need it.
+    """
+    name = config.cluster.dns_name
+    responses = await ask_hosts(config, await _wait_for_dns(name, waiting))
+    members = [address for address, state in responses.states.items() if state.ca_id] + responses.refusing
+    if members:
+        raise CannotJoin(
+            f"{name} leads to a cluster at {', '.join(sorted(members))}, and {config.raft.data_dir} has the data of "
+            "another; empty that directory to join, or stop those replicas to keep this data"
+        )
     files.found_cluster(config)
+
+
+async def _wait_for_dns(name: str, waiting: ThrottledLog) -> list[str]:
+    while True:
+        try:
+            return await addresses_of(name)
+        except (OSError, ValueError) as error:
+            waiting.warning(name, f"waiting for DNS: cannot resolve {name}: {reason_of(error)}")
+        await asyncio.sleep(ROUND_S)
 
 
 async def _next_step(config: Config, formation: Formation, waiting: ThrottledLog) -> JoinToken | None:
     """Wait until there is a cluster, and return a token for it; None if this host is to found it."""
     name = config.cluster.dns_name
     while True:
-        try:
-            addresses = formation.addresses(await addresses_of(name), time.monotonic())
-        except (OSError, ValueError) as error:
-            waiting.warning(name, f"waiting for DNS: cannot resolve {name}: {reason_of(error)}")
-            await asyncio.sleep(ROUND_S)
-            continue
+        addresses = formation.addresses(await _wait_for_dns(name, waiting), time.monotonic())
         responses = await ask_hosts(config, addresses)
         has_allies = any(state.host_id != formation.state.host_id for state in responses.states.values())
-        if responses.refusing and not has_allies:
+        # A stranger at one outdated address must not end this host.
+        if 2 * len(responses.refusing) > len(responses.failures) and not has_allies:
             raise CannotJoin(
                 f"cluster.secretFile: the replicas of {name} at {', '.join(sorted(responses.refusing))} do not have "
                 "this secret and name; copy the file from one of them, and check that the name leads to your cluster"
@@ -108,18 +123,21 @@ async def wait_until_replaced(config: Config, store: SocketStore) -> None:
     """Return once the cluster has removed this replica in its absence, so that it has to join again."""
     ca_id = cluster_id(member_dir(config) / CA_CERT)
     was_member = False
+    had_quorum_at = time.monotonic()
     while True:
         await asyncio.sleep(MEMBERSHIP_POLL_S)
         # `doctor` reports a store that does not respond, and an unusable secret.
         with contextlib.suppress(StoreError, SettingsError):
             status = await store.status()
             is_removed = any(member.role == "removed" for member in status.members)
-            was_member = was_member or not is_removed
+            if status.has_quorum and not is_removed:
+                was_member = True
+                had_quorum_at = time.monotonic()
             # A replica that an operator has removed while it was running stays out until it is restarted.
-            if status.has_quorum or (is_removed and was_member):
+            if time.monotonic() - had_quorum_at < NO_QUORUM_S or (is_removed and was_member):
                 continue
             own = HostState(status.id, ca_id=ca_id, applied_index=status.applied_index)
-            if any(is_replaced(own, other) for other in (await ask_name(config)).states.values()):
+            if is_replaced(own, (await ask_name(config)).states.values()):
                 return
 
 
@@ -141,7 +159,10 @@ async def _try_hand_over(config: Config, store: SocketStore) -> bool:
     try:
         members = {member.id: member for member in (await store.status()).members}
         own = members[config.raft.node_id]
-        if is_voter(own) and not own.wanted and standbys[0] in members:
+        if own.id in standbys and not is_voter(own):
+            # A voter that stops at the same time must not choose this replica.
+            await store.remove(own.id)
+        elif is_voter(own) and not own.wanted and standbys[0] in members:
             await store.add(standbys[0], members[standbys[0]].address, True, own.id)
             log.info("%s takes over the vote of this replica", standbys[0])
     except StoreError as error:

@@ -84,7 +84,7 @@ def check_same_cluster(config: Config, text: str) -> None:
     grant = grant_in(unverified_claims(token.credential))
     ca_path = member_dir(config) / CA_CERT
     if grant.ca_id != cluster_id(ca_path):
-        raise CannotJoin(has_other_data(config))
+        raise CannotJoin(_has_other_data(config))
     # A replica that was replaced while it was down never learns of that, and its operator tries a new token.
     if unverified_claims(token.credential).get("iat", 0) > ca_path.stat().st_mtime:
         log.warning(
@@ -145,11 +145,10 @@ def parse_token(text: str) -> JoinToken:
         raise CannotJoin(str(error)) from None
 
 
-def has_other_data(config: Config) -> str:
-    """Return the error for a data directory that is not empty."""
+def _has_other_data(config: Config) -> str:
     return (
-        f"raft.dataDir: {config.raft.data_dir} has the data of another cluster; start without the token or secret "
-        "to keep that cluster, or use an empty directory"
+        f"raft.dataDir: {config.raft.data_dir} has the data of another cluster; start without the token to keep "
+        "that cluster, or use an empty directory"
     )
 
 
@@ -161,7 +160,7 @@ def _check_is_new(config: Config) -> None:
             "raft.tlsDir, raft.peers, raft.clusterId, raft.embedded: must not be set with a join token"
         )
     if read_meta(raft.data_dir) is not None and not attempt_file(config).exists():
-        problems.append(has_other_data(config))
+        problems.append(_has_other_data(config))
     if problems:
         raise CannotJoin(*problems)
 

@@ -211,7 +211,7 @@ def _check_is_alone(config: Config) -> None:
         )
     if config.cluster.dns_name:
         log.warning(
-            "this replica runs alone; to form a cluster with the other hosts of %s, add --secret-file",
+            "this replica runs alone; other hosts of %s join it with a token, or if all have --secret-file",
             config.cluster.dns_name,
         )
 

@@ -70,6 +70,7 @@ def test_a_host_that_has_seen_a_cluster_founds_none() -> None:
 def test_a_host_waits_for_one_cluster_with_a_quorum() -> None:
     host = Formation("a")
     assert "different clusters" in str(host.decide({"m": MEMBER, "n": replace(MEMBER, ca_id="other")}, {}))
+    assert "different clusters" in str(host.decide({"m": MEMBER, "n": replace(MEMBER, host_id="cp-2")}, {}))
     assert "no quorum" in str(host.decide({"m": replace(MEMBER, has_quorum=False)}, {}))
 
 
@@ -89,5 +90,6 @@ def test_a_replica_gives_up_its_log_only_for_a_current_member_of_its_cluster(
     doubt: dict[str, object],
 ) -> None:
     own = HostState("cp-2", ca_id="ca", applied_index=10)
-    assert is_replaced(own, MEMBER)
-    assert not is_replaced(own, replace(MEMBER, **doubt))
+    assert is_replaced(own, [MEMBER])
+    assert not is_replaced(own, [replace(MEMBER, **doubt)])
+    assert not is_replaced(own, [MEMBER, replace(MEMBER, host_id="cp-3", members=("cp-2", "cp-3"))])

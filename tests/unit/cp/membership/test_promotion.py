@@ -49,9 +49,15 @@ def test_a_replica_that_is_not_ready_or_an_observer_replaces_nobody() -> None:
 
 
 def test_a_replica_with_a_named_predecessor_replaces_no_other() -> None:
-    for named, removed in (("b", "b"), ("already-removed", "")):
-        joining = {"d": JoiningReplica("", 0, True, named)}
-        assert next_promotion(status(FOLLOWER, LOST, NEW), joining, {"c": 99}) == Promotion(NEW, removed)
+    joining = {"d": JoiningReplica("", 0, True, "b")}
+    assert next_promotion(status(FOLLOWER, LOST, NEW), joining, {"c": 99}) == Promotion(NEW, "b")
+    without_b = status(replace(FOLLOWER, id="e"), replace(FOLLOWER, id="f"), LOST, NEW)
+    assert next_promotion(without_b, joining, {"c": 99}) == Promotion(NEW)
+
+
+def test_a_replica_whose_predecessor_has_another_successor_is_a_standby() -> None:
+    cluster = status(replace(FOLLOWER, id="e"), replace(FOLLOWER, id="f"), NEW)
+    assert next_promotion(cluster, {"d": JoiningReplica("", 0, True, "b")}, {}) is None
 
 
 def test_the_record_of_a_join_lasts_until_the_replica_votes_or_is_gone() -> None:
@@ -70,7 +76,8 @@ def test_three_voters_only_grow_by_two_replicas_with_tokens() -> None:
 
 def test_a_lost_standby_is_removed_if_it_can_join_again_and_is_never_replaced() -> None:
     lost = {"e": STANDBY_LOST_AFTER_S}
-    assert lost_standby({"e": FROM_TEMPLATE}, lost) == "e"
-    assert not lost_standby({"e": FROM_TEMPLATE}, {"e": STANDBY_LOST_AFTER_S - 1})
-    assert not lost_standby({"e": VOTER}, lost)
+    assert lost_standby(status(), {"e": FROM_TEMPLATE}, lost) == "e"
+    assert not lost_standby(status(), {"e": FROM_TEMPLATE}, {"e": STANDBY_LOST_AFTER_S - 1})
+    assert not lost_standby(status(), {"e": VOTER}, lost)
     assert next_promotion(status(FOLLOWER, replace(FOLLOWER, id="c"), NEW), {"d": VOTER}, lost) is None
+    assert lost_standby(status(replace(NEW, id="e", wanted="voter")), {"e": VOTER}, lost) == "e"

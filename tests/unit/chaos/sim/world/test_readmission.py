@@ -5,8 +5,12 @@ from __future__ import annotations
 import pytest
 
 from chaos.sim.schedules.commands import Commands
+from chaos.sim.schedules.operators import join
+from chaos.sim.schedules.scenario import quiet_cluster
 from chaos.sim.world.cluster import Cluster
 from chaos.sim.world.coverage import Reached
+from chaos.sim.world.invariants import NodeCrashed
+from chaos.sim.world.replica import REAL
 
 
 def led_by_a() -> Cluster:
@@ -116,3 +120,17 @@ def test_a_deposed_leader_does_not_readmit_it() -> None:
     assert cluster.hosts["A"].node.voters == removed and cluster.hosts["E"].recovering
     cluster.settle()
     assert [line for line in cluster.lines if "B readmits E" in line]
+
+
+@pytest.mark.slow
+def test_a_founder_that_was_reverted_to_its_time_alone_ends() -> None:
+    cluster = quiet_cluster("A", REAL, spare="BC")
+    founder = cluster.hosts["A"]
+    founder.copy_disk()
+    for host_id in "BC":
+        founder.run_operator_command("join", host_id, join(founder, host_id))
+        cluster.run(1)
+    cluster.revert("A")
+    cluster.start("A")
+    with pytest.raises(NodeCrashed, match="when it was the only voter"):
+        cluster.step()
