@@ -128,9 +128,16 @@ def _choose_member(members: Mapping[str, HostState]) -> Join | Wait:
     return Wait(f"the cluster at {', '.join(sorted(members))} has no quorum; {remedy}")
 
 
-def is_replaced(own: HostState, others: Collection[HostState]) -> bool:
-    """Return whether the states of other members show that this replica was removed, so that its log is not needed."""
+def is_replaced(own: HostState, voters: Collection[str], others: Collection[HostState]) -> bool:
+    """Return whether the states of other members show that this replica was removed, so that its log is not needed.
+
+    Args:
+        voters: The voters according to this replica's log.
+    """
     working = [other for other in others if other.ca_id == own.ca_id and other.has_quorum]
     # A member that lags may not know of this replica yet.
-    is_known = any(other.applied_index >= own.applied_index for other in working)
-    return is_known and not any(own.host_id in other.members for other in working)
+    witnesses = [other for other in working if other.applied_index >= own.applied_index]
+    if own.host_id in voters:
+        # A cluster without most of these voters may stem from a reverted or recovered disk, and lack our writes.
+        witnesses = [other for other in witnesses if 2 * len({*voters} & {*other.members}) > len(voters)]
+    return bool(witnesses) and not any(own.host_id in other.members for other in working)

@@ -22,6 +22,7 @@ import msgspec
 from raftstore.consensus.filters.messages import NUMBER_MAX, Message, fault
 from raftstore.consensus.node import Node
 from raftstore.driver.interface import Driver, Lane, Links
+from raftstore.errors import WrongDataDir
 from raftstore.net.frames import Value
 from raftstore.state.membership_record import MEMBERS_MAX
 from raftstore.state.storage import Storage
@@ -30,15 +31,21 @@ log = logging.getLogger(__name__)
 
 REPORT_S = 0.2
 SAVE_S = 1.0
-REVERTED_ALONE = (
-    "the disk of {own} was reverted to a time when it was the only voter, and {peer} has later writes; erase this "
-    "data directory and join again, or see `raftmesh docs operations/recovery`"
-)
 # An entry begins with a time and a random request ID.
 _CHECKED_BYTES = 4096
 
 T = TypeVar("T")
 _Number = Annotated[int, msgspec.Meta(ge=0, le=NUMBER_MAX)]
+
+
+class RevertedOnlyVoter(WrongDataDir):
+    """A replica's disk is from a time when it was the only voter, so it would lead a second cluster."""
+
+    def __init__(self, node_id: str, peer: str) -> None:
+        super().__init__(
+            f"the disk of {node_id} was reverted to a time when it was the only voter, and {peer} has later writes. "
+            "Erase this data directory, and join again"
+        )
 
 
 class Checkpoint(NamedTuple):

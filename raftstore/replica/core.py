@@ -28,11 +28,10 @@ from raftstore.consensus.leader_steps import LeaderSteps
 from raftstore.consensus.node import Node
 from raftstore.driver.interface import Driver, Links
 from raftstore.driver.procedures import Procedures
-from raftstore.errors import WrongDataDir
 from raftstore.log.group_commit import GroupCommit
 from raftstore.membership.addresses import Addresses
 from raftstore.membership.controller import Membership
-from raftstore.membership.positions import REVERTED_ALONE, Checkpoint, Positions, parse
+from raftstore.membership.positions import Checkpoint, Positions, RevertedOnlyVoter, parse
 from raftstore.membership.readmission import Rejoin
 from raftstore.net.frames import FrameError, Value
 from raftstore.replica import garbage_collection
@@ -210,18 +209,19 @@ class ReplicaCore:
             checkpoint = None if greeting is None else parse(greeting, Checkpoint)
         except ValueError as error:
             return str(error)
+        divergence = self.positions.refusal(peer, checkpoint)
         committed = checkpoint.commit_index if checkpoint else 0
         node = self.node
         # A replica that is being rebuilt also passes through that membership, but has another leader.
         is_alone = node.voters == (self.id,) and node.leader in (None, self.id)
         # The only voter needs no message to commit, so silence would not keep it from accepting writes.
-        if is_alone and committed > node.last_index:
-            self.fail(WrongDataDir(REVERTED_ALONE.format(own=self.id, peer=peer)))
+        if is_alone and (divergence or committed > node.last_index):
+            self.fail(RevertedOnlyVoter(self.id, peer))
             return f"the disk of {self.id} was reverted"
         # All members that this replica knows may have been replaced since its last entry.
         if committed > node.commit_index and peer not in self.addresses.known:
             self.addresses.former.setdefault(peer, address)
-        return self.positions.refusal(peer, checkpoint)
+        return divergence
 
     def peer_up(self, peer: str) -> None:
         self.positions.peer_up(peer)

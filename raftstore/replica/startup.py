@@ -17,6 +17,7 @@ from raftstore.log import RealDisk
 from raftstore.log.data_directory import DataDir
 from raftstore.log.group_commit import ReplicaWal
 from raftstore.membership.addresses import is_anywhere
+from raftstore.membership.positions import RevertedOnlyVoter
 from raftstore.net.duplicates import DuplicateReplica
 from raftstore.net.tls import Tls, load_tls
 from raftstore.replica import garbage_collection
@@ -45,9 +46,9 @@ class Opened:
     own_addresses: list[Address]
 
     def record_failure(self, error: BaseException) -> None:
-        """Mark the directory of a duplicate, which a supervisor would otherwise start while the original restarts."""
+        """Mark the directory of an outdated copy, which a supervisor would otherwise start while its peers are away."""
         # A replica that waits for its readmission has made no promises.
-        if isinstance(error, DuplicateReplica) and not self.directory.recovering:
+        if isinstance(error, DuplicateReplica | RevertedOnlyVoter) and not self.directory.recovering:
             try:
                 self.directory.mark_as_duplicate(str(error))
             except OSError as reason:

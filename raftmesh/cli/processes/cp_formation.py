@@ -137,7 +137,8 @@ async def wait_until_replaced(config: Config, store: SocketStore) -> None:
             if time.monotonic() - had_quorum_at < NO_QUORUM_S or (is_removed and was_member):
                 continue
             own = HostState(status.id, ca_id=ca_id, applied_index=status.applied_index)
-            if is_replaced(own, (await ask_name(config)).states.values()):
+            voters = [member.id for member in status.members if is_voter(member)]
+            if is_replaced(own, voters, (await ask_name(config)).states.values()):
                 return
 
 

@@ -19,6 +19,7 @@ from cp.runtime.settings.loader import Loaded
 from cp.runtime.settings.member import is_managed, member_dir
 from cp.runtime.settings.ports import StoreUnusable
 from cp.runtime.settings.schema import Config
+from mesh.formats.settings import SettingsError
 from raftmesh.cli.processes import cp_formation, cp_join
 from raftstore.errors import StoreError
 from raftstore.net.certificates import CA_CERT
@@ -51,7 +52,11 @@ def prepare(config: Config, token: str, reload: Callable[..., Loaded], is_rebuil
     elif token:
         asyncio.run(cp_join.join(config, cp_join.parse_token(token), lambda member: reload(member).config))
     elif config.cluster.secret_file:
-        asyncio.run(cp_formation.become_member(config, lambda member: reload(member).config))
+        try:
+            asyncio.run(cp_formation.become_member(config, lambda member: reload(member).config))
+        except SettingsError as error:
+            # A secret store may write the file later, and systemd does not retry after an error in the settings.
+            raise cp_join.CannotJoin(*error.problems) from None
     elif cp_join.attempt_file(config).exists():
         raise StoreUnusable(f"a join was interrupted; repeat it with --join, or empty {config.raft.data_dir}")
     elif not config.raft.tls_dir and (member_dir(config) / CA_CERT).exists():

@@ -90,6 +90,13 @@ def test_a_replica_gives_up_its_log_only_for_a_current_member_of_its_cluster(
     doubt: dict[str, object],
 ) -> None:
     own = HostState("cp-2", ca_id="ca", applied_index=10)
-    assert is_replaced(own, [MEMBER])
-    assert not is_replaced(own, [replace(MEMBER, **doubt)])
-    assert not is_replaced(own, [MEMBER, replace(MEMBER, host_id="cp-3", members=("cp-2", "cp-3"))])
+    assert is_replaced(own, ["cp-1"], [MEMBER])
+    assert not is_replaced(own, ["cp-1"], [replace(MEMBER, **doubt)])
+    assert not is_replaced(own, ["cp-1"], [MEMBER, replace(MEMBER, host_id="cp-3", members=("cp-2", "cp-3"))])
+
+
+def test_a_voter_keeps_its_log_if_a_minority_has_continued_without_it() -> None:
+    own = HostState("cp-2", ca_id="ca")
+    voters = ["cp-1", "cp-2", "cp-3"]
+    assert not is_replaced(own, voters, [replace(MEMBER, members=("cp-1", "new-1", "new-2"))])
+    assert is_replaced(own, voters, [replace(MEMBER, members=("cp-1", "cp-3", "new-1"))])
