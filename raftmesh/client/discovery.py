@@ -98,6 +98,9 @@ class Discovery:
             body = send(request, tls, Timeout(VERIFY_S, per_read=True), follows_redirects=False).read().body
         except (RequestFailed, ResponseTooLarge, ssl.SSLError, ValueError) as error:
             raise NotSent(str(error)) from None
+        # A restored cluster has another ID. Its certificate for the cluster's name identifies it.
+        if address == self.replicas.last_resort:
+            return tls
         match body:
             case {"raftmesh": {"clusterId": cluster_id}} if (
                 cluster_id and cluster_id == self.replicas.cluster_id

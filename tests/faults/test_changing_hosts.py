@@ -47,7 +47,9 @@ async def start_service(harness: MeshHarness, name: str, token: str, *options: s
     machine = await harness.machine(Machine, name)
     machine.hostname = name
     (machine.directory / "index.html").write_text(name)
-    await machine.spawn("app", sys.executable, "-m", "http.server", "-d", str(machine.directory), "8080")
+    await machine.spawn(
+        "app", sys.executable, "-m", "http.server", "--bind=127.0.0.1", "-d", str(machine.directory), "8080"
+    )
     state = (f"--state-dir={machine.directory}/state", f"--work-dir={machine.directory}/work")
     await machine.launch("dp", "run", service, f"--join-token={token}", "--concurrency=1", *state, *options)
     return machine
@@ -203,6 +205,31 @@ async def test_all_hosts_are_replaced_at_once_with_another_secret(cluster: Named
         await cluster.hosts[0].until_diagnosed(f"{returned.node_id} is still running at {returned.address}")
 
 
+async def test_a_founder_that_is_reverted_to_its_time_alone_serves_nobody(cluster: NamedCluster) -> None:
+    template = cluster.options
+    cluster.options = []
+    (founder,) = await cluster.add()
+    await eventually(founder.is_ready, poll_s=0.25)
+    await founder.stop()
+    founder.options = cluster.options = template
+    await founder.start()
+    await eventually(founder.is_ready, poll_s=0.25)
+    snapshot = founder.directory / "snapshot"
+    founder.copy_disk(snapshot)
+    second, _ = await cluster.add(2)
+    await cluster.settled()
+    async with writing(second):
+        await revert(founder, snapshot)
+        await founder.until_logged("when it was the only voter")
+        await founder.kill()
+        await founder.start()
+        await founder.until_logged("an earlier start")
+        await founder.kill()
+        shutil.rmtree(founder.data_dir)
+        await founder.start()
+        await cluster.settled()
+
+
 async def test_empty_hosts_wait_while_a_cluster_may_exist(
     harness: MeshHarness, cluster: NamedCluster
 ) -> None:
@@ -347,5 +374,6 @@ async def test_a_proxy_waits_for_the_name_of_a_single_replica_and_follows_it(
     cluster.hosts = [host]
     await renumber_all(cluster)
     await host.start()
+    await eventually(host.is_ready, poll_s=0.25)
     await traffic.served_by(backend)
     assert not traffic.failures(), traffic.summary()

@@ -181,6 +181,7 @@ async def test_a_client_leaves_the_dns_name_once_it_knows_a_replica(
     replica = await start(make_api, tmp_path, RAFTMESH_CLUSTER_DNS_NAME="localhost")
     by_address, by_name = replica.listing.api
     assert by_name == by_address.replace("127.0.0.1", "localhost")
+    replica.listing = changed(replica.listing, cluster_id="before-a-restore")
     client = replica.client(LOST, [by_name])
     await asyncio.to_thread(client.index)
     assert client._addresses[0] == by_name
