@@ -29,7 +29,9 @@ NO_FALLBACKS: Patches = {
     "xds.envoy.resources.backends:activate_fallbacks": lambda original: lambda configs, _: Activated(configs)
 }
 EJECTS_INGRESSES: Patches = {
-    "xds.envoy.resources.backends:is_in_other_zones": lambda original: lambda *_: False
+    "xds.envoy.resources.backends:_with_fallbacks": lambda original: (
+        lambda *arguments, is_local: original(*arguments, is_local=True)
+    )
 }
 
 

@@ -294,8 +294,9 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         remote=kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
     )
     place = replace(locality_of(profile, policies), zone_first=True)
-    if not external and not backend.remote:
-        backend, place = _with_fallbacks(profile, backend, place)
+    is_local = not external and not backend.remote
+    backend, place = _with_fallbacks(profile, backend, place, is_local=is_local)
+    if is_local:
         backend, place = with_split(backend, place, version_split(ctx, profile.mesh, name))
     services = kubernetes_ports(ctx, facts, port_number)
     backend, place = with_unmeshed(ctx, backend, place, services, is_proxyless=profile.proxyless)
@@ -304,12 +305,11 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
 
 
 def _with_fallbacks(
-    profile: Profile, backend: Backend, place: ClientLocality
+    profile: Profile, backend: Backend, place: ClientLocality, *, is_local: bool
 ) -> tuple[Backend, ClientLocality]:
-    """Activate the fallback policies for a destination whose endpoints are all instances in the client's zone.
-
-    A zone proxy stands for many instances, so the errors of one of them must not eject it.
-    """
+    """Activate the fallback policies, if the destination's endpoints are all instances in the client's zone."""
+    if not is_local:
+        return backend, place  # a zone proxy stands for many instances, so one of them must not eject it
     if profile.proxyless:
         return backend, place  # gRPC has neither these detectors nor a panic mode
     configs, kinds = activate_fallbacks(backend.configs, backend.protocol)
@@ -458,8 +458,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
     )
     place = locality_of(profile, policies)
     is_remote = is_in_other_zones(ctx, profile.mesh, service, profile.zone)
-    if not is_remote:
-        backend, place = _with_fallbacks(profile, backend, place)
+    backend, place = _with_fallbacks(profile, backend, place, is_local=not is_remote)
     spans_zones = is_remote and global_split(ctx, profile.mesh, service) is not None
     split = tagged_split(ctx, profile.mesh, service)
     backend, place = with_split(backend, place, split, spans_zones=spans_zones)
@@ -484,7 +483,7 @@ def outside_backend_items(ctx: Context, profile: Profile, cluster: str, record: 
         caps_rto=profile.caps_rto,
         has_unmeshed=True,
     )
-    backend, place = _with_fallbacks(profile, backend, locality_of(profile, policies))
+    backend, place = _with_fallbacks(profile, backend, locality_of(profile, policies), is_local=True)
     return eds_items(ctx, backend, assignments.outside_assignment.query(cluster, record, place))
 
 
