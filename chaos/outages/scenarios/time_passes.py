@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import time
+
+from cryptography import x509
 
 from chaos.harness import kit
+from chaos.harness.clusters import START_S, Cluster
 from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS, Style
 from chaos.outages.promises import ClocksDoNoHarm, StepsAreAcknowledged
 from chaos.outages.rig import Rig
@@ -18,6 +22,11 @@ WAITS_FOR_NOBODY: Patches = {
     "cp.rollouts.mtls_rollout:awaited_proxies": lambda original: lambda view, mesh: {}
 }
 OWN_CLOCK = {"cp.runtime.view.clock:Clock.observe": lambda original: lambda self, others, asked_at: None}
+
+
+async def _trusted_cas(cluster: Cluster) -> set[str]:
+    trusts = (await cluster.call("GET", f"/meshes/{MESH}/meshtrusts"))["items"]
+    return {bundle["pem"]["value"] for trust in trusts for bundle in trust["spec"]["caBundles"]}
 
 
 @scenario(StepsAreAcknowledged, broken={"steps-wait-for-nobody": WAITS_FOR_NOBODY}, styles=[Style.KUMA_2])
@@ -58,11 +67,7 @@ async def rotation_outlives_command_and_leader(rig: Rig) -> None:
     )
     traffic = await rig.traffic(web, "backend", backend)
 
-    async def trusted_cas() -> set[str]:
-        trusts = (await cluster.call("GET", f"/meshes/{MESH}/meshtrusts"))["items"]
-        return {bundle["pem"]["value"] for trust in trusts for bundle in trust["spec"]["caBundles"]}
-
-    old_cas = await trusted_cas()
+    old_cas = await _trusted_cas(cluster)
     rig.check(old_cas, "the mesh trusts no CA")
 
     async def is_at(state: str, step: str) -> bool:
@@ -83,7 +88,7 @@ async def rotation_outlives_command_and_leader(rig: Rig) -> None:
     await eventually(lambda: is_at("Completed", "verify"), "the rotation has completed", 90.0, poll_s=0.2)
 
     async def has_new_ca_only() -> bool:
-        cas = await trusted_cas()
+        cas = await _trusted_cas(cluster)
         return bool(cas) and cas.isdisjoint(old_cas)
 
     await eventually(has_new_ca_only, "the mesh trusts only the new CA", 30.0, poll_s=0.2)
@@ -100,6 +105,10 @@ async def wrong_clock(rig: Rig) -> None:
     clock.jump(300)
     await cluster.start()
     await rig.mesh(cluster)
+    # If that replica leads, it creates the CA. With one that is not valid yet, the traffic would never begin.
+    for pem in await eventually(lambda: _trusted_cas(cluster), "the mesh has a CA", START_S, poll_s=0.2):
+        valid_from = x509.load_pem_x509_certificate(pem.encode()).not_valid_before_utc
+        rig.check(valid_from.timestamp() <= time.time(), f"the CA is only valid from {valid_from}")
     web, backend = await asyncio.gather(
         rig.proxy(cluster, "web-1", calls=["backend"], via=[third]),
         rig.proxy(cluster, "backend-1", via=[first, wrong]),

@@ -50,6 +50,7 @@ async def _at_once(self: object) -> None:
 ADMITS: dict[str, Patches] = {
     "admits-older-builds": {
         "raftstore.build:check_supported": lambda _: lambda *_: None,
+        "raftstore.net.transport:Transport._versions_error": lambda _: lambda *_: None,
         "raftstore.net.transport:Transport._too_old": lambda _: lambda *_: None,
     }
 }
