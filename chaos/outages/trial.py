@@ -68,9 +68,11 @@ def declared() -> dict[str, Scenario]:
     return _DECLARED
 
 
-def break_build(name: str, build: str) -> None:
+def break_build(module: str, name: str, build: str) -> None:
     """Make this process one of a scenario's broken builds."""
-    apply(declared()[name].broken[build])
+    # Each process of the scenario calls this, so it does not import the other scenarios.
+    importlib.import_module(module)
+    apply(_DECLARED[name].broken[build])
 
 
 async def play(
@@ -86,7 +88,7 @@ async def play(
         RigFailed: The scenario could not be staged.
         kit.Unavailable: This machine lacks something that it needs.
     """
-    environ = at_start(directory, break_build, chosen.name, broken) if broken else {}
+    environ = at_start(directory, break_build, chosen.play.__module__, chosen.name, broken) if broken else {}
     async with Network(0) as network:
         rig = Rig(directory, network, chosen.promise, environ, build)
         rig.style = style
