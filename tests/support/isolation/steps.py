@@ -24,6 +24,7 @@ from mesh.analysis.registry import Needs
 from mesh.analysis.runner import analyze_resource
 from mesh.documents.codec import decode_value, to_json
 from mesh.policy.inspection import attachments, documents
+from mesh.policy.merging.subset import TooManySubsets
 from mesh.view import View
 from mesh.work import Meter, Overrun, run_metered
 from tests.support.effects.observed import CONFIG, ZONE
@@ -111,7 +112,7 @@ def _refusable(inspection: Callable[[], object]) -> None:
     """The API may refuse to inspect what is too costly, as long as it finds that out within its budget."""
     try:
         run_metered(Meter("inspection"), inspection)
-    except Overrun:
+    except (Overrun, TooManySubsets):
         return
 
 
