@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Sequence
 from statistics import fmean
@@ -38,7 +39,9 @@ class Experience(NamedTuple):
         return Experience(len(outcomes), bad_share, fmean(latencies))
 
     def is_worse_than(self, before: Experience) -> bool:
-        if self.bad_share > 2 * before.bad_share + 0.02:
+        # A service that fails at random may have been lucky during the hundred or so calls before.
+        standard_error = math.sqrt(before.bad_share * (1 - before.bad_share) / before.calls)
+        if self.bad_share > 2 * (before.bad_share + standard_error) + 0.02:
             return True
         is_repair = self.bad_share < before.bad_share / 2
         return not is_repair and self.mean_s > 1.5 * before.mean_s + 0.04
