@@ -1,4 +1,4 @@
-"""Chooses the cases: few that cover all valid pairs of values, or all valid triples of three dimensions."""
+"""Chooses the cases: few that cover all valid pairs of values."""
 
 from __future__ import annotations
 
@@ -22,7 +22,6 @@ OPTIONAL = OF_KUMA | OF_KUBERNETES
 LEFT_OUT: tuple[frozenset[Value], ...] = (OPTIONAL, OF_KUBERNETES, OF_KUMA, frozenset())
 """The values that a run may have to leave out. Its cases still cover all valid pairs of the others."""
 STORED = Path(__file__).with_name("pairs.txt")  # computing it takes half a minute
-TRIPLE = ("destination", "identity", "policy")
 
 
 def _factors(without: Collection[Value]) -> dict[str, list[Value]]:
@@ -119,15 +118,6 @@ def completed(
         return next(filter(None, (search({**chosen, lacking[0]: each}, remaining) for each in options)), None)
 
     return search(given, rules)
-
-
-def triples(without: Collection[Value] = ()) -> list[Case]:
-    """A case for each valid triple of destination, identity and policy."""
-    given = (
-        dict(zip(TRIPLE, each, strict=True))
-        for each in itertools.product(*map(DIMENSIONS.__getitem__, TRIPLE))
-    )
-    return list(filter(None, (completed(each, without) for each in given)))
 
 
 def witnesses() -> dict[Case, Rule]:
