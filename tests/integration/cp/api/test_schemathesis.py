@@ -24,6 +24,7 @@ from schemathesis.specs.openapi import checks
 
 from chaos.hostile.samples import WRITTEN, sample
 from chaos.memory.store import MemoryStore
+from chaos.waiting import eventually
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from mesh.registry import KINDS
@@ -59,8 +60,14 @@ async def start() -> Running:
     base = f"http://127.0.0.1:{worker.ports['apiServer.http.port']}"
     documents = [sample(KINDS["Mesh"], "default"), *map(sample, WRITTEN)]
     async with aiohttp.ClientSession() as session:
-        async with session.post(f"{base}/transactions", json=documents) as answer:
-            assert answer.status == 200, await answer.text()
+
+        async def is_written() -> bool:
+            async with session.post(f"{base}/transactions", json=documents) as answer:
+                # A busy replica asks its client to retry.
+                assert answer.status in (200, 429), await answer.text()
+                return answer.status == 200
+
+        await eventually(is_written, "the samples are written", 60.0, poll_s=1)
         async with session.get(f"{base}/openapi.json") as answer:
             return Running(worker, store, base, await answer.json())
 
@@ -70,7 +77,7 @@ def running() -> Iterator[Running]:
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, daemon=True)
     thread.start()
-    running = asyncio.run_coroutine_threadsafe(start(), loop).result(30.0)
+    running = asyncio.run_coroutine_threadsafe(start(), loop).result(120.0)
 
     async def stop() -> None:
         await running.worker.stop()
