@@ -12,6 +12,7 @@ import asyncio
 import itertools
 import threading
 from collections.abc import Iterator
+from fnmatch import fnmatch
 from typing import Any, NamedTuple
 
 import aiohttp
@@ -97,8 +98,10 @@ def test_answers_are_as_described(running: Running) -> None:
     schema.config.base_url = running.base
     failures: dict[str, list[str]] = {}
     seen: dict[str, set[int]] = {}
-    for found in schema.get_all_operations():
-        operation = found.ok()
+    operations = [found.ok() for found in schema.get_all_operations()]
+    # The samples are read first, because a generated request may start a rotation, which replaces the MeshIdentity.
+    operations.sort(key=lambda operation: not fnmatch(operation.label, "GET */{name}"))
+    for operation in operations:
         if operation.label not in KEPT:
             try_out(operation, failures, seen.setdefault(operation.label, set()))
     assert not failures, "\n".join(f"{label}: {texts[0]}" for label, texts in failures.items())
