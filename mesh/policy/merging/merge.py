@@ -18,20 +18,23 @@ import msgspec
 from mesh.policy.values import PolicyConfig
 from mesh.work import spend
 
+# Nearly all are dicts, and the check for the abstract class takes several times as long.
+_OBJECTS = (dict, Mapping)
+
 
 def merge_patch(target: Any, patch: Any) -> Any:
     """Return the result of applying a JSON merge patch (RFC 7396), except that `append…` lists are concatenated.
 
     Neither argument is modified, but the result shares the unchanged parts with them.
     """
-    if not isinstance(patch, Mapping):
+    if not isinstance(patch, _OBJECTS):
         return patch
-    result = dict(target) if isinstance(target, Mapping) else {}
+    result = dict(target) if isinstance(target, _OBJECTS) else {}
     spend(1 + len(patch))
     for key, value in patch.items():
         if value is None:
             result.pop(key, None)
-        elif collects(key) and isinstance(value, list) and isinstance(result.get(key), list):
+        elif isinstance(value, list) and collects(key) and isinstance(result.get(key), list):
             result[key] = result[key] + value
         else:
             result[key] = merge_patch(result.get(key), value)
