@@ -132,6 +132,9 @@ class Forwarder:
             return
         if leader is None:
             self._routeless_since = now
+        else:
+            # An election that has ended does not explain a later timeout.
+            self._why = f"the leader {leader} may be overloaded or cut off"
         self._route = leader
         self._restart()
 

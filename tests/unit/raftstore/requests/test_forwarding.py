@@ -66,6 +66,18 @@ def test_writes_go_to_the_leader_in_order_and_answers_come_back() -> None:
     assert results.got == {2: Outcome(9)} and len(sender) == 2
 
 
+@pytest.mark.parametrize("is_sent", [True, False])
+def test_a_timeout_is_not_blamed_on_an_election_that_has_ended(is_sent: bool) -> None:
+    sender, results = forwarder(), Results()
+    sender.set_route(None, 0.0, "they are electing one")
+    sender.set_route("n1", 0.1)
+    sender.submit(txn(1), 5.0, 0.2, results.of(1))
+    if is_sent:
+        sender.flush(0.2)
+    sender.tick(5.0)
+    assert "the leader n1 may be overloaded" in str(results.got[1])
+
+
 def test_a_new_leader_is_sent_everything_that_is_open_in_order() -> None:
     sender, results = forwarder(), Results()
     sender.set_route("n1", 0.0)
