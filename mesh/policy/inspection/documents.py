@@ -40,8 +40,11 @@ from mesh.policy.values import Entry, Item, Source
 from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS, ROUTE_KINDS, PolicyKind
 from mesh.resource import Resource
+from mesh.work import spend
 
 Json = dict[str, Any]
+# Reading a `from` element and listing its origin, which is repeated for each inbound.
+_WORK_PER_ENTRY = 12
 
 
 def rules_document(reader: Reader, dataplane: Resource, *, shadow: bool = False) -> Json:
@@ -133,7 +136,9 @@ def _rule_json(
 
 def _from_json(kind: PolicyKind, matched: MatchedPolicies, steps: Steps) -> Iterator[Json]:
     for endpoint, policies in _by_port(matched):
-        if rules := from_subset_rules(kind.name, list(from_entries(policies)), steps):
+        entries = list(from_entries(policies))
+        spend(_WORK_PER_ENTRY * len(entries))
+        if rules := from_subset_rules(kind.name, entries, steps):
             yield {"inbound": _endpoint_json(endpoint), "rules": [_subset_json(rule) for rule in rules]}
 
 
