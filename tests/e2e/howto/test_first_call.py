@@ -49,8 +49,8 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
         yield opened
 
 
-def apply(shell: Terminal, document: Json) -> str:
-    return shell.follow(Step(f"echo '{json.dumps(document)}' | raftmesh apply -f -", None))
+def apply(shell: Terminal, document: Json, options: str = "") -> str:
+    return shell.follow(Step(f"echo '{json.dumps(document)}' | raftmesh apply -f - {options}", None))
 
 
 @pytest.mark.process
@@ -145,7 +145,8 @@ def test_a_denied_caller_does_not_reach_a_tcp_application(shell: Terminal) -> No
     denial = policy(
         "MeshTrafficPermission", "no-guests", rules=[{"default": {"deny": [{"spiffeID": guest}]}}]
     )
-    assert "TCP ports" not in apply(shell, denial)
+    # Once the call above has been reported, its denial needs a confirmation.
+    assert "TCP ports" not in apply(shell, denial, "--yes")
     shell.follow(Step(call, ""))
 
     before = (shell.directory / "accepted").read_text()
