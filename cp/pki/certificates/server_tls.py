@@ -64,19 +64,17 @@ def certify_single_replica(config: Config) -> None:
     if current not in (anchor, reissued):
         return
     anchor_names = host_names(x509.load_pem_x509_certificate(anchor.read_bytes()))
-    if current == anchor and set(_published_names(config)) <= set(anchor_names):
+    published = {configured_host(config) or default_address(), config.cluster.dns_name} - {""}
+    if current == anchor and published <= set(anchor_names):
         return
     directory = reissued.parent
     write_pair(directory / CA_CERT, directory / CA_KEY, Pair(anchor.read_bytes(), anchor_key.read_bytes()))
     issue(directory, config.raft.node_id, [*_all_names(config), *anchor_names], days=CA_DAYS)
 
 
-def _published_names(config: Config) -> list[str]:
-    return list(filter(None, [configured_host(config) or default_address(), config.cluster.dns_name]))
-
-
 def _all_names(config: Config) -> list[str]:
-    return list(dict.fromkeys([*own_names(), *_published_names(config)]))
+    names = [*own_names(), configured_host(config), config.cluster.dns_name]
+    return list(dict.fromkeys(filter(None, names)))
 
 
 def _reissued_files(config: Config) -> tuple[Path, Path]:

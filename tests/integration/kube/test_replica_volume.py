@@ -7,6 +7,7 @@ from pathlib import Path
 from kube.replicas import volume
 from kube.replicas.formation import Holds
 from raftstore.limits import RESTORE_EPOCH_GAP
+from raftstore.log.data_directory import DISCARDED
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.settings import StoreConfig
 
@@ -37,7 +38,7 @@ async def test_a_rebuild_that_was_interrupted_does_not_vote_and_counts_as_empty(
     finally:
         await replica.close()
     assert volume.examine(tmp_path) == (Holds.EMPTY, "")
-    assert any((tmp_path / volume.DISCARDED / "snapshots").iterdir())
+    assert any((tmp_path / DISCARDED / "snapshots").iterdir())
 
 
 def test_data_that_cannot_be_read_is_not_taken_for_an_empty_volume(tmp_path: Path) -> None:

@@ -153,7 +153,7 @@ async def test_a_guard_from_before_a_restore_writes_nothing(
     await api.mesh()
     guard_id = await started(api, timeout("a", 9))
     monkeypatch.setattr(
-        "cp.restore.epoch.RESTORE_EPOCH_GAP", api.worker.live.index + 1
+        "kds.epochs.RESTORE_EPOCH_GAP", api.worker.live.index + 1
     )  # the next index begins one
     guard = await aborted(api, guard_id)
     assert guard["state"] == "inconclusive" and "restored" in guard["message"]
