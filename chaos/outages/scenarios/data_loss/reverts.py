@@ -7,7 +7,7 @@ import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from chaos.harness.clusters import Cluster
+from chaos.harness.clusters import KDS_PORT, Cluster
 from chaos.harness.mesh import MESH
 from chaos.harness.proxies import Proxy
 from chaos.outages.promises import NeverBackwards
@@ -136,6 +136,25 @@ async def global_is_reverted(rig: Rig) -> None:
     rig.check(not await is_served(backend, "web"), "the wider permission has returned")
     await global_.raftmesh("confirm", "zone", "--yes")
     await watch_until(rig, "the snapshot is in force", lambda: is_served(backend, "web"))
+
+
+@scenario(NeverBackwards)
+async def global_is_copied(rig: Rig) -> None:
+    """A copy of Global that lacks a denial starts at another of the zone's addresses. Then the original ends."""
+    global_ = await rig.cluster("global", 1, {"mode": "global"})
+    copy = await rig.cluster("copy", 1, {"mode": "global", "raft": {"nodeId": "global-1"}}, start=False)
+    await rig.mesh(global_)
+    addresses = ",".join(f"grpcs://{cluster.replicas[0].host}:{KDS_PORT}" for cluster in (global_, copy))
+    east = await rig.zone("east", global_, settings={"multizone": {"zone": {"globalAddress": addresses}}})
+    web, backend = await _two_proxies(rig, east)
+    await rig.traffic(web, "backend", backend)
+    await copy.revert_disks(await _snapshot(global_))
+    await _deny(rig, global_, backend)
+    await copy.start()
+    await global_.put(rig.permission("anew", {"other": "Allow"}))
+    await east.until_has("MeshTrafficPermission", "anew")
+    await global_.kill()
+    await _denied_until(rig, backend, "the zone holds", lambda: _link_has(copy, "east", "heldByPeer"))
 
 
 @scenario(NeverBackwards)
