@@ -53,6 +53,7 @@ def constants() -> str:
             "chaos",
             "cp",
             "dp",
+            "kds",
             "kube",
             "mesh",
             "observe",
