@@ -24,6 +24,9 @@ from tests.support.policies.opa import OPA
 
 SCENARIO_S = 600.0
 PATHS_AT_ONCE = 2
+RUNNABLE_THREADS_PER_CORE = 4
+START_PAUSE_S = 0.05
+START_PAUSES_MAX = 10
 PATHS_IN_CI = (Path.DIRECT, Path.TRANSPARENT)
 CASES = [
     pytest.param(
@@ -59,12 +62,30 @@ async def observe(scenario: Scenario, deployment: Deployment) -> Observation:
     return Observation(saw, None if scenario.reference.executed is None else call.logged())
 
 
+async def wait_for_spare_cpu() -> None:
+    """Wait briefly, and longer while many threads of this machine wait for a core.
+
+    If all clients started at once, the servers and proxies that they share would stall for ten seconds and more.
+    Timeouts would then expire with and without a mesh.
+    """
+    limit = RUNNABLE_THREADS_PER_CORE * (os.cpu_count() or 1)
+    for _ in range(START_PAUSES_MAX):
+        await asyncio.sleep(START_PAUSE_S)
+        runnable = pathlib.Path("/proc/loadavg").read_text().split()[3].partition("/")[0]
+        if int(runnable) <= limit:
+            return
+
+
 async def run_path(harness: MeshHarness, path: Path, scenarios: Sequence[Scenario]) -> PathResult:
-    """Deploy a path, and play its scenarios at the same time."""
+    """Deploy a path, and play its scenarios side by side."""
     servers = dict.fromkeys(scenario.server for scenario in scenarios if scenario.server is not None)
     deployment = Deployment(harness, path, list(servers))
     await deployment.start()
-    observed = await asyncio.gather(*(observe(scenario, deployment) for scenario in scenarios))
+    playing = []
+    for scenario in scenarios:
+        await wait_for_spare_cpu()
+        playing.append(asyncio.create_task(observe(scenario, deployment)))
+    observed = await asyncio.gather(*playing)
     evidence = [f"the logs are in {harness.directory}"]
     if observed != [scenario.expected(path) for scenario in scenarios]:
         # A status alone does not tell which proxy lost the request, or why.
