@@ -42,6 +42,7 @@ nav:
   - start/services.md
   - start/kuma-zones.md
   - start/installation.md
+  - start/compose-test.md
   - start/compose.md
   - start/*
 - Concepts:

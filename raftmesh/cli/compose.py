@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import shlex
-import signal
 import sys
 import textwrap
 from collections.abc import Sequence
@@ -21,15 +19,15 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import narration, show, warn
 from raftmesh.cli.parameters import LIFETIME, PATH, Parsed, exclusive, flag, output_option, pass_flags
 from raftmesh.cli.tables import table
-from raftmesh.compose import scenarios
 from raftmesh.compose.application import Application, Choices, ServicePort, analyze, parse_service_port
-from raftmesh.compose.deployment import Deployment, Interrupted
-from raftmesh.compose.docker_api import Engine, EngineError
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.image import DEFAULT_BASE, build_image
 from raftmesh.compose.overlay import HEADER, Overlay
-from raftmesh.compose.project import Project, engine_socket, find_project
-from raftmesh.compose.scenarios import Check, Result
+from raftmesh.compose.project import Project, find_project, require_compose, running_project
+from raftmesh.compose.resilience import reports, session
+from raftmesh.compose.resilience.commands import Command
+from raftmesh.compose.resilience.results import Report, Status, accept
+from raftmesh.compose.resilience.runner import Settings
 
 CANNOT_TEST = 2
 INTERRUPTED = 130
@@ -38,7 +36,7 @@ _SERVICE_PORT = Parsed("service:port", parse_service_port, None)
 
 @group()
 def compose() -> None:
-    """Add the mesh to your Docker Compose application, and test it under faults."""
+    """Test your Docker Compose application under faults, and add the mesh to it."""
 
 
 @dataclass(frozen=True)
@@ -63,6 +61,21 @@ class ProjectFlags:
         if self.project_name:
             flags.append(f"--project-name={self.project_name}")
         return find_project(self.files, flags)
+
+    def name(self) -> str:
+        """Return the name of the selected project, also without a suitable Compose. Raises ComposeError."""
+        if self.project_name:
+            return self.project_name
+        try:
+            require_compose()
+        except ComposeError:
+            name = os.environ.get("COMPOSE_PROJECT_NAME") or running_project()
+            if self.files or self.env_files or not name:
+                raise ComposeError(
+                    "the project is not known; start it, and name it with --project-name"
+                ) from None
+            return name
+        return str(self.project().config()["name"])
 
 
 @dataclass(frozen=True)
@@ -160,13 +173,20 @@ def _write_overlay(project: Project, flags: InitFlags) -> Application:
     return application
 
 
-def _command_line() -> str:
-    """Return the running command with the flags that it was given."""
+def _command_line(*omitted: str) -> str:
+    """Return the running command with the flags that it was given, except the omitted ones."""
     context = click.get_current_context()
     words = context.command_path.split()
     for param in context.command.params:
-        if context.get_parameter_source(param.name) is click.ParameterSource.COMMANDLINE:
-            given = context.params[param.name]
+        is_given = context.get_parameter_source(param.name) is click.ParameterSource.COMMANDLINE
+        if not is_given or not isinstance(param, click.Option) or name_of(param) in omitted:
+            continue
+        given = context.params[param.name]
+        if param.is_flag:
+            words.append(name_of(param))
+        elif param.type is LIFETIME:
+            words += [name_of(param), f"{given:g}s"]
+        else:
             words += [f"{name_of(param)}={value}" for value in (given if param.multiple else [given])]
     return shlex.join(words)
 
@@ -175,24 +195,100 @@ def _command_line() -> str:
 class ScenarioFlags:
     """The flags of `raftmesh compose test`."""
 
-    names: Sequence[str] = flag(
+    verify: str = flag(
+        "--verify",
+        default="",
+        metavar="COMMAND",
+        help="a shell command that succeeds if the data is right; it is repeated after each fault",
+    )
+    reset: str = flag(
+        "--reset",
+        default="",
+        metavar="COMMAND",
+        help="a shell command that repairs or clears the data; it runs first, and after damage",
+    )
+    patterns: Sequence[str] = flag(
         "--scenario",
         multiple=True,
-        metavar="NAME[:SERVICE]",
-        help=f"one of {', '.join(scenarios.SCENARIOS)}; can be repeated (default: all but the last)",
+        metavar="NAME",
+        help="run only these: kill, kill:db or '*:db'; can be repeated",
     )
-    duration_s: float = flag(
-        "--duration", type=LIFETIME, default="10s", help="how long a control plane fault lasts (default: 10s)"
+    excluded: Sequence[str] = flag(
+        "--exclude",
+        multiple=True,
+        metavar="SERVICE",
+        help="do not disturb a service or its calls; can be repeated",
+    )
+    control_plane: bool = flag(
+        "--control-plane", is_flag=True, help="disturb the overlay's replicas and sidecars instead"
+    )
+    dry_run: bool = flag(
+        "--dry-run", is_flag=True, help="run the check, and list the scenarios without injecting a fault"
+    )
+    duration_s: float | None = flag(
+        "--duration",
+        type=LIFETIME,
+        help="how long a fault lasts at least (default: 3s; 10s with --control-plane)",
+    )
+    latency_s: float = flag(
+        "--latency",
+        type=LIFETIME,
+        default="500ms",
+        help="the delay of a slow call's responses (default: 500ms)",
     )
     check_timeout_s: float = flag(
-        "--check-timeout", type=LIFETIME, default="10s", help="how long one check may take (default: 10s)"
+        "--check-timeout", type=LIFETIME, default="10s", help="a check that takes longer hangs (default: 10s)"
     )
     recovery_timeout_s: float = flag(
         "--recovery-timeout",
         type=LIFETIME,
-        default="1m",
-        help="how long a container may take to recover (default: 1m)",
+        default="30s",
+        help="how long the check, and then the data, may take to recover (default: 30s)",
     )
+    accepted: Path | None = flag(
+        "--accepted", type=PATH, help="a file of accepted results; only a worse one fails the test"
+    )
+    update_accepted: bool = flag(
+        "--update-accepted", is_flag=True, help="write the results of this run to that file"
+    )
+    report_dir: Path = flag(
+        "--report-dir",
+        type=PATH,
+        default="raftmesh-report",
+        help="the directory for JSON, JUnit and HTML (default: raftmesh-report)",
+    )
+    base_image: str = flag(
+        "--base-image",
+        default="",
+        envvar="RAFTMESH_BASE",
+        help="build the fault injector on this Debian image (default: python:X.Y-slim)",
+    )
+
+    def settings(self, check: Sequence[str]) -> Settings:
+        """Return the commands and limits of the test."""
+
+        def shell_command(script: str) -> Command | None:
+            timeout_s = self.recovery_timeout_s + self.check_timeout_s
+            return Command(["sh", "-c", script], timeout_s, "--recovery-timeout") if script else None
+
+        return Settings(
+            check=Command(check, self.check_timeout_s, "--check-timeout"),
+            verify=shell_command(self.verify),
+            reset=shell_command(self.reset),
+            duration_s=self.duration_s or (10.0 if self.control_plane else 3.0),
+            recovery_timeout_s=self.recovery_timeout_s,
+            excluded=self.excluded,
+        )
+
+    def plan(self) -> session.Plan:
+        """Return the choice of scenarios."""
+        return session.Plan(
+            patterns=self.patterns,
+            tests_control_plane=self.control_plane,
+            latency_s=self.latency_s,
+            base_image=self.base_image or DEFAULT_BASE,
+            is_dry_run=self.dry_run,
+        )
 
 
 @compose.command("test")
@@ -207,65 +303,61 @@ class ScenarioFlags:
 @pass_flags(ScenarioFlags)
 @output_option()
 def run_test(command: Sequence[str], selection: ProjectFlags, flags: ScenarioFlags, output: str) -> int:
-    """Repeat your check while replicas and sidecars fail, and report the results.
+    """Disturb each call and service of a running project, and report its weaknesses.
 
-    The exit status is 0 if all scenarios passed, 1 if one failed, and 2 if the application could not be tested.
+    It needs no overlay. The exit status is 1 if data was damaged, the application did not recover, or a result is worse
+    than the accepted one. It is 2 if something could not be tested.
     """
-    results: list[Result] = []
-    status = 0
+    exclusive({"--dry-run": flags.dry_run, "--update-accepted": flags.update_accepted})
     try:
-        project = selection.project_name or selection.project().config()["name"]
-        with narration(output):
-            asyncio.run(_run_scenarios(project, Check(command, flags.check_timeout_s), flags, results))
-    except Interrupted:
-        status = INTERRUPTED
-    except (ComposeError, EngineError, OSError) as error:
-        print(f"Error: {error}", file=sys.stderr)
-        status = CANNOT_TEST
-    failed = sum(bool(result.problem) for result in results)
-    if results:
-        show(
-            output,
-            results,
-            f"{len(results) - failed} passed, {failed} failed{'; the run is incomplete' if status else ''}",
-        )
-    return 1 if failed else status
+        report = _test(command, selection.name(), flags, output)
+    except (ComposeError, OSError) as error:
+        report = Report(error=str(error))
+    for warning in report.warnings:
+        warn(warning)
+    show(output, report, *(_report_lines(report, flags.report_dir) if report.results else ()))
+    if report.error == session.INTERRUPTED:
+        return INTERRUPTED
+    if report.error:
+        print(f"Error: {report.error}", file=sys.stderr)
+    statuses = {result.status for result in report.results}
+    if Status.FAILED in statuses:
+        return 1
+    return CANNOT_TEST if report.error or Status.ERROR in statuses else 0
 
 
-async def _run_scenarios(project: str, check: Check, flags: ScenarioFlags, results: list[Result]) -> None:
-    async with Engine(engine_socket()) as engine:
-        deployment = Deployment(engine, project, flags.recovery_timeout_s)
-        await deployment.find()
-        selected = scenarios.select_scenarios(deployment, flags.names or scenarios.DEFAULT_SCENARIOS)
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            if signal.getsignal(number) is not signal.SIG_IGN:
-                asyncio.get_running_loop().add_signal_handler(number, _interrupt, deployment)
-        width = max(len(scenario.name) for scenario in selected)
-        await scenarios.require_working(deployment, check)
-        print(f"{'SCENARIO':{width}}   RESULT   CHECKS   FAILED   OUTAGE", flush=True)
-        try:
-            for scenario in selected:
-                # The remains of one failure must not be blamed on the next scenario.
-                if results and results[-1].problem:
-                    await scenarios.require_working(deployment, check)
-                results.append(await scenarios.run_scenario(deployment, scenario, check, flags.duration_s))
-                _print_result(results[-1], width)
-        finally:
-            await deployment.restore()
+def _test(check: Sequence[str], project: str, flags: ScenarioFlags, output: str) -> Report:
+    if flags.update_accepted and flags.accepted is None:
+        raise ComposeError("--update-accepted: has no file to write; name it with --accepted")
+    accepted = {}
+    if flags.accepted and (flags.accepted.exists() or not flags.update_accepted):
+        accepted = reports.read_accepted(flags.accepted)
+    if not flags.dry_run:
+        # This finds a bad directory early, and a killed run leaves no earlier success behind.
+        reports.write_reports(Report(project, error="it is still running, or was killed"), flags.report_dir)
+    with narration(output):
+        report = asyncio.run(session.run_test(project, flags.plan(), flags.settings(check)))
+    if flags.dry_run:
+        return report
+
+    repeat = _command_line("--scenario", "--output", "--report-dir", "--update-accepted")
+    for result in report.results:
+        result.repeat = f"{repeat} --scenario {result.scenario} -- {shlex.join(check)}"
+    if flags.update_accepted:
+        accepted = accept(report.results, accepted)
+    session.judge_report(report, accepted)
+    reports.write_reports(report, flags.report_dir)
+    if flags.accepted and flags.update_accepted and report.results:
+        reports.write_accepted(flags.accepted, accepted)
+    return report
 
 
-def _interrupt(deployment: Deployment) -> None:
-    deployment.is_interrupted = True
-    with contextlib.suppress(OSError):  # The terminal may be gone.
-        print("Interrupted; restoring the application.", file=sys.stderr)
-
-
-def _print_result(result: Result, width: int) -> None:
-    verdict = "FAILED" if result.problem else "passed"
-    outage = f"{result.outage_seconds:.1f} s" if result.failed_checks else "-"
-    print(
-        f"{result.scenario:{width}}   {verdict}   {result.checks:<6}   {result.failed_checks:<6}   {outage}"
-    )
-    if result.problem:
-        print(textwrap.indent(f"{result.problem}\n{result.last_failure}".strip(), "  "))
-    sys.stdout.flush()
+def _report_lines(report: Report, directory: Path) -> list[str]:
+    rows = [(*reports.cells(result), result.repeat) for result in report.results]
+    lines = ["", table((*reports.COLUMNS, "REPEAT WITH"), rows), ""]
+    for result in report.results:
+        if result.status in (Status.FAILED, Status.ERROR):
+            lines.append(f"{result.scenario}: {'; '.join(result.reasons)}")
+            lines += [textwrap.indent(detail, "  ") for detail in result.details]
+    lines.append(f"Wrote {directory / 'report.html'}, with results.json and junit.xml beside it.")
+    return [*lines, *reports.summary(report)]

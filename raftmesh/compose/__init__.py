@@ -1,6 +1,6 @@
-"""Add the mesh to a user's Docker Compose application (ADR 195), and test that application under faults (ADR 196).
+"""Add the mesh to a user's Docker Compose application (ADR 195), and test that application under faults (ADR 245).
 
 `raftmesh compose init`   project -> application -> overlay, with resources; image
 in the containers         provisioning (the jobs), pod (a service's network and sidecar)
-`raftmesh compose test`   scenarios -> faults -> docker_api
+`raftmesh compose test`   resilience -> faults -> docker_api
 """

@@ -110,12 +110,11 @@ async def kill_all(cluster: Cluster) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def pause_leader(cluster: Cluster) -> AsyncIterator[None]:
-    """Freeze the leader, so that its connections stay open."""
-    victim = await cluster.leader()
+async def paused(engine: Engine, container: str) -> AsyncIterator[None]:
+    """Freeze a container, so that its connections stay open."""
     for attempts_left in reversed(range(PAUSE_ATTEMPTS)):
         try:
-            await cluster.act(victim, "pause")
+            await engine.act(container, "pause")
             break
         except EngineError:
             # On a busy machine, the kernel's freezer may fail.
@@ -125,7 +124,14 @@ async def pause_leader(cluster: Cluster) -> AsyncIterator[None]:
     try:
         yield
     finally:
-        await cluster.act(victim, "unpause")
+        await engine.act(container, "unpause")
+
+
+@asynccontextmanager
+async def pause_leader(cluster: Cluster) -> AsyncIterator[None]:
+    """Freeze the leader."""
+    async with paused(cluster.engine, await cluster.container(await cluster.leader())):
+        yield
 
 
 @asynccontextmanager

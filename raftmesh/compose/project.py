@@ -106,6 +106,14 @@ def find_project(files: Sequence[Path], flags: Sequence[str]) -> Project:
     return Project(own_files, flags)
 
 
+def running_project() -> str:
+    """Return the only project that was started from this directory, by any version of Compose; otherwise ""."""
+    label = "com.docker.compose.project"
+    selection = f"--filter=label={label}.working_dir={Path.cwd()}"
+    names = set(docker("ps", "--all", selection, f'--format={{{{.Label "{label}"}}}}').split())
+    return names.pop() if len(names) == 1 else ""
+
+
 def _default_files(flags: Sequence[str]) -> list[Path]:
     # The variable may also be in `.env`. An empty model shows it, even if an outdated overlay no longer loads.
     environment = docker("compose", *flags, "--file", "-", "config", "--environment", stdin="services: {}")

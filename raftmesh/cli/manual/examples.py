@@ -7,7 +7,8 @@ up  # see it work: three replicas, two services, and traffic
 up --zones 2  # a demo with two zones and a global control plane
 compose init  # write an overlay for the application in this directory
 compose init --port api:8000/http --exclude mailer  # with a further port, and one service outside the mesh
-compose test -- curl -fsS http://localhost:8080/  # repeat a check while replicas and sidecars fail
+compose test --verify ./count-votes -- curl -fsS http://localhost:8080/  # disturb each call and service
+compose test --control-plane -- curl -fsS http://localhost:8080/  # disturb the mesh's replicas and sidecars
 apply -f timeout.yaml --reason "slow peers"  # write all documents of a file, or none
 apply -R -f policies/ --prune -l team=web  # also delete this team's resources that are not in the folder
 apply -f timeout.yaml --guard 2m  # undo it automatically if errors or latency get worse

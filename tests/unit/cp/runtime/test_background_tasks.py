@@ -163,7 +163,7 @@ WATCHED = {
     "observe/diagnosis/diagnostician.py": "its task group fails with it, and is restarted as a background task",
     "cp/pki/certificates/issuer.py": "",
     "observe/api/checks.py": "the replica that asked polls for the result or the error",
-    "raftmesh/compose/scenarios.py": "the wait for recovery raises the error of the check's task",
+    "raftmesh/compose/resilience/runner.py": "the fault is awaited when the checks end",
     "raftmesh/demo/traffic.py": "the clients' ends are awaited",
     "raftmesh/demo/zone_scenario.py": "the end of the stream of changes is awaited",
     "cp/process/child.py": "without its heartbeats, the supervisor kills an idle worker",

@@ -1,0 +1,12 @@
+ARG BASE
+FROM ${BASE}
+RUN apt-get update \
+ && apt-get install -y --no-install-recommends nginx postgresql python3-psycopg2 python3-redis redis-server \
+ && rm -rf /var/lib/apt/lists/*
+# The database is only reachable in the project's own network.
+RUN cd /etc/postgresql/*/main \
+ && printf "listen_addresses = '*'\nssl = off\n" >>postgresql.conf \
+ && echo "host all all samenet trust" >>pg_hba.conf
+COPY vote.py nginx.conf /app/
+RUN chmod -R a+rX /app
+WORKDIR /app

@@ -1,0 +1,43 @@
+# A small poll with five planted weaknesses, which `raftmesh compose test` finds (docs/start/compose-test.md).
+# compose.mended.yaml mends them.
+x-service: &service
+  build:
+    context: .
+    network: host
+    args:
+      BASE: ${RAFTMESH_BASE:-debian:bookworm-slim}
+  stop_signal: SIGINT
+
+services:
+  nginx:
+    <<: *service
+    # Weakness 1, a missing timeout: this is nginx's default, for which no visitor waits.
+    environment:
+      READ_TIMEOUT: 60s
+    command: sh -c 'echo "proxy_read_timeout $$READ_TIMEOUT;" >timeout.conf && exec nginx -c /app/nginx.conf'
+    ports: ["127.0.0.1:${WEB_PORT:-8080}:80"]
+    depends_on: [vote]
+  vote:
+    <<: *service
+    user: nobody
+    command: /usr/bin/python3 vote.py
+    deploy:
+      replicas: 2
+    depends_on: [ads, db, redis]
+  ads:
+    <<: *service
+    user: nobody
+    command: /usr/bin/python3 -m http.server --directory /srv 8000
+  redis:
+    <<: *service
+    user: redis
+    # Weakness 3, a lost acknowledged write: by default, Redis saves only now and then.
+    command: redis-server --protected-mode no --dir /var/lib/redis
+    volumes: ["votes:/var/lib/redis"]
+  db:
+    <<: *service
+    user: postgres
+    command: sh -c 'exec /usr/lib/postgresql/*/bin/postgres -D /etc/postgresql/*/main'
+
+volumes:
+  votes:

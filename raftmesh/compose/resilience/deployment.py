@@ -1,0 +1,301 @@
+"""The running containers of an application, with or without the overlay."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ipaddress
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Any, NamedTuple
+
+import msgspec
+
+from raftmesh.compose.docker_api import Engine, EngineError
+from raftmesh.compose.errors import ComposeError
+from raftmesh.compose.faults import PROJECT, SERVICE, Cluster
+from raftmesh.compose.layout import PEER_NETWORK, REPLICAS, ROLE_LABEL, peer_alias
+from raftmesh.compose.resilience.injection import LABEL, Injectors, attached, injectors
+from raftmesh_api.cluster import ClusterStatus
+
+POLL_S = 0.5
+LOCK_ATTEMPTS = 10
+MESH_START_S = 120.0
+SERVICE_LABEL = "io.raftmesh.service"
+_RUNNING_LABEL = f"{LABEL}.running"
+_HEALTH_INTERVAL_NS = 30 * 10**9  # Docker's default
+
+
+class Interrupted(Exception):
+    """The user has asked to stop."""
+
+
+class Container(NamedTuple):
+    """The state of a container at one time.
+
+    Attributes:
+        role: Its role in the overlay; "" for the application's own.
+        state: Docker's word, such as `running`, `paused` or `exited`.
+        health: `starting`, `unhealthy` or `healthy`; the last also without a health check.
+        health_delay_s: How long Docker may need to notice that it is healthy.
+        namespace: The ID of the container whose network it uses; "" unless that network is the project's own.
+        addresses: Those of its own namespace; none if it shares another.
+    """
+
+    id: str
+    name: str
+    service: str
+    role: str
+    state: str
+    exit_code: int
+    restarts: int
+    health: str
+    health_delay_s: float
+    namespace: str
+    addresses: list[str]
+
+
+def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]:
+    """Return a project's containers by name, from the results of `docker inspect`."""
+    # Rules in the network of the host, or in that of a foreign container, would disturb others.
+    namespaces = {}
+    for details in inspected:
+        if details["NetworkSettings"]["Networks"].keys() - {"host", "none"}:
+            namespaces[details["Id"]] = namespaces[details["Name"].lstrip("/")] = details["Id"]
+    containers = []
+    for details in inspected:
+        labels = details["Config"]["Labels"]
+        health_check = details["Config"].get("Healthcheck") or {}
+        delay_ns = (health_check.get("Interval") or _HEALTH_INTERVAL_NS) + health_check.get("StartPeriod", 0)
+        shared = details["HostConfig"]["NetworkMode"].partition("container:")[2]
+        networks = details["NetworkSettings"]["Networks"].values()
+        addresses = [network[key] for key in ("IPAddress", "GlobalIPv6Address") for network in networks]
+        container = Container(
+            id=details["Id"],
+            name=details["Name"].lstrip("/"),
+            service=labels.get(SERVICE_LABEL, labels[SERVICE]),
+            role=labels.get(ROLE_LABEL, ""),
+            state=details["State"]["Status"],
+            exit_code=details["State"]["ExitCode"],
+            restarts=details["RestartCount"],
+            health=(details["State"].get("Health") or {"Status": "healthy"})["Status"],
+            health_delay_s=delay_ns / 1e9,
+            namespace=namespaces.get(shared or details["Id"], ""),
+            addresses=list(filter(None, addresses)),
+        )
+        containers.append(container)
+    return sorted(containers, key=lambda container: container.name)
+
+
+class Deployment(Cluster):
+    """An application under test. Its methods raise ComposeError and EngineError.
+
+    Attributes:
+        containers: Those that ran when the test began, as of the last `refresh`.
+        is_interrupted: Set it to end the next wait. Nothing is cancelled, so no call to Docker is left half done.
+    """
+
+    def __init__(self, engine: Engine, project: str) -> None:
+        super().__init__(engine, project, PEER_NETWORK)
+        self.containers: list[Container] = []
+        self.is_interrupted = False
+        self._image = ""
+        self._unhealthy_before: set[str] = set()
+
+    @property
+    def services(self) -> list[str]:
+        """The names of the application's own services."""
+        return sorted({container.service for container in self.containers if not container.role})
+
+    def instances(self, service: str) -> list[Container]:
+        """Return the containers of one of the application's services."""
+        return [
+            container for container in self.containers if container.service == service and not container.role
+        ]
+
+    def owners(self) -> dict[str, str]:
+        """Return the service of each namespace and address; "" for the control plane. A shared one has its owner's."""
+        owners: dict[str, str] = {}
+        for container in sorted(
+            self.containers, key=lambda container: (bool(container.role), not container.addresses)
+        ):
+            if container.namespace:
+                owners.setdefault(container.namespace, "" if container.role else container.service)
+        for container in self.containers:
+            owners |= dict.fromkeys(container.addresses, owners.get(container.id, ""))
+        return owners
+
+    def injectors(self, containers: Iterable[Container]) -> AbstractAsyncContextManager[Injectors]:
+        """Start fault injectors in the network namespaces of these containers."""
+        namespaces = [container.namespace for container in containers if container.namespace]
+        return injectors(self._image, self.project, namespaces)
+
+    def checkpoint(self) -> None:
+        """Raise Interrupted if the user has asked to stop."""
+        if self.is_interrupted:
+            raise Interrupted
+
+    # --- the state of the containers --------------------------------------------------------------
+
+    async def inspect_all(self) -> list[Container]:
+        """Return all containers of the project's services, also stopped ones."""
+        listed = await self.engine.containers(
+            [f"{PROJECT}={self.project}", "com.docker.compose.oneoff=False"]
+        )
+        return read_containers(await asyncio.gather(*(self.engine.inspect(entry["Id"]) for entry in listed)))
+
+    async def refresh(self) -> None:
+        """Update `containers`."""
+        current = {container.id: container for container in await self.inspect_all()}
+        for container in self.containers:
+            if container.id not in current:
+                raise ComposeError(
+                    f"the container {container.name} was removed; leave the project alone during a test"
+                )
+        self.containers = [current[container.id] for container in self.containers]
+
+    async def forget_jobs(self) -> None:
+        """Leave out the containers that have finished successfully, because a migration must not run again."""
+        await self.refresh()
+        self.containers = [
+            container for container in self.containers if container.state != "exited" or container.exit_code
+        ]
+
+    async def unready(self) -> list[Container]:
+        """Return the containers that do not run, or are no longer healthy."""
+        await self.refresh()
+        unready = []
+        for container in self.containers:
+            is_healthy = container.health == "healthy" or container.id in self._unhealthy_before
+            if container.state != "running" or not is_healthy:
+                unready.append(container)
+        return unready
+
+    async def start(self, containers: Iterable[Container]) -> None:
+        """Start containers in the order of their former addresses, which Docker then usually gives them again."""
+
+        def order(container: Container) -> tuple[bool, list[bytes]]:
+            return not container.addresses, [
+                ipaddress.ip_address(address).packed for address in container.addresses
+            ]
+
+        for container in sorted(containers, key=order):
+            await self.engine.act(container.id, "start")
+
+    async def restart(self, service: str) -> None:
+        """Restart a service gracefully."""
+        for instance in self.instances(service):
+            await self.engine.act(instance.id, "restart")
+            await self.rejoin(instance)
+
+    async def rejoin(self, owner: Container) -> None:
+        """Restart the containers that are left in the former network namespace of a restarted one."""
+        for container in self.containers:
+            if container.namespace == owner.id and container.id != owner.id:
+                await self.engine.act(container.id, "restart")
+
+    # --- undoing faults ---------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def locked(self, image: str) -> AsyncIterator[None]:
+        """Find the running containers, and keep other tests away from them. When the block is left, undo all faults.
+
+        The lock is a container that lists the others. It exits if this process is killed, and tells the next run what
+        to restore.
+        """
+        self._image = image
+        await self._recover_killed_run()
+        self.containers = [
+            container for container in await self.inspect_all() if container.state == "running"
+        ]
+        if not self.services:
+            raise ComposeError(
+                f"the project {self.project!r} does not run; start it with `docker compose up --detach`"
+            )
+        for container in self.containers:
+            if container.role == "replica":
+                self.replicas[container.service] = f"https://{container.service}:5682"
+            if container.health == "unhealthy":
+                self._unhealthy_before.add(container.id)
+        name = f"raftmesh-test-lock.{self.project}"
+        running = ",".join(container.id for container in self.containers)
+        labels = (f"--label={LABEL}={self.project}", f"--label={_RUNNING_LABEL}={running}")
+        async with attached(f"--name={name}", "--network=none", *labels, image, "cat") as lock:
+            lock.send("locked")
+            await lock.receive()
+            try:
+                yield
+            finally:
+                await self.restore()
+                await self.engine.remove(name)
+
+    async def restore(self) -> None:
+        """Undo the faults of containers, and start those that the faults have ended."""
+        known = {container.id for container in self.containers}
+        containers = [container for container in await self.inspect_all() if container.id in known]
+        # A container can only join the network of one that runs.
+        for container in sorted(containers, key=lambda container: container.namespace != container.id):
+            if container.state == "paused":
+                await self.engine.act(container.id, "unpause")
+            if container.role == "replica":
+                network = f"{self.project}_{PEER_NETWORK}"
+                if network not in (await self.engine.inspect(container.id))["NetworkSettings"]["Networks"]:
+                    await self.engine.connect(
+                        network, container.id, [container.service, peer_alias(container.service)]
+                    )
+            if container.state == "exited":
+                await self.engine.act(container.id, "start")
+                await self.rejoin(container)
+
+    async def _recover_killed_run(self) -> None:
+        for _ in range(LOCK_ATTEMPTS):
+            locks = await self.engine.containers([f"{LABEL}={self.project}", _RUNNING_LABEL])
+            if all(lock["State"] != "running" for lock in locks):
+                break
+            # The lock of a process that was just killed needs a moment to exit.
+            await asyncio.sleep(POLL_S)
+        else:
+            raise ComposeError(f"another test of the project {self.project!r} is running; wait for its end")
+        for lock in locks:
+            print("The last test was killed, so its faults are undone first.", flush=True)
+            running = lock["Labels"][_RUNNING_LABEL].split(",")
+            self.containers = [container for container in await self.inspect_all() if container.id in running]
+            await self.forget_jobs()
+            await self.restore()
+            await self.engine.remove(lock["Id"])
+
+    # --- the overlay's control plane --------------------------------------------------------------
+
+    async def leader(self) -> str:
+        """Return the leader, once all replicas are connected."""
+        leader = ""
+
+        async def is_complete() -> bool:
+            nonlocal leader
+            with contextlib.suppress(EngineError, msgspec.DecodeError):
+                command = ["raftmesh", "cluster", "members", "--output", "json"]
+                output = await self.engine.run(await self.container(leader or REPLICAS[0]), command)
+                status = msgspec.json.decode(output, type=ClusterStatus)
+                leader = status.leader or ""
+                return leader == status.id and all(member.connected for member in status.members)
+            return False
+
+        await self._wait_for_mesh("the replicas have not all joined a leader", is_complete)
+        return leader
+
+    async def settled(self) -> None:
+        """Wait until all replicas and sidecars are ready."""
+
+        async def is_ready() -> bool:
+            return not any(container.role for container in await self.unready())
+
+        await self._wait_for_mesh("the mesh is not healthy; see `docker compose ps`", is_ready)
+
+    async def _wait_for_mesh(self, problem: str, condition: Callable[[], Awaitable[bool]]) -> None:
+        deadline_s = time.monotonic() + MESH_START_S
+        while not await condition():
+            self.checkpoint()
+            if time.monotonic() > deadline_s:
+                raise ComposeError(f"after {MESH_START_S:g} s, {problem}")
+            await asyncio.sleep(POLL_S)

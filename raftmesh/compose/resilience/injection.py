@@ -1,0 +1,145 @@
+"""Runs the fault injector in containers that join the application's network namespaces."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import tempfile
+from collections import Counter
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from raftmesh.compose.errors import ComposeError
+from raftmesh.compose.project import docker, inspect_image
+from raftmesh.compose.resilience.injector import READY, Fault, Flow
+
+LABEL = "io.raftmesh.test"
+ANSWER_S = 120.0
+_LINE_BYTES_MAX = 1 << 20
+_SOURCES = ("raftmesh/compose/packet_queue.py", "raftmesh/compose/resilience/injector.py")
+_DOCKERFILE = """\
+USER 0
+RUN missing="$(command -v iptables >/dev/null || echo iptables) $(command -v python3 >/dev/null || echo python3)"; \\
+    [ "$missing" = " " ] || { apt-get update && apt-get install -y --no-install-recommends $missing; }
+WORKDIR /injector
+COPY raftmesh raftmesh
+HEALTHCHECK NONE
+ENTRYPOINT []
+CMD ["python3", "-S", "-m", "raftmesh.compose.resilience.injector"]
+"""
+
+
+def build_injector_image(base: str) -> str:
+    """Build the injector's image unless it exists, and return its name. Raises ComposeError."""
+    root = Path(__file__).parents[3]
+    files = {name: (root / name).read_text() for name in _SOURCES}
+    files["Dockerfile"] = f"FROM {base}\n{_DOCKERFILE}"
+    image = "raftmesh-injector:" + hashlib.sha256("".join(files.values()).encode()).hexdigest()[:12]
+    if inspect_image(image) is not None:
+        return image
+    print(f"Building the fault injector's image from {base}.", flush=True)
+    with tempfile.TemporaryDirectory() as context:
+        for name, text in files.items():
+            Path(context, name).parent.mkdir(parents=True, exist_ok=True)
+            Path(context, name).write_text(text)
+        try:
+            docker("build", "--quiet", "--force-rm", "--tag", image, context)
+        except ComposeError as error:
+            remedy = "With --base-image, name a local image that has iptables and Python 3.11 or newer."
+            raise ComposeError(f"{error}\n{remedy}") from None
+    return image
+
+
+class AttachedContainer:
+    """A container that reads this process's pipe. It ends with its input, so also when this process is killed."""
+
+    def __init__(self, process: asyncio.subprocess.Process) -> None:
+        self._process = process
+
+    def send(self, line: str) -> None:
+        """Write a line to the container."""
+        assert self._process.stdin is not None
+        self._process.stdin.write(f"{line}\n".encode())
+
+    async def receive(self) -> str:
+        """Return the container's next line. Raises ComposeError if it has ended, or does not answer."""
+        assert self._process.stdout is not None and self._process.stderr is not None
+        try:
+            async with asyncio.timeout(ANSWER_S):
+                if line := await self._process.stdout.readline():
+                    return line.decode().strip()
+                reason = (await self._process.stderr.read()).decode(errors="replace").strip()[-400:]
+        except TimeoutError:
+            reason = f"no answer within {ANSWER_S:g} s"
+        raise ComposeError(f"the fault injector has failed: {reason or 'its container was killed'}")
+
+
+@asynccontextmanager
+async def attached(*arguments: str) -> AsyncIterator[AttachedContainer]:
+    """Start a container with these arguments of `docker run`, and wait for its end when the block is left."""
+    pipe = asyncio.subprocess.PIPE
+    options = ("--interactive", "--cap-drop=ALL", "--security-opt=no-new-privileges", "--log-driver=none")
+    # In its own session, it does not get the terminal's Ctrl-C.
+    process = await asyncio.create_subprocess_exec(
+        *("docker", "run", *options, *arguments),
+        stdin=pipe,
+        stdout=pipe,
+        stderr=pipe,
+        limit=_LINE_BYTES_MAX,
+        start_new_session=True,
+    )
+    try:
+        yield AttachedContainer(process)
+    finally:
+        assert process.stdin is not None
+        process.stdin.close()
+        try:
+            await asyncio.wait_for(process.wait(), ANSWER_S)
+        except TimeoutError:
+            process.kill()
+            raise ComposeError(
+                f"a fault injector does not end; remove the containers with the label {LABEL}"
+            ) from None
+
+
+class Injectors:
+    """The injectors of some namespaces, by the ID of the container that owns each. All methods raise ComposeError."""
+
+    def __init__(self, containers: dict[str, AttachedContainer]) -> None:
+        self._containers = containers
+
+    async def begin(self, fault: Fault) -> None:
+        """Install the rules of a fault. Call it only once."""
+        await self._exchange(json.dumps(fault))
+
+    async def packets(self) -> Counter[tuple[str, Flow]]:
+        """Return the number of packets that the fault has met so far, by namespace and flow."""
+        return await self._exchange("report")
+
+    async def _exchange(self, line: str) -> Counter[tuple[str, Flow]]:
+        for container in self._containers.values():
+            container.send(line)
+        packets: Counter[tuple[str, Flow]] = Counter()
+        for namespace, container in self._containers.items():
+            for flow, count in json.loads(await container.receive()):
+                packets[namespace, Flow(*flow)] = count
+        return packets
+
+
+@asynccontextmanager
+async def injectors(image: str, project: str, namespaces: Iterable[str]) -> AsyncIterator[Injectors]:
+    """Start an injector in each namespace. Their fault ends with the block. Raises ComposeError."""
+    # The legacy iptables needs NET_RAW.
+    options = ("--rm", f"--label={LABEL}={project}", "--cap-add=NET_ADMIN", "--cap-add=NET_RAW")
+    async with contextlib.AsyncExitStack() as stack:
+        containers = {}
+        for namespace in set(namespaces):
+            container = attached(*options, f"--network=container:{namespace}", image)
+            containers[namespace] = await stack.enter_async_context(container)
+        for started in containers.values():
+            if await started.receive() != READY:
+                raise ComposeError(f"the image {image} does not run the fault injector; remove it")
+        yield Injectors(containers)

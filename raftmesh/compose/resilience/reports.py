@@ -1,0 +1,222 @@
+"""Writes the results of a test as JSON, JUnit and HTML, and keeps the file of accepted results."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Mapping
+from html import escape
+from pathlib import Path
+from string import Template
+from xml.etree import ElementTree
+
+import msgspec
+
+from raftmesh.compose.errors import ComposeError
+from raftmesh.compose.resilience.calls import Graph
+from raftmesh.compose.resilience.results import Accepted, Data, Effect, Report, Result, Status
+
+COLUMNS = ("SCENARIO", "RESULT", "EFFECT", "RECOVERY", "DATA")
+ACCEPTED_BYTES_MAX = 1 << 22
+_CHECK = "your check"
+# XML cannot contain these, not even escaped.
+_UNPRINTABLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+_NODE_HEIGHT = 48
+_ROW_PITCH = 84
+_COLUMN_GAP = 190
+
+
+def cells(result: Result) -> tuple[str, ...]:
+    """Return a result's texts for COLUMNS."""
+    if result.effect is None:
+        return result.scenario, result.status, "-", "-", "-"
+    recovery = f"{result.recovery_seconds:.1f} s" if result.recovered else "none"
+    return result.scenario, result.status, result.effect, recovery, result.data
+
+
+def summary(report: Report) -> list[str]:
+    """Return sentences that name the required services and the calls that hang, and count the results."""
+    required = set()
+    hanging = []
+    for result in report.results:
+        kind, _, target = result.scenario.partition(":")
+        if kind == "kill" and result.failed_checks:
+            required.add(target)
+        if kind == "hang" and result.effect is Effect.HANGS:
+            hanging.append(target.replace(":", " -> ", 1))
+    lines = []
+    if required:
+        lines.append(f"The check fails without each of: {', '.join(sorted(required))}.")
+    if hanging:
+        lines.append(f"No timeout ends these calls in time: {', '.join(sorted(hanging))}.")
+    counts = Counter(result.status for result in report.results)
+    totals = [f"{counts[Status.PASSED]} passed", f"{counts[Status.FAILED]} failed"]
+    others = {
+        "accepted": counts[Status.ACCEPTED],
+        "with an error": counts[Status.ERROR],
+        "not run": len(report.not_run),
+    }
+    totals += [f"{count} {word}" for word, count in others.items() if count]
+    return [*lines, ", ".join(totals)]
+
+
+def write_reports(report: Report, directory: Path) -> None:
+    """Write results.json, junit.xml and report.html. Raises OSError."""
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / "results.json").write_bytes(msgspec.json.format(msgspec.json.encode(report)) + b"\n")
+    for name, text in (("junit.xml", junit(report)), ("report.html", page(report))):
+        (directory / name).write_text(_UNPRINTABLE.sub("\ufffd", text), encoding="utf-8")
+
+
+def read_accepted(path: Path) -> dict[str, Accepted]:
+    """Return the accepted results by scenario. Raises ComposeError."""
+    try:
+        with path.open("rb") as file:
+            return msgspec.json.decode(file.read(ACCEPTED_BYTES_MAX), type=dict[str, Accepted])
+    except OSError as error:
+        raise ComposeError(f"--accepted {path}: {error.strerror}; create it with --update-accepted") from None
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise ComposeError(f"--accepted {path}: {error}; correct or delete the file") from None
+
+
+def write_accepted(path: Path, accepted: Mapping[str, Accepted]) -> None:
+    """Write the accepted results. Raises OSError."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(msgspec.json.format(msgspec.json.encode(accepted)) + b"\n")
+
+
+def junit(report: Report) -> str:
+    """Return a JUnit document with a test case for each scenario, and one for an early end."""
+    root = ElementTree.Element("testsuites")
+    suite = ElementTree.SubElement(root, "testsuite", name=f"raftmesh compose test {report.project}")
+
+    def add_case(name: str, seconds: float = 0.0) -> ElementTree.Element:
+        return ElementTree.SubElement(
+            suite, "testcase", classname=report.project, name=name, time=str(seconds)
+        )
+
+    for result in report.results:
+        case = add_case(result.scenario, result.seconds)
+        facts = [f"{column.lower()}: {cell}" for column, cell in zip(COLUMNS, cells(result), strict=True)]
+        text = "\n".join([result.description, *facts[1:], *result.details, result.repeat])
+        if result.status in (Status.FAILED, Status.ERROR):
+            tag = "failure" if result.status is Status.FAILED else "error"
+            ElementTree.SubElement(case, tag, message="; ".join(result.reasons)).text = text
+        else:
+            ElementTree.SubElement(case, "system-out").text = text
+    for name in report.not_run:
+        ElementTree.SubElement(add_case(name), "skipped", message="the test ended early")
+    if report.error:
+        ElementTree.SubElement(add_case("the test is complete"), "error", message=report.error)
+    for attribute, tag in {
+        "tests": "testcase",
+        "failures": "failure",
+        "errors": "error",
+        "skipped": "skipped",
+    }.items():
+        suite.set(attribute, str(len(list(suite.iter(tag)))))
+    ElementTree.indent(root)
+    return ElementTree.tostring(root, encoding="unicode") + "\n"
+
+
+def page(report: Report) -> str:
+    """Return one HTML page without scripts or further files."""
+    notices = [f"The test ended early: {report.error}"] if report.error else []
+    notices += [f"Warning: {warning}" for warning in report.warnings]
+    return Template(Path(__file__).with_name("report.html").read_text()).substitute(
+        project=escape(report.project),
+        summary="".join(f"<p>{escape(line)}</p>" for line in (*summary(report), *notices)),
+        graph=_drawing(report),
+        rows="\n".join(map(_row, report.results)),
+    )
+
+
+def _headline(result: Result | None) -> tuple[str, str]:
+    """Return the worst fact of a result, and the CSS class for its colour."""
+    if result is None or result.effect is None:
+        return "not tested", "untested"
+    if result.data is Data.FAILED:
+        return "damages data", "bad"
+    if not result.recovered:
+        return "no recovery", "bad"
+    return result.effect, result.effect.split()[0]
+
+
+def _row(result: Result) -> str:
+    name, *facts = map(escape, cells(result))
+    lines = [*result.reasons, *result.details]
+    if result.checks:
+        lines.append(
+            f"{result.failed_checks} of {result.checks} checks failed; the slowest took {result.slowest_seconds:g} s"
+        )
+    return (
+        f'<tr id="{name}" class="{_headline(result)[1]}"><th scope="row">{name}</th>'
+        + "".join(f"<td>{fact}</td>" for fact in facts)
+        + f"<td><details><summary>{escape(result.description)}</summary><ul>"
+        + "".join(f"<li>{escape(line)}</li>" for line in lines)
+        + f"</ul><code>{escape(result.repeat)}</code></details></td></tr>"
+    )
+
+
+def _columns(graph: Graph) -> list[list[str]]:
+    """Arrange the services so that calls lead from left to right, unless they form a cycle."""
+    nodes = graph.callees_first({*graph.services, *(call.callee for call in graph.calls)})
+    depths: dict[str, int] = {}
+    for node in reversed(nodes):
+        callers = [depths.get(call.caller, 0) for call in graph.calls if call.callee == node]
+        depths[node] = 1 + max(callers, default=0)
+    columns = [
+        sorted(node for node in nodes if depths[node] == depth) for depth in sorted(set(depths.values()))
+    ]
+    return [[_CHECK], *columns] if graph.entry_points else columns
+
+
+def _drawing(report: Report) -> str:
+    """Return the graph as SVG. Each service and call shows its worst result, and links to that row."""
+    graph = report.graph
+    columns = _columns(graph)
+    if not columns:
+        return ""
+    width = max(120, 24 + 9 * max(len(node) for column in columns for node in column))
+    height = _ROW_PITCH * max(map(len, columns)) + 60
+    centres = {}
+    for depth, column in enumerate(columns):
+        for row, node in enumerate(column):
+            x = 30 + width // 2 + depth * (width + _COLUMN_GAP)
+            centres[node] = x, height // 2 + (2 * row + 1 - len(column)) * _ROW_PITCH // 2
+
+    def linked(targets: list[str], shape: str, label: str, position: tuple[int, int]) -> str:
+        results = [result for result in report.results if result.scenario.partition(":")[2] in targets]
+        worst = max(results, key=lambda result: result.severity, default=None)
+        headline, colour = _headline(worst)
+        link = f' href="#{escape(worst.scenario)}"' if worst else ""
+        text = f'<text x="{position[0]}" y="{position[1]}">{label}{headline if targets else ""}</text>'
+        return f'<a class="{colour}"{link}>{shape}{text}</a>'
+
+    ports: dict[tuple[str, str], list[int]] = {(_CHECK, service): [] for service in graph.entry_points}
+    for call in graph.calls:
+        ports.setdefault((call.caller, call.callee), []).append(call.port)
+    parts = []
+    for (caller, callee), numbers in ports.items():
+        arrow, middle = _arrow(centres[caller], centres[callee], width)
+        label = ", ".join(map(str, numbers)) + ": " if numbers else ""
+        parts.append(linked([f"{caller}:{callee}:{port}" for port in numbers], arrow, label, middle))
+    for node, (x, y) in centres.items():
+        targets = [node] if node in graph.services else []
+        box = f'<rect x="{x - width // 2}" y="{y - _NODE_HEIGHT // 2}" width="{width}" height="{_NODE_HEIGHT}" rx="8"/>'
+        box += f'<text class="name" x="{x}" y="{y - 3 if targets else y + 5}">{escape(node)}</text>'
+        parts.append(linked(targets, box, "", (x, y + 15)))
+    total_width = len(columns) * (width + _COLUMN_GAP) - _COLUMN_GAP + 60
+    return f'<svg width="{total_width}" height="{height}" aria-label="Dependencies">{"".join(parts)}</svg>'
+
+
+def _arrow(caller: tuple[int, int], callee: tuple[int, int], width: int) -> tuple[str, tuple[int, int]]:
+    """Return an arrow between the nodes with these centres, and the position for its label."""
+    start_x = caller[0] + width // 2
+    end_x = callee[0] - width // 2
+    # An arrow that does not lead to the next column bends around the nodes in its way: forwards above, backwards below.
+    bend = 0 if 0 < end_x - start_x <= _COLUMN_GAP + 1 else -56 if end_x > start_x else 56
+    controls = f"{start_x + 60} {caller[1] + bend} {end_x - 60} {callee[1] + bend}"
+    curve = f"M{start_x} {caller[1]} C{controls} {end_x - 8} {callee[1]}"
+    arrow = f'<path d="{curve}"/><path class="head" d="M{end_x} {callee[1]} l-9 -4 v8 z"/>'
+    return arrow, ((start_x + end_x) // 2, (caller[1] + callee[1]) // 2 + bend * 3 // 4 + 4)

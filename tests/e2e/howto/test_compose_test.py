@@ -1,0 +1,177 @@
+"""docs/start/compose-test.md on real Docker, with the example in compose/votes."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree
+
+import pytest
+
+from chaos.waiting import eventually_blocking
+from dp.ports import free_ports
+from tests.support.gui.chromium import chromium
+from tests.support.howto.pages import matches, steps
+from tests.support.howto.vm import BASE
+from tests.support.paths import ROOT
+
+pytestmark = [pytest.mark.compose, pytest.mark.long]
+
+UP, TEST = steps((ROOT / "docs/start/compose-test.md").read_text())
+CHECK = "curl -fsS http://localhost:8080/"
+QUICK = "raftmesh compose test --duration 1s --recovery-timeout 8s"
+LEFTOVERS = "docker ps --all --quiet --filter label=io.raftmesh.test=${PWD##*/}"
+# All results of the example, so that each run of this test must agree with the earlier ones.
+HANGING = {
+    "hang:nginx:vote:8000",
+    "hang:vote:db:5432",
+    "lose:db",
+    "pause:db",
+    "pause:nginx",
+    "pause:vote",
+    "pause-one:vote",
+}
+SLOWER = {
+    "kill-one:vote",
+    "lose-one:vote",
+    "slow:nginx:vote:8000",
+    "slow:vote:ads:8000",
+    "slow:vote:db:5432",
+    "slow:vote:redis:6379",
+}
+
+
+def shell(script: str, status: int | None = 0) -> str:
+    script = "exec 2>&1; " + script.replace("localhost:8080", "localhost:$WEB_PORT")
+    done = subprocess.run(["bash", "-ec", script], capture_output=True, text=True, timeout=1800)
+    assert status in (None, done.returncode), done.stdout
+    return done.stdout
+
+
+def results() -> dict[str, Any]:
+    report = json.loads(Path("raftmesh-report/results.json").read_text())
+    return {result["scenario"]: result for result in report["results"]}
+
+
+def with_effect(effect: str) -> set[str]:
+    return {name for name, result in results().items() if result["effect"] == effect}
+
+
+def is_working() -> bool:
+    return "counts for" in shell(f"{CHECK} --max-time 5", status=None)
+
+
+@pytest.fixture(autouse=True)
+def poll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    if subprocess.run(
+        f"docker compose version && docker inspect {BASE}", shell=True, capture_output=True
+    ).returncode:
+        pytest.skip("needs `docker compose` and the base image: make test-overlay")
+    monkeypatch.chdir(shutil.copytree(ROOT / "compose/votes", tmp_path / f"votes-{os.getpid()}"))
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setenv("WEB_PORT", str(free_ports(1)[0]))
+    monkeypatch.setenv("RAFTMESH_BASE", BASE)
+    monkeypatch.delenv("COMPOSE_PROJECT_NAME", raising=False)
+    monkeypatch.delenv("COMPOSE_FILE", raising=False)
+    try:
+        shell(UP.script)
+        eventually_blocking(is_working, poll_s=0.5)
+        yield
+        eventually_blocking(lambda: not shell(LEFTOVERS), "no container of the test is left", poll_s=0.5)
+    finally:
+        shell("docker compose down --volumes --timeout 0")
+
+
+async def test_all_five_weaknesses_are_found() -> None:
+    output = shell(TEST.script, status=1)
+    assert matches(TEST.shown or "", output), output
+    assert (with_effect("hangs"), with_effect("slower"), with_effect("unaffected")) == (
+        HANGING,
+        SLOWER,
+        set(),
+    )
+    assert ": 0 lost" not in results()["kill:redis"]["details"][-1]
+    assert ": 0 lost" in results()["hang:vote:redis:6379"]["details"][-1]
+    assert len(ElementTree.parse("raftmesh-report/junit.xml").findall(".//failure")) == 7
+    assert is_working()
+
+    async with chromium() as browser:
+        page = await browser.new_page()
+        await page.goto(Path("raftmesh-report/report.html").resolve().as_uri())
+        assert await page.locator("svg rect").count() == 6
+        await page.get_by_text("5432: no recovery").click()
+        await page.locator("tr:target summary").click()
+        assert "--scenario cut:vote:db:5432 --" in await page.locator("tr:target code").inner_text()
+
+
+def test_none_is_reported_for_the_mended_twin() -> None:
+    shell("docker compose down; docker compose -f compose.yaml -f compose.mended.yaml up --detach")
+    output = shell(TEST.script)
+    assert output.endswith(
+        "The check fails without each of: db, nginx, redis, vote.\n30 passed, 0 failed\n"
+    ), output
+    # Only the check itself could time out on a frozen entry point.
+    assert with_effect("hangs") == {"pause:nginx"}
+
+
+def test_a_row_is_repeated_by_its_command_and_fails_only_if_it_gets_worse() -> None:
+    shell(f"{QUICK} --accepted known.json --update-accepted --scenario cut:vote:db -- {CHECK}")
+    (row,) = results().values()
+    assert row["status"] == "accepted"
+    known = Path("known.json")
+    known.write_text(known.read_text().replace("fails fast", "slower"))
+    assert 'but only "slower" is accepted' in shell(row["repeat"], status=1)
+
+
+@pytest.mark.parametrize(
+    ("reset", "later"), [("", "unchanged"), ("--reset ': >all'", "passed")], ids=["kept", "reset"]
+)
+def test_damage_is_not_blamed_on_the_next_row(reset: str, later: str) -> None:
+    verify = "--verify 'RAFTMESH_CHECK_OUTPUT=all RAFTMESH_SCENARIO_START=9e9 ./count-votes'"
+    shell(
+        f"{QUICK} {verify} {reset} --scenario kill:redis --scenario lose:ads -- sh -c '{CHECK} >>all'",
+        status=1,
+    )
+    assert [row["data"] for row in results().values()] == ["failed", later]
+
+
+def test_a_fault_without_effect_is_an_error() -> None:
+    # The check stops calling once the scenarios begin.
+    check = f"test -e stop || {CHECK}"
+    output = shell(f"{QUICK} --reset 'touch stop' --scenario cut:vote:ads -- sh -c '{check}'", status=2)
+    assert "the fault did not take effect" in output
+
+
+def test_a_bad_check_or_verification_stops_the_test_before_any_fault() -> None:
+    assert "without any fault, the check fails" in shell(f"{QUICK} -- false", status=2)
+    assert "is flaky" in shell(f"{QUICK} -- sh -c 'echo >>runs; test $(wc -l <runs) != 17'", status=2)
+    assert "the verification fails" in shell(f"{QUICK} --verify false -- {CHECK}", status=2)
+    assert not results()
+
+
+@pytest.mark.parametrize(
+    ("scenario", "ending"),
+    [("lose:db", "SIGINT"), ("hang:vote:ads", "SIGKILL"), ("pause:ads", "SIGKILL"), ("kill:ads", "SIGKILL")],
+)
+def test_no_fault_outlasts_an_interruption(scenario: str, ending: str) -> None:
+    # The first failed check holds the fault.
+    check = "curl -fsS -m 3 http://localhost:$WEB_PORT/ || { mkdir failed && sleep 40; false; }"
+    command = f"exec {QUICK} --check-timeout 40s --scenario {scenario} -- sh -c '{check}'"
+    with subprocess.Popen(["bash", "-c", command]) as process:
+        eventually_blocking(Path("failed").exists)
+        assert "another test" in shell(f"{QUICK} -- true", status=2)
+        process.send_signal(signal.Signals[ending])
+    if ending == "SIGINT":
+        assert process.returncode == 130
+        assert is_working()
+        return
+    if scenario.startswith("hang"):
+        eventually_blocking(is_working, poll_s=0.5)
+    assert "was killed" in shell(f"{QUICK} --dry-run -- {CHECK}")

@@ -1,0 +1,55 @@
+"""Unit tests of raftmesh/compose/resilience/verification.py, in virtual time."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftmesh.compose.resilience.results import Data, Run
+from raftmesh.compose.resilience.verification import Verifier
+from tests.support.virtualtime import run
+
+
+class Poll:
+    """Votes pass through a queue, which drains by one with each verification."""
+
+    def __init__(self, message: str) -> None:
+        self.message = message
+        self.votes = 0
+        self.queued = 0
+        self.lost = 0
+
+    async def vote(self) -> None:
+        self.votes += 3
+        self.queued += 3
+
+    async def verify(self) -> Run:
+        self.queued = max(0, self.queued - 1)
+        missing = self.lost + self.queued
+        output = self.message.format(missing=missing, votes=self.votes)
+        return Run(0, 0, f"exit status 1: {output}" if missing else "")
+
+
+@pytest.mark.parametrize(
+    ("message", "later"),
+    [
+        ("{missing} lost", [Data.UNCHANGED, Data.FAILED]),
+        ("{missing} of {votes} lost", [Data.UNKNOWN, Data.UNKNOWN]),
+        ("votes were lost", [Data.UNKNOWN, Data.UNKNOWN]),
+    ],
+)
+def test_earlier_damage_is_neither_blamed_on_a_scenario_nor_hides_its_own(
+    message: str, later: list[Data]
+) -> None:
+    async def play() -> list[Data]:
+        poll = Poll(message)
+        verifier = Verifier(poll.verify)
+        results = []
+        for lost in (0, 6, 0, 2):
+            await poll.vote()
+            poll.lost += lost
+            results.append(await verifier.verify(30))
+            if results[-1] is Data.FAILED:
+                await verifier.tolerate_damage(poll.vote, 30)
+        return results
+
+    assert run(play()) == [Data.PASSED, Data.FAILED, *later]
