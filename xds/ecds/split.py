@@ -68,9 +68,10 @@ _DISCOVERABLE_HTTP_FILTERS = (
 # Without a timeout, the former listener serves until all parts of the new one have arrived.
 _SOURCE = {"ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": {}}
 
-# Routes cannot disable the closer for a request that matches none of them.
+# Routes cannot disable the closer for a request that matches none of them. gRPC gets UNIMPLEMENTED instead of 404.
 _CLOSER = (
-    'function envoy_on_response(r) if r:headers():get(":status") ~= "404" then '
+    "function envoy_on_response(r) "
+    'if r:headers():get(":status") ~= "404" and r:headers():get("grpc-status") ~= "12" then '
     "r:streamInfo():drainConnectionUponCompletion() end end"
 )
 
