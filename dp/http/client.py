@@ -17,6 +17,8 @@ from email.message import Message
 from http.client import HTTPConnection, HTTPException, HTTPSConnection, IncompleteRead
 from typing import NamedTuple
 
+from raftmesh_api.transport.addresses import connect_to_any, resolve
+
 BODY_BYTES_MAX = 64 << 20
 # Enough for one lost SYN.
 CONNECT_S = 2.0
@@ -74,16 +76,22 @@ def _connection(address: Address, timeout_s: float) -> HTTPConnection:
     if address.path:
         return UnixConnection(address.path, timeout_s)
     source = (address.source, 0) if address.source else None
-    if address.context is not None:
-        connection = HTTPSConnection(address.host, address.port, context=address.context)
-        # The limit is for each address of a name, so that a lost host leaves time for the next one.
-        connect_s = min(timeout_s, CONNECT_S)
-        with socket.create_connection((address.host, address.port), connect_s, source) as plain:
-            plain.settimeout(timeout_s)
+    context = address.context
+    if context is None:
+        return HTTPConnection(address.host, address.port, timeout=timeout_s, source_address=source)
+    hosts = resolve(address.host)
+
+    def shake_hands(host: str) -> ssl.SSLSocket:
+        # The limits are for each address of a name, so that a lost or frozen host leaves time for the next one.
+        with socket.create_connection((host, address.port), min(timeout_s, CONNECT_S), source) as plain:
+            plain.settimeout(timeout_s / len(hosts))
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            connection.sock = address.context.wrap_socket(plain, server_hostname=address.host)
-        return connection
-    return HTTPConnection(address.host, address.port, timeout=timeout_s, source_address=source)
+            return context.wrap_socket(plain, server_hostname=address.host)
+
+    connection = HTTPSConnection(address.host, address.port, context=context)
+    connection.sock = connect_to_any(hosts, shake_hands)
+    connection.sock.settimeout(timeout_s)
+    return connection
 
 
 def request(

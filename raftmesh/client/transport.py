@@ -16,6 +16,7 @@ from http.client import BadStatusLine, HTTPException, IncompleteRead
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
+from raftmesh_api.transport.addresses import connect_to_any, resolve
 from raftmesh_api.transport.local_token import LocalAccess, find_token
 from raftmesh_api.transport.responses import (
     CONNECT_S,
@@ -240,16 +241,25 @@ def _connect(url: SplitResult, tls: ssl.SSLContext | None, connect_s: float) -> 
         HTTPConnection,
         HTTPSConnection,
     )
+    from urllib3.exceptions import HTTPError
 
-    if url.scheme not in ("http", "https") or not url.hostname:
+    name = url.hostname
+    if url.scheme not in ("http", "https") or not name:
         raise ValueError("not an HTTP URL")
-    connection = (
-        HTTPSConnection(url.hostname, url.port or 443, timeout=connect_s, ssl_context=tls)
-        if url.scheme == "https"
-        else HTTPConnection(url.hostname, url.port or 80, timeout=connect_s)
-    )
-    connection.connect()
-    return connection
+    if url.scheme == "http":
+        plain = HTTPConnection(name, url.port or 80, timeout=connect_s)
+        plain.connect()
+        return plain
+
+    def shake_hands(address: str) -> HTTPSConnection:
+        connection = HTTPSConnection(
+            address, url.port or 443, timeout=connect_s, ssl_context=tls, server_hostname=name
+        )
+        connection.connect()
+        connection.host = name  # for the header Host
+        return connection
+
+    return connect_to_any(resolve(name), shake_hands, (OSError, HTTPError))
 
 
 def _basic_auth(url: SplitResult) -> dict[str, str]:
