@@ -17,7 +17,7 @@ from raftmesh.compose.project import docker, inspect_image
 from raftmesh.compose.resilience.injector import READY, Fault, Flow
 
 LABEL = "io.raftmesh.test"
-ANSWER_S = 120.0
+RESPONSE_S = 120.0
 _LINE_BYTES_MAX = 1 << 20
 _SOURCES = ("raftmesh/compose/packet_queue.py", "raftmesh/compose/resilience/injector.py")
 _DOCKERFILE = """\
@@ -65,15 +65,15 @@ class AttachedContainer:
         self._process.stdin.write(f"{line}\n".encode())
 
     async def receive(self) -> str:
-        """Return the container's next line. Raises ComposeError if it has ended, or does not answer."""
+        """Return the container's next line. Raises ComposeError if it has ended, or does not respond."""
         assert self._process.stdout is not None and self._process.stderr is not None
         try:
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(RESPONSE_S):
                 if line := await self._process.stdout.readline():
                     return line.decode().strip()
                 reason = (await self._process.stderr.read()).decode(errors="replace").strip()[-400:]
         except TimeoutError:
-            reason = f"no answer within {ANSWER_S:g} s"
+            reason = f"no response within {RESPONSE_S:g} s"
         raise ComposeError(f"the fault injector has failed: {reason or 'its container was killed'}")
 
 
@@ -97,7 +97,7 @@ async def attached(*arguments: str) -> AsyncIterator[AttachedContainer]:
         assert process.stdin is not None
         process.stdin.close()
         try:
-            await asyncio.wait_for(process.wait(), ANSWER_S)
+            await asyncio.wait_for(process.wait(), RESPONSE_S)
         except TimeoutError:
             process.kill()
             raise ComposeError(

@@ -64,7 +64,7 @@ async def run_test(project: str, plan: Plan, settings: Settings) -> Report:
     except Interrupted:
         report.error = INTERRUPTED
     except (aiohttp.ClientError, TimeoutError) as error:
-        report.error = f"Docker does not answer; check that `docker ps` works ({error})"
+        report.error = f"Docker does not respond; check that `docker ps` works ({error})"
     except (ComposeError, EngineError, OSError) as error:
         report.error = str(error)
     report.not_run = report.not_run[len(report.results) :]

@@ -96,10 +96,11 @@ def test_only_the_engine_imports_pysyncobj() -> None:
 
 def test_internal_records_are_reached_through_their_declarations() -> None:
     """See mesh/records. Only the kind itself and Kuma's protocol know in which kind they are stored."""
+    # Docker has a field of the same name.
     offenders = {
         name
         for path in modules()
-        if not (name := str(path.relative_to(ROOT))).startswith(("kds/kuma/", "chaos/"))
+        if not (name := str(path.relative_to(ROOT))).startswith(("kds/kuma/", "chaos/", "raftmesh/compose/"))
         and re.search(r'"Config"|\bConfigSpec\b', path.read_text())
     }
     assert offenders == {"mesh/kinds/security/secrets.py", "mesh/records/record.py"}
