@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import shlex
 import sys
@@ -195,15 +196,16 @@ def _command_line(*omitted: str) -> str:
 class ScenarioFlags:
     """The flags of `raftmesh compose test`."""
 
-    verify: str = flag(
+    verify: str | None = flag(
         "--verify",
-        default="",
         metavar="COMMAND",
         help="a shell command that succeeds if the data is right; it is repeated after each fault",
     )
-    reset: str = flag(
+    verify_delay_s: float | None = flag(
+        "--verify-delay", type=LIFETIME, help="wait so long before a verification, for late retries"
+    )
+    reset: str | None = flag(
         "--reset",
-        default="",
         metavar="COMMAND",
         help="a shell command that repairs or clears the data; it runs first, and after damage",
     )
@@ -264,10 +266,28 @@ class ScenarioFlags:
         help="build the fault injector on this Debian image (default: python:X.Y-slim)",
     )
 
+    def validate(self) -> None:
+        """Raise ComposeError for flags that would be ignored, or would only fail after the test."""
+        for name, script in {"--verify": self.verify, "--reset": self.reset}.items():
+            if script is not None and not script.strip():
+                raise ComposeError(f"{name}: is empty; give a shell command, or omit the flag")
+        if self.verify_delay_s and not self.verify:
+            raise ComposeError("--verify-delay: has nothing to delay; add --verify")
+        directories = {} if self.dry_run else {"--report-dir": self.report_dir}
+        if self.update_accepted:
+            if self.accepted is None:
+                raise ComposeError("--update-accepted: has no file to write; name it with --accepted")
+            directories["--accepted"] = self.accepted.parent
+        for name, directory in directories.items():
+            with contextlib.suppress(OSError):
+                directory.mkdir(parents=True)
+            if not (directory.is_dir() and os.access(directory, os.W_OK)):
+                raise ComposeError(f"{name}: {directory} is not a writable directory; choose another place")
+
     def settings(self, check: Sequence[str]) -> Settings:
         """Return the commands and limits of the test."""
 
-        def shell_command(script: str) -> Command | None:
+        def shell_command(script: str | None) -> Command | None:
             timeout_s = self.recovery_timeout_s + self.check_timeout_s
             return Command(["sh", "-c", script], timeout_s, "--recovery-timeout") if script else None
 
@@ -277,6 +297,7 @@ class ScenarioFlags:
             reset=shell_command(self.reset),
             duration_s=self.duration_s or (10.0 if self.control_plane else 3.0),
             recovery_timeout_s=self.recovery_timeout_s,
+            verify_delay_s=self.verify_delay_s or 0.0,
             excluded=self.excluded,
         )
 
@@ -291,7 +312,7 @@ class ScenarioFlags:
         )
 
 
-@compose.command("test")
+@compose.command("test", context_settings={"allow_interspersed_args": False})
 @click.argument(
     "command",
     metavar="CHECK...",
@@ -323,17 +344,16 @@ def run_test(command: Sequence[str], selection: ProjectFlags, flags: ScenarioFla
     statuses = {result.status for result in report.results}
     if Status.FAILED in statuses:
         return 1
-    return CANNOT_TEST if report.error or Status.ERROR in statuses else 0
+    return CANNOT_TEST if report.error or statuses & {Status.ERROR, Status.INCONCLUSIVE} else 0
 
 
 def _test(check: Sequence[str], project: str, flags: ScenarioFlags, output: str) -> Report:
-    if flags.update_accepted and flags.accepted is None:
-        raise ComposeError("--update-accepted: has no file to write; name it with --accepted")
+    flags.validate()
     accepted = {}
     if flags.accepted and (flags.accepted.exists() or not flags.update_accepted):
         accepted = reports.read_accepted(flags.accepted)
     if not flags.dry_run:
-        # This finds a bad directory early, and a killed run leaves no earlier success behind.
+        # A killed run must leave no earlier success behind.
         reports.write_reports(Report(project, error="it is still running, or was killed"), flags.report_dir)
     with narration(output):
         report = asyncio.run(session.run_test(project, flags.plan(), flags.settings(check)))
@@ -342,9 +362,16 @@ def _test(check: Sequence[str], project: str, flags: ScenarioFlags, output: str)
 
     repeat = _command_line("--scenario", "--output", "--report-dir", "--update-accepted")
     for result in report.results:
-        result.repeat = f"{repeat} --scenario {result.scenario} -- {shlex.join(check)}"
+        result.repeat = f"{repeat} --scenario {result.scenario} -- {shlex.join(check)}".encode(
+            errors="replace"
+        ).decode()
     if flags.update_accepted:
         accepted = accept(report.results, accepted)
+    if not (flags.patterns or flags.excluded or flags.control_plane or report.error):
+        for name in sorted(accepted.keys() - {result.scenario for result in report.results}):
+            report.warnings.append(
+                f"{name} has an accepted result, but was not run; check that, and delete it"
+            )
     session.judge_report(report, accepted)
     reports.write_reports(report, flags.report_dir)
     if flags.accepted and flags.update_accepted and report.results:

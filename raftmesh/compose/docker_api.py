@@ -91,6 +91,17 @@ class Engine:
             raise EngineError(f"{' '.join(command)} in {container}: status {status}: {text[-1000:]}")
         return text
 
+    async def succeeds(self, container: str, command: list[str]) -> bool:
+        """Run a command in a container without a terminal, and return whether its exit status is 0."""
+        body = {"AttachStdout": True, "Cmd": command}
+        made = json.loads(await self._call("POST", f"/containers/{container}/exec", body))["Id"]
+        await self._call("POST", f"/exec/{made}/start", {"Detach": False})
+        return bool(json.loads(await self._call("GET", f"/exec/{made}/json"))["ExitCode"] == 0)
+
+    async def network(self, name: str) -> dict[str, Any]:
+        """Return the result of `docker network inspect`."""
+        return dict(json.loads(await self._call("GET", f"/networks/{name}")))
+
     async def _call(
         self, method: str, path: str, body: object = None, query: dict[str, str] | None = None
     ) -> bytes:

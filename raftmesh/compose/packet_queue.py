@@ -64,6 +64,7 @@ class Packet(NamedTuple):
         protocol: The IP protocol number. The ports are 0 unless it is TCP or UDP.
         flags: The TCP flags.
         has_data: Whether it is a UDP datagram, or a TCP segment with a payload.
+        acknowledged: The TCP acknowledgement number.
     """
 
     id: int
@@ -75,6 +76,7 @@ class Packet(NamedTuple):
     destination_port: int = 0
     flags: int = 0
     has_data: bool = False
+    acknowledged: int = 0
 
 
 class PacketQueue:
@@ -157,8 +159,12 @@ def _parse(packet_id: int, headers: bytes, *, length: int, is_incoming: bool) ->
     )
     if protocol not in (socket.IPPROTO_TCP, socket.IPPROTO_UDP):
         return packet
-    source_port, destination_port, data_offset, flags = struct.unpack_from("!HH8xBB", headers, offset)
+    source_port, destination_port, acknowledged, data_offset, flags = struct.unpack_from(
+        "!HH4xIBB", headers, offset
+    )
     packet = packet._replace(source_port=source_port, destination_port=destination_port)
     if protocol == socket.IPPROTO_UDP:
         return packet._replace(has_data=True)
-    return packet._replace(flags=flags, has_data=length > offset + (data_offset >> 4) * 4)
+    return packet._replace(
+        flags=flags, acknowledged=acknowledged, has_data=length > offset + (data_offset >> 4) * 4
+    )

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from raftmesh.compose.resilience.injector import Flow
+from raftmesh.compose.resilience.injector import FLOWS_MAX, Flow
 
 EXTERNAL = "@external"
 """Every address outside the project. No service can have this name."""
@@ -92,9 +92,18 @@ def build_graph(
             untested.append(
                 "{} calls {}:{} too rarely for a fault; raise --duration to test it".format(*link)
             )
-    for caller, callee, port in sorted(_count(whole, owners, "datagram")):
-        if (callee, port) != (EXTERNAL, _DNS_PORT):
-            untested.append(f"{caller} sends UDP to {callee}:{port}, but only TCP calls get faults")
+    datagrams = {link[:2] for link in _count(whole, owners, "datagram") if link[1:] != (EXTERNAL, _DNS_PORT)}
+    untested += [
+        f"{caller} sends UDP to {callee}, but only TCP calls get faults"
+        for caller, callee in sorted(datagrams)
+    ]
+    for namespace, count in Counter(
+        namespace for namespace, flow in packets if flow.kind == "request"
+    ).items():
+        if count >= FLOWS_MAX:
+            untested.append(
+                f"{owners.get(namespace)} calls over {FLOWS_MAX} addresses and ports; the rest is not tested"
+            )
     entry_points = {service for service, peer, _ in _count(whole, owners, "incoming") if peer == EXTERNAL}
     return Graph(services=list(services), calls=calls, entry_points=sorted(entry_points), untested=untested)
 

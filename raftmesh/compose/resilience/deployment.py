@@ -16,12 +16,14 @@ from raftmesh.compose.docker_api import Engine, EngineError
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.faults import PROJECT, SERVICE, Cluster
 from raftmesh.compose.layout import PEER_NETWORK, REPLICAS, ROLE_LABEL, peer_alias
-from raftmesh.compose.resilience.injection import LABEL, Injectors, attached, injectors
+from raftmesh.compose.resilience.injection import LABEL, Injectors, idle_container, injectors
 from raftmesh_api.cluster import ClusterStatus
 
 POLL_S = 0.5
 LOCK_ATTEMPTS = 10
 MESH_START_S = 120.0
+PLACEHOLDERS_MAX = 10
+PROBE_S = 30.0
 SERVICE_LABEL = "io.raftmesh.service"
 _RUNNING_LABEL = f"{LABEL}.running"
 _HEALTH_INTERVAL_NS = 30 * 10**9  # Docker's default
@@ -38,6 +40,7 @@ class Container(NamedTuple):
         role: Its role in the overlay; "" for the application's own.
         state: Docker's word, such as `running`, `paused` or `exited`.
         health: `starting`, `unhealthy` or `healthy`; the last also without a health check.
+        probe: The command of its health check, if it has one.
         health_delay_s: How long Docker may need to notice that it is healthy.
         namespace: The ID of the container whose network it uses; "" unless that network is the project's own.
         addresses: Those of its own namespace; none if it shares another.
@@ -51,6 +54,7 @@ class Container(NamedTuple):
     exit_code: int
     restarts: int
     health: str
+    probe: list[str]
     health_delay_s: float
     namespace: str
     addresses: list[str]
@@ -68,6 +72,8 @@ def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]
         labels = details["Config"]["Labels"]
         health_check = details["Config"].get("Healthcheck") or {}
         delay_ns = (health_check.get("Interval") or _HEALTH_INTERVAL_NS) + health_check.get("StartPeriod", 0)
+        form, *probe = health_check.get("Test") or ["NONE"]
+        shell = details["Config"].get("Shell") or ["/bin/sh", "-c"]
         shared = details["HostConfig"]["NetworkMode"].partition("container:")[2]
         networks = details["NetworkSettings"]["Networks"].values()
         addresses = [network[key] for key in ("IPAddress", "GlobalIPv6Address") for network in networks]
@@ -80,12 +86,25 @@ def read_containers(inspected: Collection[Mapping[str, Any]]) -> list[Container]
             exit_code=details["State"]["ExitCode"],
             restarts=details["RestartCount"],
             health=(details["State"].get("Health") or {"Status": "healthy"})["Status"],
+            probe=[*shell, *probe] if form == "CMD-SHELL" else probe,
             health_delay_s=delay_ns / 1e9,
             namespace=namespaces.get(shared or details["Id"], ""),
             addresses=list(filter(None, addresses)),
         )
         containers.append(container)
     return sorted(containers, key=lambda container: container.name)
+
+
+def _gaps(network: Mapping[str, Any]) -> int:
+    """Return the number of free IPv4 addresses between a network's gateway and its highest container."""
+    used = [
+        ipaddress.IPv4Interface(member["IPv4Address"])
+        for member in network["Containers"].values()
+        if member["IPv4Address"]
+    ]
+    if not used:
+        return 0
+    return int(max(used).ip) - int(used[0].network.network_address) - 1 - len(used)
 
 
 class Deployment(Cluster):
@@ -155,22 +174,69 @@ class Deployment(Cluster):
                 )
         self.containers = [current[container.id] for container in self.containers]
 
-    async def forget_jobs(self) -> None:
-        """Leave out the containers that have finished successfully, because a migration must not run again."""
-        await self.refresh()
-        self.containers = [
-            container for container in self.containers if container.state != "exited" or container.exit_code
-        ]
+    async def forget_jobs(self, affected: Collection[str] = ()) -> list[str]:
+        """Leave out the containers that have finished successfully, because a migration must not run again.
 
-    async def unready(self) -> list[Container]:
-        """Return the containers that do not run, or are no longer healthy."""
+        Args:
+            affected: The services that a fault may have ended, which are no jobs.
+
+        Returns:
+            The names of the jobs.
+        """
+        await self.refresh()
+        jobs = []
+        for container in self.containers:
+            if container.state == "exited" and not container.exit_code and container.service not in affected:
+                jobs.append(container.name)
+        self.containers = [container for container in self.containers if container.name not in jobs]
+        return jobs
+
+    async def unready(self, *, probes: bool = False) -> list[Container]:
+        """Return the containers that do not run, or are no longer healthy.
+
+        Args:
+            probes: Also run their health checks now. Docker would report a failure only some scenarios later.
+        """
         await self.refresh()
         unready = []
         for container in self.containers:
             is_healthy = container.health == "healthy" or container.id in self._unhealthy_before
             if container.state != "running" or not is_healthy:
                 unready.append(container)
+            elif probes and not await self._passes_probe(container):
+                unready.append(container._replace(health="unhealthy", health_delay_s=0.0))
         return unready
+
+    async def _passes_probe(self, container: Container) -> bool:
+        if container.role or not container.probe or container.id in self._unhealthy_before:
+            return True
+        try:
+            return await asyncio.wait_for(self.engine.succeeds(container.id, container.probe), PROBE_S)
+        except (EngineError, TimeoutError):
+            return False
+
+    def guests(self, owner: Container) -> list[Container]:
+        """Return the other containers that use a container's network."""
+        return [guest for guest in self.containers if guest.namespace == owner.id and guest.id != owner.id]
+
+    @asynccontextmanager
+    async def fixed_addresses(self) -> AsyncIterator[None]:
+        """Occupy the addresses that finished jobs have left free in the project's networks.
+
+        Docker gives a restarted container the lowest free address, so only the first run would see one change.
+        """
+        names = set()
+        for container in self.containers:
+            names.update((await self.engine.inspect(container.id))["NetworkSettings"]["Networks"])
+        async with contextlib.AsyncExitStack() as placeholders:
+            for name in sorted(names):
+                network = await self.engine.network(name)
+                gaps = _gaps(network) if (network["Labels"] or {}).get(PROJECT) == self.project else 0
+                # More gaps are those between static addresses, which do not change.
+                for _ in range(gaps if gaps <= PLACEHOLDERS_MAX else 0):
+                    options = ("--rm", f"--label={LABEL}={self.project}", f"--network={name}")
+                    await placeholders.enter_async_context(idle_container(self._image, *options))
+            yield
 
     async def start(self, containers: Iterable[Container]) -> None:
         """Start containers in the order of their former addresses, which Docker then usually gives them again."""
@@ -191,9 +257,8 @@ class Deployment(Cluster):
 
     async def rejoin(self, owner: Container) -> None:
         """Restart the containers that are left in the former network namespace of a restarted one."""
-        for container in self.containers:
-            if container.namespace == owner.id and container.id != owner.id:
-                await self.engine.act(container.id, "restart")
+        for guest in self.guests(owner):
+            await self.engine.act(guest.id, "restart")
 
     # --- undoing faults ---------------------------------------------------------------------------
 
@@ -221,9 +286,7 @@ class Deployment(Cluster):
         name = f"raftmesh-test-lock.{self.project}"
         running = ",".join(container.id for container in self.containers)
         labels = (f"--label={LABEL}={self.project}", f"--label={_RUNNING_LABEL}={running}")
-        async with attached(f"--name={name}", "--network=none", *labels, image, "cat") as lock:
-            lock.send("locked")
-            await lock.receive()
+        async with idle_container(image, f"--name={name}", "--network=none", *labels):
             try:
                 yield
             finally:
@@ -261,7 +324,8 @@ class Deployment(Cluster):
             print("The last test was killed, so its faults are undone first.", flush=True)
             running = lock["Labels"][_RUNNING_LABEL].split(",")
             self.containers = [container for container in await self.inspect_all() if container.id in running]
-            await self.forget_jobs()
+            for job in await self.forget_jobs():
+                print(f"{job} has exited with status 0; unless it is a finished job, start it yourself.")
             await self.restore()
             await self.engine.remove(lock["Id"])
 

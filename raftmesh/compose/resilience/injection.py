@@ -105,6 +105,15 @@ async def attached(*arguments: str) -> AsyncIterator[AttachedContainer]:
             ) from None
 
 
+@asynccontextmanager
+async def idle_container(image: str, *options: str) -> AsyncIterator[None]:
+    """Run a container that does nothing until the block is left. Raises ComposeError."""
+    async with attached(*options, image, "cat") as container:
+        container.send(READY)
+        await container.receive()
+        yield
+
+
 class Injectors:
     """The injectors of some namespaces, by the ID of the container that owns each. All methods raise ComposeError."""
 

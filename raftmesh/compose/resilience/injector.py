@@ -7,6 +7,7 @@ the fault also ends if this process is killed.
 
 from __future__ import annotations
 
+import heapq
 import json
 import math
 import select
@@ -14,8 +15,8 @@ import socket
 import subprocess
 import sys
 import time
-from collections import Counter, deque
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -23,7 +24,10 @@ from raftmesh.compose.packet_queue import ACK, FIN, RST, SYN, Packet, PacketQueu
 
 QUEUE = 5959
 RESET_MARK = 0x5959
-FLOWS_MAX = 5000
+FLOWS_MAX = 2000
+"""The limit for each kind of flow."""
+# Data that follows within this time, and acknowledges no further request, belongs to the same response.
+RESPONSE_GAP_S = 0.1
 READY = "ready"
 _ENQUEUE = f"-j NFQUEUE --queue-num {QUEUE} --queue-bypass"
 # A packet that is accepted skips the rest of its table. So these rules come last in `mangle`, and bypass no firewall.
@@ -72,10 +76,8 @@ def rules(fault: Fault, *, ipv6: bool) -> dict[str, list[str]]:
     if fault.action == "isolate":
         return {"INPUT": [_ENQUEUE], "POSTROUTING": [_ENQUEUE]}
     if fault.action == "observe":
-        return {
-            "INPUT": [f"-p tcp --syn {_ENQUEUE}", f"-p tcp -m conntrack --ctdir REPLY {_ENQUEUE}"],
-            "POSTROUTING": [f"-m conntrack --ctdir ORIGINAL {_ENQUEUE}"],
-        }
+        tcp = f"-p tcp {_ENQUEUE}"
+        return {"INPUT": [tcp], "POSTROUTING": [tcp, f"-p udp -m conntrack --ctdir ORIGINAL {_ENQUEUE}"]}
     addresses = [address for address in fault.addresses if (":" in address) == ipv6]
 
     def for_callee(option: str, rule: str) -> list[str]:
@@ -95,17 +97,48 @@ def rules(fault: Fault, *, ipv6: bool) -> dict[str, list[str]]:
     return {"INPUT": for_callee("-s", f"-p tcp --sport {fault.port} {_ENQUEUE}")}
 
 
-def flow_of(packet: Packet) -> Flow | None:
+def _listening_ports() -> set[int]:
+    """Return this namespace's TCP server ports. Conntrack does not know who opened a connection before it looked."""
+    ports = set()
+    for table in Path("/proc/net").glob("tcp*"):
+        for line in table.read_text().splitlines()[1:]:
+            _, local, _, state, *_ = line.split()
+            if state == "0A":
+                ports.add(int(local.partition(":")[2], 16))
+    return ports
+
+
+def flow_of(packet: Packet, server_ports: Collection[int]) -> Flow | None:
     """Return the flow of a packet; None if it shows no activity, like the keepalive of an idle connection."""
     opens = packet.flags & (SYN | ACK) == SYN
     if not (opens or packet.has_data):
         return None
+    if packet.protocol == socket.IPPROTO_UDP:
+        return Flow("datagram", packet.destination, packet.destination_port)
     if not packet.is_incoming:
-        is_udp = packet.protocol == socket.IPPROTO_UDP
-        return Flow("datagram" if is_udp else "request", packet.destination, packet.destination_port)
-    if opens:
+        is_served = packet.source_port in server_ports
+        return None if is_served else Flow("request", packet.destination, packet.destination_port)
+    if opens or packet.destination_port in server_ports:
         return Flow("incoming", packet.source, packet.destination_port)
     return Flow("response", packet.source, packet.source_port)
+
+
+class Latency:
+    """Delays each response once. To delay each of its TCP windows would make a large response hang."""
+
+    def __init__(self, latency_s: float) -> None:
+        self._latency_s = latency_s
+        self._responses: dict[tuple[str, int], tuple[int, float]] = {}
+
+    def due_s(self, packet: Packet, now_s: float) -> float:
+        """Return the time at which to deliver a packet of the callee. Those of a connection keep their order."""
+        connection = packet.source, packet.destination_port
+        acknowledged, due_s = self._responses.get(connection, (-1, 0.0))
+        if packet.acknowledged != acknowledged or now_s > due_s + RESPONSE_GAP_S:
+            due_s = now_s + self._latency_s
+        due_s = max(due_s, now_s)
+        self._responses[connection] = packet.acknowledged, due_s
+        return due_s
 
 
 class _Firewall:
@@ -145,7 +178,10 @@ class _Injection:
         self._fault = fault
         self._queue = queue
         self._flows: Counter[Flow] = Counter()
-        self._held: deque[tuple[float, int]] = deque()
+        self._flows_by_kind: Counter[str] = Counter()
+        self._server_ports = _listening_ports()
+        self._latency = Latency(fault.latency_s if fault.action == "slow" else math.inf)
+        self._held: list[tuple[float, int]] = []
 
     def serve(self) -> None:
         self._report()
@@ -171,7 +207,9 @@ class _Injection:
     def _treat(self, packet: Packet) -> None:
         fault = self._fault
         if fault.action == "observe":
-            self._count(flow_of(packet))
+            if not packet.is_incoming and packet.flags & (SYN | ACK) == SYN | ACK:
+                self._server_ports.add(packet.source_port)
+            self._count(flow_of(packet, self._server_ports))
             self._queue.decide(packet.id, Verdict.ACCEPT)
         elif fault.action == "isolate":
             self._queue.decide(packet.id, Verdict.DROP)
@@ -182,19 +220,23 @@ class _Injection:
         elif fault.is_one_way or packet.has_data or packet.flags & (FIN | RST):
             if fault.is_one_way or packet.has_data:
                 self._count(Flow("response", packet.source, fault.port))
-            delay_s = fault.latency_s if fault.action == "slow" else math.inf
-            self._held.append((time.monotonic() + delay_s, packet.id))
+            heapq.heappush(self._held, (self._latency.due_s(packet, time.monotonic()), packet.id))
         else:
             # The callee accepts connections and executes requests. Only then can a retry double a write.
             self._queue.decide(packet.id, Verdict.ACCEPT)
 
     def _count(self, flow: Flow | None) -> None:
-        if flow is not None and (flow in self._flows or len(self._flows) < FLOWS_MAX):
-            self._flows[flow] += 1
+        if flow is None:
+            return
+        if flow not in self._flows:
+            if self._flows_by_kind[flow.kind] == FLOWS_MAX:
+                return
+            self._flows_by_kind[flow.kind] += 1
+        self._flows[flow] += 1
 
     def _release(self, now_s: float) -> None:
         while self._held and self._held[0][0] <= now_s:
-            self._queue.decide(self._held.popleft()[1], Verdict.ACCEPT)
+            self._queue.decide(heapq.heappop(self._held)[1], Verdict.ACCEPT)
 
     def _report(self) -> None:
         print(json.dumps(list(self._flows.items())), flush=True)

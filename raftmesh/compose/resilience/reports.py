@@ -50,9 +50,12 @@ def summary(report: Report) -> list[str]:
     if hanging:
         lines.append(f"No timeout ends these calls in time: {', '.join(sorted(hanging))}.")
     counts = Counter(result.status for result in report.results)
+    if counts[Status.INCONCLUSIVE]:
+        lines.append("Earlier damage hides whether some scenarios keep the data; add --reset to verify them.")
     totals = [f"{counts[Status.PASSED]} passed", f"{counts[Status.FAILED]} failed"]
     others = {
         "accepted": counts[Status.ACCEPTED],
+        "inconclusive": counts[Status.INCONCLUSIVE],
         "with an error": counts[Status.ERROR],
         "not run": len(report.not_run),
     }
@@ -81,7 +84,6 @@ def read_accepted(path: Path) -> dict[str, Accepted]:
 
 def write_accepted(path: Path, accepted: Mapping[str, Accepted]) -> None:
     """Write the accepted results. Raises OSError."""
-    path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(msgspec.json.format(msgspec.json.encode(accepted)) + b"\n")
 
 
@@ -99,7 +101,7 @@ def junit(report: Report) -> str:
         case = add_case(result.scenario, result.seconds)
         facts = [f"{column.lower()}: {cell}" for column, cell in zip(COLUMNS, cells(result), strict=True)]
         text = "\n".join([result.description, *facts[1:], *result.details, result.repeat])
-        if result.status in (Status.FAILED, Status.ERROR):
+        if result.status not in (Status.PASSED, Status.ACCEPTED):
             tag = "failure" if result.status is Status.FAILED else "error"
             ElementTree.SubElement(case, tag, message="; ".join(result.reasons)).text = text
         else:

@@ -33,7 +33,7 @@ class Effect(_Ranked):
     HANGS = "hangs"
 
 
-class Data(_Ranked):
+class Data(StrEnum):
     """The verification's result. After earlier damage, it fails as before (UNCHANGED), or cannot tell (UNKNOWN)."""
 
     PASSED = "passed"
@@ -43,11 +43,18 @@ class Data(_Ranked):
     FAILED = "failed"
 
 
+UNVERIFIABLE = (Data.UNCHANGED, Data.UNKNOWN)
+
+
 class Status(_Ranked):
-    """The judgement of a scenario. ACCEPTED would fail without the accepted results, and ERROR was not tested."""
+    """The judgement of a scenario.
+
+    ACCEPTED would fail without the accepted results, INCONCLUSIVE follows damage to the data, and ERROR was not tested.
+    """
 
     PASSED = "passed"
     ACCEPTED = "accepted"
+    INCONCLUSIVE = "inconclusive"
     ERROR = "error"
     FAILED = "failed"
 
@@ -161,11 +168,9 @@ def judge(result: Result, accepted: Accepted | None, tolerated: Effect) -> tuple
     if regressions:
         return Status.FAILED, regressions
     # It is not to blame for the earlier damage, but it has not passed either.
-    if result.data is Data.UNKNOWN and (accepted is None or accepted.data.rank < Data.UNKNOWN.rank):
-        return Status.ERROR, [
-            "the data cannot be verified after earlier damage; add --reset, or repeat this scenario alone"
-        ]
-    return Status.ACCEPTED if weaknesses or result.data is Data.UNKNOWN else Status.PASSED, weaknesses
+    if result.data in UNVERIFIABLE and (accepted is None or accepted.data is not Data.FAILED):
+        return Status.INCONCLUSIVE, ["the data cannot be verified after earlier damage; add --reset"]
+    return Status.ACCEPTED if weaknesses else Status.PASSED, weaknesses
 
 
 def _regressions(result: Result, limit: Accepted) -> list[str]:
@@ -173,7 +178,7 @@ def _regressions(result: Result, limit: Accepted) -> list[str]:
     reasons = []
     if result.data is Data.FAILED and limit.data is not Data.FAILED:
         reasons.append("the verification of the data failed")
-    if result.data is Data.NOT_VERIFIED and limit.data.rank < Data.NOT_VERIFIED.rank:
+    if result.data is Data.NOT_VERIFIED and limit.data is Data.PASSED:
         reasons.append("the accepted result has verified data, but --verify is missing")
     if limit.recovered and not result.recovered:
         reasons.append("the application did not recover by itself")
@@ -186,6 +191,6 @@ def accept(results: Sequence[Result], earlier: Mapping[str, Accepted]) -> dict[s
     """Return the accepted results by scenario, with those replaced that were tested now."""
     accepted = dict(earlier)
     for result in results:
-        if result.effect is not None and not result.error:
+        if result.effect is not None and result.data not in UNVERIFIABLE:
             accepted[result.scenario] = Accepted(result.effect, result.recovered, result.data)
     return dict(sorted(accepted.items()))

@@ -25,6 +25,8 @@ PAUSE_S = 0.1
 # The check runs at least so often in each of the two periods of observation.
 OBSERVED_CHECKS = 10
 SETTLE_S = 5.0
+# After a relapse, a recovery needs so many times the usual successes.
+RELAPSE_FACTOR = 10
 
 
 @dataclass(frozen=True)
@@ -36,6 +38,7 @@ class Settings:
     reset: Command | None
     duration_s: float
     recovery_timeout_s: float
+    verify_delay_s: float
     excluded: Collection[str]
 
 
@@ -118,6 +121,8 @@ class Runner:
         self._verifier = Verifier(partial(shell.run, settings.verify)) if settings.verify else None
         # Whether known damage, or a restart by us, may make the next verification fail.
         self._expects_damage = False
+        # The services that the latest fault may have ended.
+        self._affected: Collection[str] = ()
 
     # --- without faults ---------------------------------------------------------------------------
 
@@ -134,17 +139,22 @@ class Runner:
                 began_s = time.monotonic()
                 if runs_check:
                     await self._load.warm_up(OBSERVED_CHECKS, self._settings.duration_s)
-                while time.monotonic() < began_s + self._settings.duration_s:
-                    deployment.checkpoint()
-                    await asyncio.sleep(PAUSE_S)
+                else:
+                    await self._sleep(self._settings.duration_s)
                 packets = await injectors.packets()
                 periods.append(Period(time.monotonic() - began_s, packets - counted))
                 counted = packets
         await deployment.forget_jobs()
         return build_graph(deployment.services, deployment.owners(), periods[0], periods[1:])
 
+    async def _sleep(self, seconds: float) -> None:
+        end_s = time.monotonic() + seconds
+        while time.monotonic() < end_s:
+            self._deployment.checkpoint()
+            await asyncio.sleep(PAUSE_S)
+
     async def _require_working(self) -> None:
-        recovery = await self._await_recovery(self._settings.recovery_timeout_s, is_start=True)
+        recovery = await self._await_recovery(self._settings.recovery_timeout_s)
         if recovery.obstacle:
             raise ComposeError(f"without any fault, {recovery.obstacle}")
 
@@ -189,7 +199,14 @@ class Runner:
         began_s = time.monotonic()
         result = Result(scenario.name, scenario.description)
         try:
-            before = await self._inject(scenario, result)
+            try:
+                before = await self._inject(scenario, result)
+            except Unstable:
+                # Only a fault that broke the check can explain a relapse.
+                if not (self._report.results and self._report.results[-1].failed_checks):
+                    raise
+                await self._await_end_of_relapse()
+                before = await self._inject(scenario, result)
             is_working = await self._judge_aftermath(scenario, result, before)
             self._report.results.append(result)
             if not is_working:
@@ -200,6 +217,17 @@ class Runner:
         result.seconds = round(time.monotonic() - began_s, 1)
         return result
 
+    async def _await_end_of_relapse(self) -> None:
+        """Extend the previous scenario's recovery, after which a pool may still have had broken connections."""
+        previous = self._report.results[-1]
+        recovery = await self._await_recovery(self._settings.recovery_timeout_s, RELAPSE_FACTOR)
+        previous.details.append("the check seemed to have recovered, but then failed again")
+        if recovery.seconds is None or previous.recovery_seconds is None:
+            previous.recovery_seconds = None
+            await self._restart({call.caller for call in self._report.graph.calls})
+        else:
+            previous.recovery_seconds = round(previous.recovery_seconds + recovery.seconds, 1)
+
     async def _inject(self, scenario: Scenario, result: Result) -> list[Container]:
         """Record the effect of the fault, and return the containers as they were before it."""
         load = self._load
@@ -209,6 +237,7 @@ class Runner:
             await self._deployment.refresh()
             before = self._deployment.containers
             load.disturbed = []
+            self._affected = {*scenario.services, *scenario.clients}
             try:
                 await scenario.play(load)
             except Unstable:
@@ -242,6 +271,7 @@ class Runner:
                 f"{timeout_s:g} s after the fault (--recovery-timeout), {recovery.obstacle}"
             )
         if verifier is not None:
+            await self._sleep(self._settings.verify_delay_s)
             result.data = await verifier.verify(0 if recovery.obstacle else timeout_s)
         if not recovery.obstacle and result.data is not Data.FAILED:
             return True
@@ -260,7 +290,7 @@ class Runner:
                 )
         return is_working
 
-    async def _await_recovery(self, timeout_s: float, *, is_start: bool = False) -> _Recovery:
+    async def _await_recovery(self, timeout_s: float, factor: int = 1) -> _Recovery:
         began_s = time.monotonic()
         successes: list[Run] = []
         obstacle = ""
@@ -274,11 +304,14 @@ class Runner:
                 successes.append(run)
                 has_succeeded = True
             is_late = time.monotonic() > began_s + timeout_s
-            if len(successes) < self._load.successes_needed and not (run.failure and is_late):
+            if len(successes) < factor * self._load.successes_needed and not (run.failure and is_late):
                 continue
-            if is_start:
-                await self._deployment.forget_jobs()
-            unready = await self._deployment.unready()
+            for job in await self._deployment.forget_jobs(self._affected):
+                if self._affected:
+                    self._report.warnings.append(
+                        f"{job} exited with status 0, and is taken for a finished job"
+                    )
+            unready = await self._deployment.unready(probes=True)
             if successes and not unready:
                 return _Recovery(round(successes[0].started_s + successes[0].duration_s - began_s, 1))
             if unready:
@@ -320,6 +353,7 @@ class Runner:
         """Repair the application after an interruption, unless there is a second one."""
         self._deployment.is_interrupted = False
         with contextlib.suppress(Interrupted):
+            await self._deployment.forget_jobs(self._affected)
             await self._deployment.restore()
             if (await self._await_recovery(SETTLE_S)).obstacle and not await self._restart(scenario.clients):
                 self._report.warnings.append(
@@ -336,7 +370,9 @@ def _describe(container: Container) -> str:
 def _changes(before: list[Container], after: list[Container]) -> list[str]:
     """Return the side effects of a fault that may explain its result."""
     changes = []
-    for old, new in zip(before, after, strict=True):
+    earlier = {container.id: container for container in before}
+    for new in after:
+        old = earlier[new.id]
         if new.restarts > old.restarts:
             changes.append(f"{new.name} exited, and Docker restarted it")
         if new.addresses and new.addresses != old.addresses and not new.role:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -18,6 +19,8 @@ from raftmesh.compose.resilience.deployment import Container, Deployment
 from raftmesh.compose.resilience.injector import Action, Fault
 
 MeshFault = Callable[[Deployment], AbstractAsyncContextManager[object]]
+
+IDLE_S = 0.5
 
 CALL_FAULTS: dict[Action, str] = {
     "cut": "The connections from {caller} to {callee} are reset, and new ones are refused.",
@@ -96,8 +99,11 @@ def application_scenarios(deployment: Deployment, graph: Graph, latency_s: float
 
 def _service_scenarios(deployment: Deployment, graph: Graph, kind: str, service: str) -> list[Scenario]:
     instances = deployment.instances(service)
-    if kind == "lose" and not instances[0].namespace:
+    # In a network that is not its own, the isolation would hit others.
+    if kind == "lose" and deployment.owners().get(instances[0].namespace) != service:
         return []
+    # The guests of a killed container lose their network, and are restarted.
+    guests = set() if kind == "pause" else {guest.service for guest in deployment.guests(instances[0])}
     variants = [(kind, service, len(instances))]
     if len(instances) > 1:
         variants = [
@@ -110,7 +116,7 @@ def _service_scenarios(deployment: Deployment, graph: Graph, kind: str, service:
             name=f"{name}:{service}",
             description=SERVICE_FAULTS[kind].format(victims=victims),
             play=partial(play, deployment, service, count),
-            services={service},
+            services={service, *guests},
             clients=graph.callers_of(service),
         )
         for name, victims, count in variants
@@ -147,6 +153,9 @@ async def _kill(deployment: Deployment, service: str, count: int, load: Load, *,
     try:
         async with deployment.injectors(victims if is_silent else ()) as injectors:
             await load.warm_up()
+            if is_silent:
+                # A peer that is still sending would retransmit, and so learn of the loss. An idle one waits for ever.
+                await asyncio.sleep(IDLE_S)
             await injectors.begin(Fault("isolate"))
             for victim in victims:
                 await deployment.engine.act(victim.id, "kill")
@@ -161,6 +170,8 @@ async def _kill(deployment: Deployment, service: str, count: int, load: Load, *,
 
 
 async def _require_state(deployment: Deployment, victims: Sequence[Container], expected: str) -> None:
+    if not victims:
+        raise ComposeError("the service has finished meanwhile; leave it out with --exclude")
     for victim in victims:
         state = (await deployment.engine.inspect(victim.id))["State"]["Status"]
         if state != expected:

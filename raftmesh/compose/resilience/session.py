@@ -84,26 +84,35 @@ async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings,
         print(f"Observing the calls of the project {deployment.project!r}, without faults.", flush=True)
         report.graph = await runner.observe()
         report.warnings += [*report.graph.untested, *await _limitations(deployment)]
+        if not report.graph.entry_points and all(call.is_background for call in report.graph.calls):
+            report.warnings.append(
+                "the check causes no TCP traffic in this project; does it call the right address?"
+            )
         scenarios = scenarios or application_scenarios(deployment, report.graph, plan.latency_s)
         scenarios = select(scenarios, plan.patterns, settings.excluded)
         report.not_run = [scenario.name for scenario in scenarios]
         _announce(report, scenarios, plan)
         if plan.is_dry_run:
             return
-        began_s = time.monotonic()
-        for done, scenario in enumerate(scenarios):
-            spent_s = time.monotonic() - began_s + _ESTIMATE_WEIGHT * (settings.duration_s + _OVERHEAD_S)
-            left_min = math.ceil(spent_s / (done + _ESTIMATE_WEIGHT) * (len(scenarios) - done) / 60)
-            print(
-                f"[{done + 1}/{len(scenarios)}, about {left_min} min left] {scenario.name}: ",
-                end="",
-                flush=True,
-            )
-            outcome = "stopped"
-            try:
-                outcome = _outcome(await runner.run(scenario))
-            finally:
-                print(outcome, flush=True)
+        async with deployment.fixed_addresses():
+            await _run_with_progress(runner, scenarios, settings)
+
+
+async def _run_with_progress(runner: Runner, scenarios: Sequence[Scenario], settings: Settings) -> None:
+    began_s = time.monotonic()
+    for done, scenario in enumerate(scenarios):
+        spent_s = time.monotonic() - began_s + _ESTIMATE_WEIGHT * (settings.duration_s + _OVERHEAD_S)
+        left_min = math.ceil(spent_s / (done + _ESTIMATE_WEIGHT) * (len(scenarios) - done) / 60)
+        print(
+            f"[{done + 1}/{len(scenarios)}, about {left_min} min left] {scenario.name}: ",
+            end="",
+            flush=True,
+        )
+        outcome = "stopped"
+        try:
+            outcome = _outcome(await runner.run(scenario))
+        finally:
+            print(outcome, flush=True)
 
 
 async def _limitations(deployment: Deployment) -> list[str]:
@@ -114,6 +123,10 @@ async def _limitations(deployment: Deployment) -> list[str]:
             continue
         if container.state != "running":
             warnings.append(f"{container.name} does not run, so it is not tested")
+        elif container.health == "unhealthy":
+            warnings.append(
+                f"{container.name} is unhealthy without any fault, so its health check is ignored"
+            )
         elif not container.namespace:
             warnings.append(f"{container.service} has no network of its own, so it is only paused and killed")
         elif (owner := owners.get(container.namespace)) not in (container.service, None):
@@ -126,7 +139,7 @@ def _announce(report: Report, scenarios: Sequence[Scenario], plan: Plan) -> None
         print(
             f"  {call.caller} -> {call.callee}:{call.port}{' (also without the check)' if call.is_background else ''}"
         )
-    disturbed = sorted({service for scenario in scenarios for service in scenario.services} - {EXTERNAL})
+    disturbed = sorted({service for scenario in scenarios for service in scenario.services})
     if plan.tests_control_plane:
         disturbed.insert(0, "the control plane")
     kinds = dict.fromkeys(scenario.name.partition(":")[0] for scenario in scenarios)

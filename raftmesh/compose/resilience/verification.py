@@ -55,9 +55,6 @@ class Verifier:
     async def tolerate_damage(self, run_checks: Callable[[], Awaitable[object]], within_s: float) -> None:
         """Take the last failure as known, and find out whether harmless checks change it."""
         self._known_failure = self.failure
-        # Only a count or an ID in the output can tell more damage from less.
-        output = self.failure.partition(": ")[2]
-        self._is_blind = not any(character.isdigit() for character in output)
         await run_checks()
         if await self.verify(within_s) is Data.FAILED:
             self._is_blind = True

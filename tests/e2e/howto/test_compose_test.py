@@ -163,7 +163,9 @@ def test_a_bad_check_or_verification_stops_the_test_before_any_fault() -> None:
 def test_no_fault_outlasts_an_interruption(scenario: str, ending: str) -> None:
     # The first failed check holds the fault.
     check = "curl -fsS -m 3 http://localhost:$WEB_PORT/ || { mkdir failed && sleep 40; false; }"
-    command = f"exec {QUICK} --check-timeout 40s --scenario {scenario} -- sh -c '{check}'"
+    command = (
+        f"exec env --default-signal {QUICK} --check-timeout 40s --scenario {scenario} -- sh -c '{check}'"
+    )
     with subprocess.Popen(["bash", "-c", command]) as process:
         eventually_blocking(Path("failed").exists)
         assert "another test" in shell(f"{QUICK} -- true", status=2)
@@ -175,3 +177,35 @@ def test_no_fault_outlasts_an_interruption(scenario: str, ending: str) -> None:
     if scenario.startswith("hang"):
         eventually_blocking(is_working, poll_s=0.5)
     assert "was killed" in shell(f"{QUICK} --dry-run -- {CHECK}")
+
+
+WORKERS = """
+services:
+  job:
+    extends: {file: compose.yaml, service: ads}
+    command: sleep 5
+  redis:
+    depends_on: [job]
+  vote:
+    depends_on: [job]
+  worker:
+    extends: {file: compose.yaml, service: ads}
+    command: sh -c 'redis-cli -h redis monitor >/dev/null; touch /tmp/deaf; sleep 999'
+    healthcheck: {test: "! test -e /tmp/deaf", interval: 2s, retries: 100}
+    entrypoint: [sh, -c, 'rm -f /tmp/deaf; sleep 2; exec "$$@"', sh]
+    stop_grace_period: 0s
+    depends_on: [redis]
+"""
+
+
+def test_a_broken_worker_is_blamed_on_its_own_row_and_a_finished_job_changes_no_address() -> None:
+    Path("compose.override.yaml").write_text(WORKERS)
+    shell(
+        "docker compose down; docker compose up --detach; docker wait $(docker compose ps --all --quiet job)"
+    )
+    shell(f"{QUICK} --scenario cut:worker --scenario kill:vote -- {CHECK}", status=1)
+    assert {name: row["status"] for name, row in results().items()} == {
+        "cut:worker:redis:6379": "failed",
+        "kill:vote": "passed",
+    }
+    assert "another address" not in str(results())

@@ -24,7 +24,7 @@ def test_the_kinds_of_calls() -> None:
     ]
     assert graph.entry_points == ["web"]
     rare, udp = graph.untested
-    assert "db:9187" in rare and "db:8125" in udp
+    assert "db:9187" in rare and "UDP to db" in udp
 
 
 def test_callees_come_first_also_behind_a_cycle() -> None:

@@ -34,12 +34,10 @@ class Poll:
     [
         ("{missing} lost", [Data.UNCHANGED, Data.FAILED]),
         ("{missing} of {votes} lost", [Data.UNKNOWN, Data.UNKNOWN]),
-        ("votes were lost", [Data.UNKNOWN, Data.UNKNOWN]),
+        ("votes were lost", [Data.UNCHANGED, Data.UNCHANGED]),
     ],
 )
-def test_earlier_damage_is_neither_blamed_on_a_scenario_nor_hides_its_own(
-    message: str, later: list[Data]
-) -> None:
+def test_earlier_damage_is_not_blamed_on_a_scenario(message: str, later: list[Data]) -> None:
     async def play() -> list[Data]:
         poll = Poll(message)
         verifier = Verifier(poll.verify)

@@ -1,0 +1,25 @@
+"""Unit tests of raftmesh/compose/resilience/injector.py."""
+
+from __future__ import annotations
+
+from raftmesh.compose.packet_queue import ACK, Packet
+from raftmesh.compose.resilience.injector import Flow, Latency, flow_of
+
+RESPONSE = Packet(1, True, 6, "fd00::2", "fd00::3", 6379, 50000, flags=ACK, has_data=True)
+
+
+def test_a_large_response_is_delayed_once() -> None:
+    latency = Latency(0.5)
+    assert [latency.due_s(RESPONSE, now_s) for now_s in (10.0, 10.25, 10.55, 10.6)] == [
+        10.5,
+        10.5,
+        10.55,
+        10.6,
+    ]
+    assert latency.due_s(RESPONSE._replace(acknowledged=9), 10.625) == 11.125
+
+
+def test_a_message_to_a_subscriber_is_the_subscribers_call_and_a_keepalive_is_none() -> None:
+    assert flow_of(RESPONSE, set()) == Flow("response", "fd00::2", 6379)
+    assert flow_of(RESPONSE._replace(is_incoming=False), {6379}) is None
+    assert flow_of(RESPONSE._replace(has_data=False), set()) is None
