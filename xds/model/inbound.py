@@ -24,6 +24,8 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     application from the client's address. answers_checks: whether Envoy itself answers other proxies' liveness checks.
     requires_mtls: whether a binding policy forbids plain text, even if the proxy has no certificate.
     envoy_zone: replaces the zone in the listener's tags, because Envoy drains a listener whose metadata changes.
+    in_container_network: whether the application gets each call at its original address and port (ADR 246).
+    redirect_port: the port at which a catch-all inbound accepts all redirected connections; 0 for other inbounds.
     """
 
     facts: InboundFacts
@@ -46,6 +48,8 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     answers_checks: bool = False
     requires_mtls: bool = False
     envoy_zone: str = ""
+    in_container_network: bool = False
+    redirect_port: int = 0
 
     @property
     def callers_mesh(self) -> str:

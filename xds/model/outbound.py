@@ -25,7 +25,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     log_dirs: in which health checks may write logs. checked: whether unreachable endpoints get traffic.
     fallbacks: the kinds whose fallback policy is active in `configs`.
     needs_weights, reconnect_s: see xds/envoy/resources/split_clusters.py. has_unmeshed: whether endpoints may be pods
-    without a sidecar.
+    without a sidecar. keeps_address, keeps_http_version: whether calls keep those that the application chose (ADR 246).
     """
 
     name: str
@@ -44,6 +44,8 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     needs_weights: bool = False
     reconnect_s: int = 0
     has_unmeshed: bool = False
+    keeps_address: bool = False
+    keeps_http_version: bool = False
 
 
 class Outbound(msgspec.Struct, frozen=True, cache_hash=True):

@@ -162,6 +162,13 @@ def passthrough(name: str, *, inbound_ip_version: int = 0) -> Draft:
     return draft
 
 
+def use_original_destination(draft: Draft) -> None:
+    """Let a cluster connect to the address and port that the client called, instead of its endpoints."""
+    draft.pop("eds_cluster_config", None)
+    draft.pop("load_assignment", None)
+    draft.update(type="ORIGINAL_DST", lb_policy="CLUSTER_PROVIDED")
+
+
 def nowhere(name: str) -> Draft:
     """Return a cluster without endpoints: connections to it are closed."""
     return base(name, "STATIC") | {"alt_stat_name": name}

@@ -49,17 +49,17 @@ _SERIES_MAX = 5 * STAT_SERIES_MAX
 
 
 def count_traffic(
-    listener: Draft, counting: Counting, side: str, name: str = "", *, holds: bool = False
+    listener: Draft, counting: Counting, side: str, name: str = "", *, names_chains: bool = False
 ) -> None:
     """Add the loggers to a finished listener, after those of policies.
 
     Args:
         name: What the listener stands for: the KRI or the service of an outbound, or the port of an inbound.
-        holds: It holds connections for destinations on demand, so each series names its filter chain instead.
+        names_chains: Its filter chains stand for different destinations, so each series names its filter chain instead.
     """
     if not counting:
         return
-    name = "%FILTER_CHAIN_NAME%" if holds else name.replace("%", "").replace(";", "")
+    name = "%FILTER_CHAIN_NAME%" if names_chains else name.replace("%", "").replace(";", "")
     managers = list(hcm.managers(listener))
     for manager in managers:
         _append(manager, "access_log", _of_requests(counting, side, name))

@@ -280,6 +280,16 @@ def complete_application_pool(draft: Draft) -> None:
             cluster.set_common_http(draft, idle_timeout=APPLICATION_POOL_IDLE_NS)
 
 
+def keep_http_version(draft: Draft) -> None:
+    """Let a completed cluster speak its client's HTTP version, because an `http://` URL may also lead to gRPC."""
+    options = cluster.http_options(draft)
+    options["use_downstream_protocol_config"] = {
+        "http_protocol_options": {"enable_trailers": True},
+        "http2_protocol_options": TO_APPLICATION.options(),
+        **options.pop("explicit_http_config"),
+    }
+
+
 def _complete_pool(draft: Draft, flow_control: FlowControl, idle_timeout: Draft) -> None:
     options = cluster.http_options(draft)
     if (http2 := _http2_options(draft)) is not None:

@@ -10,6 +10,7 @@ import msgspec
 
 from mesh.policy.matching.destination import resolve_outbound
 from mesh.policy.metadata import Meta
+from mesh.proxies.container_networks import CALLS_OUTSIDERS
 from mesh.proxies.external_access import services_open_to, stand_in
 from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE, namespace_in
 from xds.engine import Context, Query, derivation
@@ -26,6 +27,7 @@ from xds.envoy.resources.destinations import (
     service_items,
     some_destinations,
 )
+from xds.envoy.resources.redirection.container_networks import network_destinations
 from xds.envoy.resources.redirection.direct_access import Instances, direct_groups
 from xds.model.identity import tls
 from xds.model.inputs.addresses.kubernetes import Reach, has_pods, is_headless_address
@@ -82,6 +84,7 @@ def profile_of(
         tls_config=policies.tls[0] if facts.inbounds else (),
         client_tags=facts.tags if faults_exist(ctx, facts.mesh, zone) else (),
         namespace_tags=facts.tags if fault_namespaces(ctx, facts.mesh) else (),
+        networks=facts.networks if facts.transparent is not None else (),
     )
 
 
@@ -104,9 +107,15 @@ def outbound_groups(
     if declared := tuple(
         inbound for inbound in facts.outbounds if (inbound.address, inbound.port) not in taken
     ):
-        yield declared_outbounds.query(profile, origin_of(facts), declared)
+        # The address of a declared outbound is not that of an instance.
+        balanced = msgspec.structs.replace(profile, networks=()) if profile.networks else profile
+        yield declared_outbounds.query(balanced, origin_of(facts), declared)
     proxying = facts.redirection if binds else facts.transparent
     if proxying is None:
+        return
+    if profile.networks:
+        own_addresses = tuple(sorted({address for address, _ in taken}))
+        yield network_destinations.query(profile, own_addresses, (CALLS_OUTSIDERS, "true") in facts.labels)
         return
     reach = reach_of(ctx, facts, settings, proxying, restricted=restricted)
     # Without mTLS, the passthrough reaches pods. A pod that declares its destinations also declares these.
@@ -171,6 +180,8 @@ def reach_of(
     ctx: Context, facts: DataplaneFacts, settings: MeshFacts, proxying: TransparentProxy, *, restricted: bool
 ) -> Reach:
     """Return the destinations of a transparent proxy. If it only declares services known by tags, it gets no others."""
+    if facts.networks:
+        return NOTHING  # it has no virtual IPs
     declares = proxying.reachable is not None or bool(proxying.reachable_services)
     if restricted and not declares:
         return NOTHING

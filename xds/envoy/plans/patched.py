@@ -32,7 +32,7 @@ from xds.envoy.resources import (
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.gateway import encoding as gateway
 from xds.envoy.resources.gateway.destinations import ORIGIN
-from xds.envoy.resources.redirection import direct_access, dns, transparent_proxy
+from xds.envoy.resources.redirection import container_networks, direct_access, dns, transparent_proxy
 from xds.model.inputs.policy_config import KindConfigs, raw_config, text_of
 from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
 
@@ -44,6 +44,7 @@ ORIGINS: Mapping[Derivation[Any, Any], str] = {
     outbound.backend_cluster: "outbound",
     outbound.outbound_listener: "outbound",
     outbound.outbound_routes: "outbound",
+    container_networks.network_listener: "outbound",
     external_service.external_cluster: "outbound",
     transparent_proxy.passthrough_listener: "transparent",
     transparent_proxy.passthrough_cluster: "transparent",

@@ -8,12 +8,14 @@ Resources that proxies share are planned once per profile (a group); the others 
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator
 from typing import NamedTuple
 
 import msgspec
 
 from mesh import naming
+from mesh.proxies.container_networks import CATCH_ALL_PORT, NETWORK_TAG
 from mesh.resource import ENVOY_ZONE, WORKLOAD, ResourceKey, is_proxyless, namespace_in
 from xds.engine import Context, Query, derivation
 from xds.envoy.observability import admin, metrics, otel_pipes, probes, telemetry
@@ -187,8 +189,9 @@ def _inbounds(
     source: TelemetrySource,
 ) -> Iterator[Inbound]:
     preserves_address = client.redirect is not None and client.redirect.preserves_client_address
+    networks = facts.networks
     for inbound in facts.inbounds:
-        yield Inbound(
+        planned = Inbound(
             facts=inbound,
             mesh=facts.mesh,
             unified=client.unified,
@@ -208,6 +211,20 @@ def _inbounds(
             envoy_zone=dict(facts.labels).get(ENVOY_ZONE, ""),
             counting=client.counting,
         )
+        if facts.transparent is not None and networks:
+            planned = _in_container_network(planned, facts.transparent.inbound_port)
+        yield planned
+
+
+def _in_container_network(inbound: Inbound, redirect_port: int) -> Inbound:
+    """Return an inbound for a container network. The catch-alls of all networks become the same listener."""
+    inbound = msgspec.structs.replace(inbound, in_container_network=True)
+    if inbound.facts.port != CATCH_ALL_PORT:
+        return inbound
+    tags = tuple(pair for pair in inbound.facts.tags if pair[0] != NETWORK_TAG)
+    facts = dataclasses.replace(inbound.facts, address="0.0.0.0", advertised="", tags=tags)
+    # The chain for checks needs a TLS inspector, which would also hold up the connections for all other inbounds.
+    return msgspec.structs.replace(inbound, facts=facts, redirect_port=redirect_port, answers_checks=False)
 
 
 def _probes(facts: DataplaneFacts, client: Client, inbounds: tuple[Inbound, ...]) -> Iterator[Item]:
@@ -234,6 +251,7 @@ def _transparent(
         return
     allowed = passthrough.allowed_of(policies.proxy, settings.passthrough)
     of_mesh = policies.passthrough
+    has_catch_all = facts.networks and any(inbound.port == CATCH_ALL_PORT for inbound in facts.inbounds)
     for ip_version in (4, 6) if proxying.ipv6 else (4,):
         value = Passthrough(
             "outbound",
@@ -250,7 +268,7 @@ def _transparent(
             allows_all=allowed.everything,
         )
         yield from _passthrough(value)
-        if proxying.inbound_port:
+        if proxying.inbound_port and not (has_catch_all and ip_version == 4):
             value = Passthrough(
                 "inbound",
                 ip_version,

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from mesh.proxies.container_networks import NETWORK_TAG
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
 from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.resources.external_service import external_endpoints
+from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.kubernetes_services import outside_endpoints, unmeshed_endpoints
 from xds.model.inputs.localities import ClientLocality
@@ -25,7 +27,7 @@ def assignment(
         endpoints = endpoints_for_zone(ctx, kind, mesh, name, port, place.zone, place.cross_zone)
     for service in place.unmeshed:
         endpoints += in_subsets(unmeshed_endpoints(ctx, service), version_split(ctx, mesh, service.name))
-    return locality_assignment(cluster, endpoints, place)
+    return locality_assignment(cluster, _in_networks(endpoints, place.networks), place)
 
 
 @derivation
@@ -47,7 +49,14 @@ def service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs, place
     for service in place.unmeshed:
         split = tagged_split(ctx, mesh, dict(tags)[SERVICE_TAG])
         endpoints += in_subsets(unmeshed_endpoints(ctx, service), split)
-    return locality_assignment(cluster, endpoints, place)
+    return locality_assignment(cluster, _in_networks(endpoints, place.networks), place)
+
+
+def _in_networks(endpoints: tuple[Endpoint, ...], networks: tuple[str, ...]) -> tuple[Endpoint, ...]:
+    """Return the endpoints that a client in these container networks can reach; all for any other client."""
+    if not networks:
+        return endpoints
+    return tuple(endpoint for endpoint in endpoints if dict(endpoint.tags).get(NETWORK_TAG) in networks)
 
 
 @derivation

@@ -16,7 +16,7 @@ import msgspec
 
 from mesh import naming
 from mesh.kinds.services.service_key import ServiceKey
-from mesh.policy.fallbacks import CIRCUIT_BREAKER, INACTIVE
+from mesh.policy.fallbacks import CIRCUIT_BREAKER, INACTIVE, LOAD_BALANCING
 from mesh.policy.matching.destination import may_be_tag, resolve_backend
 from mesh.policy.metadata import Meta, with_section
 from mesh.proxies.coverage import has_issuing_identity
@@ -98,7 +98,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     apply. log_dirs: in which policies may write logs.
     direct: the external services that name it as a client that connects to them itself.
     namespace_tags: the tags that it sends only to the namespaces that inject faults by tags.
-    proxyless: whether it is a gRPC library, and not Envoy.
+    proxyless: whether it is a gRPC library, and not Envoy. networks: its container networks (ADR 246).
     """
 
     mesh: str
@@ -127,12 +127,18 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     caps_rto: bool = False  # see Client
     proxyless: bool = False
     namespace_tags: Pairs = ()
+    networks: tuple[str, ...] = ()
 
 
 def cluster_name(facts: Destination, port: DestinationPort, profile: Profile) -> str:
     """Return the cluster of one port of a destination."""
     name = shared_cluster_name(facts, port, unified=profile.unified and profile.gateway is None)
     return tagged_cluster_name({SERVICE_TAG: name}, dict(profile.gateway or ()))
+
+
+def instance_cluster_name(balanced_cluster: str) -> str:
+    """Return the cluster that leads to the called instance of a destination, given the one that chooses an instance."""
+    return tagged_cluster_name({SERVICE_TAG: balanced_cluster}, {"address": "original"})
 
 
 def shared_cluster_name(facts: Destination, port: DestinationPort, *, unified: bool) -> str:
@@ -193,12 +199,16 @@ class Backends:
         for items in self._items.values():
             yield from items
 
-    def add_port(self, facts: Destination, port: DestinationPort) -> str:
-        """Return the cluster of one port of a destination."""
+    def add_port(self, facts: Destination, port: DestinationPort, *, keeps_address: bool = False) -> str:
+        """Return the cluster of one port of a destination. With `keeps_address`, it leads to the called instance."""
         name = cluster_name(facts, port, self._profile)
+        derive_items = backend_items
+        if keeps_address:
+            name = instance_cluster_name(name)
+            derive_items = _instance_items
         self._namespaces.add("*" if facts.kind == "MeshMultiZoneService" else facts.namespace)
         if name not in self._items:
-            self._items[name] = backend_items(self._ctx, self._profile, facts.kind, facts.name, port.number)
+            self._items[name] = derive_items(self._ctx, self._profile, facts.kind, facts.name, port.number)
             self._configs[name] = partial(port_configs, self._ctx, self._profile, facts, port)
         return name
 
@@ -280,20 +290,8 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     ids = _egress_ids(ctx, profile, facts) if external else None
     if external and ids is None:
         return _direct_items(ctx, profile, facts, port, policies)
-    backend = Backend(
-        name=cluster_name(facts, port, profile),
-        protocol=port.protocol,
-        tls=_upstream_tls(ctx, profile, facts, port, ids or ()),
-        http2=_http2(profile, port.protocol, external=external),
-        buffer_limit_bytes=_buffer_bytes(profile),
-        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
-        log_dirs=profile.log_dirs,
-        caps_rto=profile.caps_rto,
-        tls_config=profile.tls_config,
-        client_tags=_client_tags(profile, policies, port.protocol),
-        remote=kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
-    )
-    place = replace(locality_of(profile, policies), zone_first=True)
+    backend = _backend(ctx, profile, facts, port, policies, ids or ())
+    place = replace(locality_of(profile, policies), zone_first=True, networks=profile.networks)
     is_local = not external and not backend.remote
     backend, place = _with_fallbacks(profile, backend, place, is_local=is_local)
     if is_local:
@@ -302,6 +300,47 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     backend, place = with_unmeshed(ctx, backend, place, services, is_proxyless=profile.proxyless)
     query = assignments.assignment.query(backend.name, kind, profile.mesh, name, port_number, place)
     return eds_items(ctx, backend, query)
+
+
+@derivation
+def _instance_items(
+    ctx: Context, profile: Profile, kind: str, name: str, port_number: int
+) -> tuple[Item, ...]:
+    """Return the cluster that connects to the called address, and requires the destination's identity there."""
+    facts = destination(ctx, kind, profile.mesh, name)
+    port = facts.port(port_number) if facts is not None else None
+    if facts is None or port is None:
+        return ()
+    configs = port_configs(ctx, profile, facts, port)
+    # These kinds choose among endpoints, and this cluster has none.
+    policies = tuple(pair for pair in configs if pair[0] not in (LOAD_BALANCING, "MeshHealthCheck"))
+    backend = _backend(ctx, profile, facts, port, policies, ())
+    backend = msgspec.structs.replace(backend, name=instance_cluster_name(backend.name), keeps_address=True)
+    return (Item(CLUSTER, backend.name, backend_cluster.query(backend)),)
+
+
+def _backend(
+    ctx: Context,
+    profile: Profile,
+    facts: Destination,
+    port: DestinationPort,
+    policies: KindConfigs,
+    egress_ids: tuple[str, ...],
+) -> Backend:
+    return Backend(
+        name=cluster_name(facts, port, profile),
+        protocol=port.protocol,
+        tls=_upstream_tls(ctx, profile, facts, port, egress_ids),
+        http2=_http2(profile, port.protocol, external=facts.kind == "MeshExternalService"),
+        buffer_limit_bytes=_buffer_bytes(profile),
+        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
+        log_dirs=profile.log_dirs,
+        caps_rto=profile.caps_rto,
+        tls_config=profile.tls_config,
+        client_tags=_client_tags(profile, policies, port.protocol),
+        remote=facts.kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
+        keeps_http_version=bool(profile.networks) and port.protocol == "http",
+    )
 
 
 def _with_fallbacks(
@@ -455,8 +494,9 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, protocol),
         remote=bool(other_zones(ctx, profile.zone)),
+        keeps_http_version=bool(profile.networks) and protocol == "http",
     )
-    place = locality_of(profile, policies)
+    place = replace(locality_of(profile, policies), networks=profile.networks)
     is_remote = is_in_other_zones(ctx, profile.mesh, service, profile.zone)
     backend, place = _with_fallbacks(profile, backend, place, is_local=not is_remote)
     spans_zones = is_remote and global_split(ctx, profile.mesh, service) is not None

@@ -29,6 +29,7 @@ from xds.envoy.resources.backends import (
     Item,
     Profile,
     cluster_name,
+    instance_cluster_name,
     is_traced_by_egress,
     port_configs,
     tagged_configs,
@@ -166,7 +167,7 @@ def outbound_items(
 ) -> tuple[Item, ...]:
     """Return the listener for one port of a destination at an address, with the resources to which it refers."""
     # With redirection, a destination has the same address for all clients: a result of its own would not be shared.
-    resolve = _unplaced if profile.bind else _unplaced.fn
+    resolve = unplaced_outbound if profile.bind else unplaced_outbound.fn
     if (unplaced := resolve(ctx, profile, kind, name, port_number)) is None:
         return ()
     outbound, backends = unplaced
@@ -177,7 +178,7 @@ def outbound_items(
 
 
 @derivation
-def _unplaced(
+def unplaced_outbound(
     ctx: Context, profile: Profile, kind: str, name: str, port_number: int
 ) -> tuple[Outbound, tuple[Item, ...]] | None:
     """An outbound without its name and address, and its clusters: clients declare one destination at many ports."""
@@ -187,21 +188,24 @@ def _unplaced(
         return None
     policies = port_configs(ctx, profile, facts, port)
     backends = Backends(ctx, profile, legacy=False)
-    own = routes.Split(cluster_name(facts, port, profile), external=kind == "MeshExternalService")
+    service = cluster_name(facts, port, profile)
+    # In a container network, the application has chosen an instance. Only the backendRefs of a route choose another.
+    own_cluster = instance_cluster_name(service) if profile.networks else service
+    own = routes.Split(own_cluster, external=kind == "MeshExternalService")
     matched_routes, splits = routes_to(ctx, profile, policies, port.protocol, own, backends)
     if not matched_routes and splits is None:
         return None
     if _uses(own, matched_routes, splits):
-        backends.add_port(facts, port)
+        backends.add_port(facts, port, keeps_address=bool(profile.networks))
     kri = with_section(facts.envoy_kri, port.section)
     outbound = Outbound(
         name="",
         address="",
         port=0,
         protocol=port.protocol,
-        service=own.cluster,
+        service=service,
         display_service=facts.display_name,
-        virtual_host=own.cluster,
+        virtual_host=service,
         route_config=kri,
         tags=(("kuma.io/unified-name", kri),),
         bind=profile.bind,

@@ -61,6 +61,10 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
     transparency.complete_cluster(draft)
     if is_http(facts.protocol):
         transparency.complete_application_pool(draft)
+    if inbound.in_container_network:
+        cluster.use_original_destination(draft)
+        if facts.protocol == "http":
+            transparency.keep_http_version(draft)
     return encode(CLUSTER, inbound.cluster_name, serialized(cluster.CLUSTER, draft))
 
 
@@ -72,6 +76,8 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     address = "" if is_http(facts.protocol) or inbound.security is None else facts.address
     shared = _listener_body(ctx, _reduced(inbound, address, "", ((SERVICE_TAG, facts.service),)))
     listener = msg(hcm.LISTENER).FromString(_listener_head(ctx, name, facts, inbound.envoy_zone) + shared)
+    if inbound.redirect_port:
+        listener.address.socket_address.port_value = inbound.redirect_port
     # At a TCP port, only the chain for liveness checks has HTTP.
     http = HttpDiscovery.MANAGER if is_http(facts.protocol) else HttpDiscovery.NONE
     security = inbound.security
@@ -97,7 +103,9 @@ def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
     """The other fields."""
     draft: Draft = {}
     draft["enable_reuse_port"] = wrap_value(inbound.reuse_port)
-    if inbound.transparent:
+    if inbound.redirect_port:
+        draft["use_original_dst"] = wrap_value(True)
+    elif inbound.transparent:
         draft["bind_to_port"] = wrap_value(False)
     chain: Draft = {"filters": [_filter(inbound)]}
     if inbound.kafka:

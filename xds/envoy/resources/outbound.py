@@ -29,6 +29,8 @@ TCP_IDLE_S = 3600
 def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     """Return the cluster of a destination."""
     draft = cluster.eds(backend.name, backend.tls, http2=backend.http2)
+    if backend.keeps_address:
+        cluster.use_original_destination(draft)
     if backend.tls is not None and backend.tls.offers_h2 and backend.protocol in HTTP2_PROTOCOLS:
         offer_h2(draft["transport_socket"])
     if backend.buffer_limit_bytes:
@@ -45,6 +47,8 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     elif backend.http2 is None:
         # A gateway may route requests to a TCP port, whose sidecar passes the connections on to the application.
         transparency.complete_server_pool(draft, transparency.AT_GATEWAY)
+    if backend.keeps_http_version:
+        transparency.keep_http_version(draft)
     if backend.tls is not None and backend.tls.sni_by_zone:
         cluster.set_sni_by_zone(draft, backend.tls.sni_by_zone)
     if backend.tls is not None and backend.has_unmeshed:

@@ -16,6 +16,7 @@ from mesh.kinds.proxies.dataplane_networking import (
 )
 from mesh.kinds.proxies.pods import POD_UID, namespace_tag, workload_service
 from mesh.naming import kri_of
+from mesh.proxies.container_networks import NETWORK_TAG
 from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.identity import caller_name, zone_of_proxy
 from mesh.proxies.serving import ClosedPorts, closed_ports_in
@@ -136,6 +137,12 @@ class DataplaneFacts:
     @property
     def is_pod(self) -> bool:
         return any(name == POD_UID for name, _ in self.labels)
+
+    @property
+    def networks(self) -> tuple[str, ...]:
+        """The sorted names of its container networks (ADR 246). A pod has none, because no token limits its tags."""
+        names = {value for inbound in self.inbounds for tag, value in inbound.tags if tag == NETWORK_TAG}
+        return () if not names or self.is_pod else tuple(sorted(names))
 
     @property
     def is_zone_proxy(self) -> bool:

@@ -41,6 +41,7 @@ class ClientLocality:
     ejects_by_default: whether it has the fallback outlier detection instead, which must not cause a failover.
     keeps_removed: whether it goes on using a removed endpoint while that passes its health checks.
     unmeshed: the ports of Services whose pods without a sidecar it calls, too.
+    networks: its container networks, outside of which it reaches no endpoint; () for any other client.
     """
 
     zone: str = ""
@@ -52,6 +53,7 @@ class ClientLocality:
     ejects_by_default: bool = False
     keeps_removed: bool = False
     unmeshed: tuple[ServicePort, ...] = ()
+    networks: tuple[str, ...] = ()
 
 
 def localities_of(endpoints: Iterable[Endpoint], place: ClientLocality) -> list[LocalityEndpoints]:

@@ -109,7 +109,7 @@ def test_a_log_of_inbounds_leaves_outbounds_alone_and_shared() -> None:
 def test_a_field_of_clusters_encodes_no_listener_and_resolves_each_destination_once() -> None:
     mesh = Mesh()
     runs = mesh.put(documents.timeout(0, PROXIES).document)
-    assert runs["outbound.backend_cluster"] == runs["destinations._unplaced"] == SERVICES
+    assert runs["outbound.backend_cluster"] == runs["destinations.unplaced_outbound"] == SERVICES
     assert not runs["outbound._parts"] and len(mesh.told) == PROXIES
 
 

@@ -40,7 +40,7 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
         listed = [each for each in listed_addresses(ctx, *held) if (":" in each) == is_ipv6]
         holding.hold_connections(draft, listed, in_range=not (is_ipv6 or held.lists_all))
     traffic_stats.count_traffic(
-        draft, passthrough.counting, traffic_stats.PASSTHROUGH, holds=held is not None
+        draft, passthrough.counting, traffic_stats.PASSTHROUGH, names_chains=held is not None
     )
     body = serialized(hcm.LISTENER, draft)
     if inbound:  # its chains only change when a port is opened or closed
