@@ -25,4 +25,4 @@ fi
 
 compose/base.sh || fail "the base image cannot be created"
 # pytest exits with 2 if a module cannot be imported, which must not count as an unsupported machine.
-"$python" -m pytest -rs -m compose tests/e2e/howto/test_compose.py "$@" || exit 1
+"$python" -m pytest -rs -m compose tests/e2e/howto/test_compose*.py "$@" || exit 1

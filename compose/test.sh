@@ -66,7 +66,7 @@ say "built the image"
 
 if [[ -n ${HOWTO:-} ]]; then
     if docker run --rm --entrypoint test "$RAFTMESH_BASE" -x /lib/systemd/systemd; then
-        "$python" -m pytest -rs -m compose tests/e2e/howto --ignore tests/e2e/howto/test_compose.py  # see test-overlay.sh
+        "$python" -m pytest -rs -m compose tests/e2e/howto --ignore-glob '*/test_compose*.py'  # see test-overlay.sh
         say "tested docs/howto"
     else
         say "docs/howto is not tested: $RAFTMESH_BASE has no systemd; use an image of compose/base.sh"

@@ -62,7 +62,6 @@ class Options:
     issuer_file: keeps the control plane's addresses and CA for the next start; None if flags name them.
     access_log_dir: absolute path of the directory in which policies may write logs; "" to leave it to the settings.
     access_log_bytes: the limit of each file of access logs, 0 for none.
-    dns_aliases: see `dp.dns.table.Aliases`.
     opa_path: "" for `opa` in PATH, if there is one.
     probe_port: of the application probe proxy, 0 for none.
     admin_port: of Envoy's admin listener; None for a free one, 0 for none.
@@ -112,7 +111,6 @@ class Options:
     dns_port: int = DNS_PORT
     redirection_documents: Sequence[Mapping[str, Any]] = ()
     redirection_variables: Mapping[str, str] = field(default_factory=dict)
-    dns_aliases: tuple[tuple[str, str], ...] = ()
     given_dns_port: int | None = None
     overrides_dataplane: bool = True
     readiness_port: int | None = None

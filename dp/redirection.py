@@ -115,7 +115,7 @@ class Redirection:
         if self.names is None:
             from dp.dns.service import NameService  # which other proxies need not load
 
-            self.names = NameService(self._directory, self.options.dns_aliases)
+            self.names = NameService(self._directory)
             self._readiness.awaits = self.names.awaited
         return self.names
 

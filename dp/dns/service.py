@@ -15,7 +15,7 @@ from dp.dns.message import text
 from dp.dns.name_requests import NameRequests
 from dp.dns.name_servers import NameServers
 from dp.dns.server import DnsServer
-from dp.dns.table import Aliases, read
+from dp.dns.table import read
 from dp.dns.upstream import Upstream
 from dp.dynamic_config import SOCKET_STEM
 from dp.transparent_proxy.record import Installed
@@ -32,8 +32,7 @@ NAMES_S: Final = 15.0
 class NameService:
     """Answers at first with the names that were known when the runner stopped. directory: the work directory."""
 
-    def __init__(self, directory: Path, aliases: Aliases = ()) -> None:
-        self._aliases = aliases
+    def __init__(self, directory: Path) -> None:
         self._name_servers = NameServers()
         self.server = DnsServer(Upstream(self._name_servers))
         self._name_requests = NameRequests(
@@ -47,7 +46,7 @@ class NameService:
         self._has_ipv6 = _has_ipv6()
         self._listening: set[tuple[str, int]] = set()
         try:
-            self.server.table = read(self._path.read_bytes(), aliases)
+            self.server.table = read(self._path.read_bytes())
         except FileNotFoundError:
             pass
         except (OSError, ValueError) as error:
@@ -117,7 +116,7 @@ class NameService:
     def receive(self, body: bytes) -> None:
         """Take the document with the names, and keep it for the next start. Raises ValueError for an invalid one."""
         server = self.server
-        server.table, self._has_received = read(body, self._aliases), True
+        server.table, self._has_received = read(body), True
         if not any(server.counts.ready.counts):
             server.counts.ready.add(time.monotonic() - self._started_s)
         log.info("DNS: serving %d mesh names", len(server.table))

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from ipaddress import ip_address
 
 import msgspec
@@ -13,9 +12,6 @@ import msgspec
 from dp.dns.message import AAAA, A, record, text, wire
 
 TTL_S_MAX = 86_400
-
-Aliases = Sequence[tuple[str, str]]
-"""Pairs of a further name and the mesh name whose addresses it has. A repeated name has those of all its targets."""
 
 
 class Entry(msgspec.Struct):
@@ -44,7 +40,7 @@ class Document(msgspec.Struct, rename="camel"):
 class Table:
     """Answers by name and type, ready to be sent. Raises ValueError for what is no name or address."""
 
-    def __init__(self, document: Document | None = None, aliases: Aliases = ()) -> None:
+    def __init__(self, document: Document | None = None) -> None:
         document = document or Document()
         self._records: dict[bytes, tuple[bytes, bytes]] = {}
         self.labels = document.extra_labels
@@ -58,10 +54,6 @@ class Table:
                 address = ip_address(ip).packed
                 packed[len(address)] += record(address, ttl_s)
             self._records[wire(entry.name)] = (packed[4], packed[16])
-        for alias, target in aliases:
-            if records := self._records.get(wire(target)):
-                ipv4, ipv6 = self._records.get(wire(alias), (b"", b""))
-                self._records[wire(alias)] = (ipv4 + records[0], ipv6 + records[1])
 
     def __len__(self) -> int:
         return len(self._records)
@@ -83,9 +75,9 @@ class Table:
         return records[0] if kind == A else records[1] if kind == AAAA else None
 
 
-def read(body: bytes, aliases: Aliases = ()) -> Table:
+def read(body: bytes) -> Table:
     """Return the table in the control plane's document. Raises ValueError."""
     try:
-        return Table(msgspec.json.decode(body, type=Document), aliases)
+        return Table(msgspec.json.decode(body, type=Document))
     except msgspec.MsgspecError as error:
         raise ValueError(f"cannot read the mesh's DNS names: {error}") from None

@@ -24,7 +24,13 @@ from raftmesh.compose.application import Application, Choices, ServicePort, anal
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.image import DEFAULT_BASE, build_image
 from raftmesh.compose.overlay import HEADER, Overlay
-from raftmesh.compose.project import Project, find_project, require_compose, running_project
+from raftmesh.compose.project import (
+    Project,
+    find_project,
+    require_compose,
+    require_replica_count,
+    running_project,
+)
 from raftmesh.compose.resilience import reports, session
 from raftmesh.compose.resilience.commands import Command
 from raftmesh.compose.resilience.results import Report, Status, accept
@@ -87,7 +93,7 @@ class InitFlags:
         "--port",
         type=_SERVICE_PORT,
         multiple=True,
-        help="declare a port, or its protocol: api:8000/http; can be repeated",
+        help="set the protocol of a port: api:8000/http; can be repeated",
     )
     excluded: Sequence[str] = flag(
         "--exclude",
@@ -100,6 +106,12 @@ class InitFlags:
         type=_SERVICE_PORT,
         multiple=True,
         help="let containers outside the mesh call this port; can be repeated",
+    )
+    replicas: str = flag(
+        "--replicas",
+        type=click.Choice(["1", "3"]),
+        default="1",
+        help="the number of control plane replicas (default: 1)",
     )
     api_port: int | None = flag(
         "--api-port",
@@ -121,9 +133,9 @@ class InitFlags:
 @pass_flags(InitFlags)
 @output_option()
 def init(selection: ProjectFlags, flags: InitFlags, output: str) -> None:
-    """Write compose.raftmesh.yaml, which adds three replicas, sidecars and mTLS.
+    """Write compose.raftmesh.yaml, which adds a control plane, sidecars and mTLS.
 
-    Host names, images and published ports stay. Missing images are pulled or built, to read their ports.
+    Host names, addresses, ports and images stay. Missing images are pulled or built, to read their ports.
     """
     # A flag takes precedence over the environment.
     if click.get_current_context().get_parameter_source("base_image") is click.ParameterSource.COMMANDLINE:
@@ -138,20 +150,17 @@ def init(selection: ProjectFlags, flags: InitFlags, output: str) -> None:
 
     rows = []
     for service in application.services:
-        ports = [f"{port}/{protocol}" for port, protocol in sorted(service.ports.items())]
-        callers = [
-            caller.name
-            for caller in application.services
-            if caller is not service and service.names_for(caller)
+        ports = [
+            f"{port}/{protocol}" for port, protocol in sorted(service.ports.items()) if protocol != "tcp"
         ]
-        rows.append((service.name, ", ".join(ports) or "-", ", ".join(callers) if ports and callers else "-"))
+        rows.append((service.name, ", ".join(service.networks), ", ".join(ports) or "-"))
     files = [str(path) for path in (*project.files, project.overlay_path)]
     ports_by_service = {service.name: sorted(service.ports) for service in application.services}
     show(
         output,
         {"files": files, "ports": ports_by_service, "warnings": application.warnings},
-        table(("SERVICE", "PORTS WITH MTLS", "CALLERS"), rows),
-        "Other TCP ports are closed between services; to open one, add --port SERVICE:PORT.",
+        table(("SERVICE", "NETWORKS", "HTTP PORTS"), rows),
+        "All TCP ports have mTLS. For HTTP policies at a further port, add --port SERVICE:PORT/http.",
         f"Wrote {project.overlay_path}. To start the application with it:",
         f"  export COMPOSE_FILE={shlex.quote(os.pathsep.join(files))}",
         f"  {shlex.join(['docker', 'compose', *project.flags, 'down'])}",
@@ -164,10 +173,19 @@ def _write_overlay(project: Project, flags: InitFlags) -> Application:
     if path.exists() and not path.read_text().startswith(HEADER):
         raise ComposeError(f"{path}: was not written by this command; rename or delete it")
     config = project.config()
+    require_replica_count(config["name"], int(flags.replicas))
     choices = Choices(flags.ports, flags.excluded, flags.plaintext)
     application = analyze(config, partial(project.image_config, config), choices)
     image = flags.image or build_image(flags.base_image or DEFAULT_BASE)
-    overlay = Overlay(application.services, image, project.files[0].name, flags.api_port)
+    is_scaled = any(len(service.instances) > 1 for service in application.services)
+    overlay = Overlay(
+        application.services,
+        image,
+        service_files=project.service_files() if is_scaled else {},
+        replica_count=int(flags.replicas),
+        is_image_local=not flags.image,
+        api_port=flags.api_port,
+    )
     text = overlay.render(_command_line())
     overlay.check_instances(project.config(text)["services"])
     path.write_text(text)

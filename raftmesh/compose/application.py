@@ -1,4 +1,4 @@
-"""Decides which services of a Compose model join the mesh, with which ports and names. It does no I/O."""
+"""Decides which services of a Compose model join the mesh, and which of their ports speak HTTP. It does no I/O."""
 
 from __future__ import annotations
 
@@ -8,15 +8,17 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from mesh.proxies.container_networks import CATCH_ALL_PORT
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.layout import PREFIX, SIDECAR_PORTS, SIDECAR_UID
 
 Definition = Mapping[str, Any]
 PROTOCOLS = ("tcp", "http", "http2", "grpc")
-PORTS_MAX = 100
-_ADDRESS_VARIABLE = re.compile(
-    r"(ADDR|ADDRESS|BROKER|ENDPOINT|HOST|SERVER|UPSTREAM|URI|URL)S?$", re.IGNORECASE
-)
+# Each declared port costs every caller a listener, so the rest of a large range is left to the catch-all inbound.
+PORTS_MAX = 16
+_HTTP_URL = re.compile(r"\bhttp://(?:[^\s/@]*@)?(?P<host>[\w.-]+)(?::(?P<port>\d{1,5}))?(?![\w.:@$-])")
+# A forward proxy gets CONNECT requests, which an HTTP port does not pass on.
+_FORWARD_PROXY = re.compile(r"(?:(?:https?|all)_proxy=|--proxy(?:-server)?[= ])\S+", re.IGNORECASE)
 
 
 class ServicePort(NamedTuple):
@@ -35,7 +37,7 @@ class Choices:
     """The user's decisions.
 
     Attributes:
-        ports: Further ports, and the protocols of known ones.
+        ports: The protocols of ports, which take precedence over those that the files imply.
         excluded: The services that stay outside the mesh.
         plaintext: The ports that containers outside the mesh may call.
     """
@@ -51,14 +53,15 @@ class Service:
 
     Attributes:
         members: Its own definition, and those of the services that share its namespace, by name.
-        host_names: The names by which other containers find it, for each of its networks.
-        ports: The protocol of each TCP port.
+        networks: The definitions of its networks by name, beginning with those that only this project uses.
+        ports: The protocol of each declared TCP port, which policies and metrics can name. All others work, too.
         outsiders: The excluded services and external networks that it can reach.
     """
 
     name: str
+    project: str
     members: dict[str, Definition] = field(default_factory=dict)
-    host_names: dict[str, list[str]] = field(default_factory=dict)
+    networks: dict[str, Definition] = field(default_factory=dict)
     ports: dict[int, str] = field(default_factory=dict)
     udp_ports: set[int] = field(default_factory=set)
     plaintext_ports: list[int] = field(default_factory=list)
@@ -81,17 +84,39 @@ class Service:
         count = self.definition.get("scale") or self.definition.get("deploy", {}).get("replicas") or 1
         return [self.mesh_name, *(f"{self.mesh_name}-{number}" for number in range(2, count + 1))]
 
-    def names_for(self, caller: Service) -> list[str]:
-        """Return the host names by which a service reaches this one; none if they share no network."""
+    @property
+    def has_static_address(self) -> bool:
+        """Whether it asks for a certain address, which no added container may take first."""
+        return any(
+            self.attachment(network).keys() & {"ipv4_address", "ipv6_address"} for network in self.networks
+        )
+
+    def attachment(self, network: str) -> dict[str, Any]:
+        """Return its settings for one of its networks."""
+        return dict(self.definition["networks"][network] or {})
+
+    def aliases(self, network: str, instance: str) -> list[str]:
+        """Return the names that Compose would give to an instance in a network."""
+        number = self.instances.index(instance) + 1
+        container = self.definition.get("container_name") or f"{self.project}-{self.name}-{number}"
+        return sorted({self.name, container, *self.attachment(network).get("aliases", [])})
+
+    def names_for(self, caller: Service) -> set[str]:
+        """Return the hosts, in lower case, by which a service reaches this one; none if they share no network."""
         names: set[str] = set()
-        for network in self.host_names.keys() & caller.host_names.keys():
-            names.update(self.host_names[network])
+        for network in self.networks.keys() & caller.networks.keys():
+            known = {alias for instance in self.instances for alias in self.aliases(network, instance)}
+            known.add(self.definition.get("hostname", self.name))
+            names |= known
+            # Docker also resolves each name with the network's name as its domain.
+            names.update(f"{name}.{self.networks[network].get('name', network)}" for name in known)
+            if address := self.attachment(network).get("ipv4_address"):
+                names.add(address)
         for link in caller.definition.get("links", []):
             target, _, alias = link.partition(":")
             if names and alias and target == self.name:
                 names.add(alias)
-        # A generated container name may be too long for DNS.
-        return sorted(name for name in names if all(0 < len(label) < 64 for label in name.split(".")))
+        return {name.lower() for name in names}
 
 
 class Application(NamedTuple):
@@ -125,9 +150,10 @@ def analyze(config: Definition, image_config: Callable[[str], Definition], choic
         ComposeError: The application cannot be meshed. The message lists all reasons.
     """
     errors: list[str] = []
-    services = _group_services(config["services"], choices.excluded, errors)
+    services = _group_services(config, choices.excluded, errors)
     for service in services:
-        service.host_names = _host_names(config, service)
+        networks = [(name, config["networks"][name]) for name in service.definition["networks"]]
+        service.networks = dict(sorted(networks, key=lambda network: _is_shared(network[1])))
         service.outsiders = list(_outsiders(config, service, choices.excluded))
         for name, definition in service.members.items():
             image = image_config(name)
@@ -135,13 +161,13 @@ def analyze(config: Definition, image_config: Callable[[str], Definition], choic
             if (definition.get("user") or image.get("User") or "").partition(":")[0] == str(SIDECAR_UID):
                 errors.append(f"{name}: user: {SIDECAR_UID} is the sidecar's user ID; choose another one")
     for service in services:
-        _add_mentioned_ports(service, services)
+        _add_http_ports(service, services)
     _apply_choices(services, choices, errors)
     errors += _conflicts(config, services)
     if errors:
         raise ComposeError("the application cannot be meshed:\n  " + "\n  ".join(errors))
     warnings = [
-        f"{name}: is excluded, so it has no mTLS; to let it call a service by name, use --allow-plaintext"
+        f"{name}: is excluded, so it has no mTLS; to let it call a service, use --allow-plaintext"
         for name in choices.excluded
     ]
     for service in services:
@@ -149,7 +175,8 @@ def analyze(config: Definition, image_config: Callable[[str], Definition], choic
     return Application(services, warnings)
 
 
-def _group_services(definitions: Definition, excluded: Sequence[str], errors: list[str]) -> list[Service]:
+def _group_services(config: Definition, excluded: Sequence[str], errors: list[str]) -> list[Service]:
+    definitions = config["services"]
     errors += [f"--exclude {name}: there is no such service" for name in excluded if name not in definitions]
     services: dict[str, Service] = {}
     for name, definition in definitions.items():
@@ -165,34 +192,22 @@ def _group_services(definitions: Definition, excluded: Sequence[str], errors: li
                 f"{name}: network_mode: {mode} cannot have a sidecar; remove it, or use --exclude {name}"
             )
         else:
-            services.setdefault(owner, Service(owner)).members[name] = definition
+            services.setdefault(owner, Service(owner, config["name"])).members[name] = definition
     if not services and not errors:
         errors.append("no service is left for the mesh; check --file and --exclude")
     return list(services.values())
 
 
-def _host_names(config: Definition, service: Service) -> dict[str, list[str]]:
-    definition = service.definition
-    names = [service.name, definition.get("container_name") or f"{config['name']}-{service.name}-1"]
-    if "hostname" in definition:
-        names.append(definition["hostname"])
-    host_names = {}
-    for network, attachment in definition["networks"].items():
-        known = {*names, *(attachment or {}).get("aliases", [])}
-        # Docker also resolves each name with the network's name as its domain.
-        if domain := config["networks"][network].get("name"):
-            known |= {f"{name}.{domain}" for name in known}
-        host_names[network] = sorted(known)
-    return host_names
+def _is_shared(network: Definition) -> bool:
+    return bool(network.get("external")) or network.get("driver", "bridge") != "bridge"
 
 
 def _outsiders(config: Definition, service: Service, excluded: Sequence[str]) -> Iterator[str]:
     for name in excluded:
-        if service.host_names.keys() & config["services"].get(name, {}).get("networks", {}).keys():
+        if service.networks.keys() & config["services"].get(name, {}).get("networks", {}).keys():
             yield name
-    for name in service.host_names:
-        network = config["networks"][name]
-        if network.get("external") or network.get("driver", "bridge") != "bridge":
+    for name, network in service.networks.items():
+        if _is_shared(network):
             yield f"others in the network {name}"
 
 
@@ -204,41 +219,38 @@ def _add_declared_ports(service: Service, definition: Definition, image: Definit
         numbers, _, transport = str(entry).partition("/")
         first, _, last = numbers.partition("-")
         for number in range(int(first), int(last or first) + 1):
-            if transport.lower() in ("", "tcp"):
-                service.ports.setdefault(number, "tcp")
-            else:
+            if transport.lower() not in ("", "tcp"):
                 service.udp_ports.add(number)
-    for port in published:
-        if port.get("app_protocol") in PROTOCOLS and port["target"] in service.ports:
-            service.ports[port["target"]] = port["app_protocol"]
+            elif len(service.ports) < PORTS_MAX or number in SIDECAR_PORTS:
+                service.ports.setdefault(number, "tcp")
 
 
-def _add_mentioned_ports(service: Service, callers: Sequence[Service]) -> None:
-    """Add the ports that callers name in their settings, as in `API_URL=http://api:8000`."""
-    for caller in callers:
-        addresses = " ".join(_addresses(caller))
-        for name in service.names_for(caller):
-            for port in map(
-                int, re.findall(rf"(?<![\w.-]){re.escape(name)}:(\d{{1,5}})(?![\w.])", addresses)
-            ):
-                if 0 < port < 65536 and port not in service.udp_ports:
-                    service.ports.setdefault(port, "tcp")
+def _add_http_ports(caller: Service, services: Sequence[Service]) -> None:
+    """Mark the ports that a caller's settings name as HTTP, as in `API_URL=http://api:8000`."""
+    for url in _HTTP_URL.finditer(_FORWARD_PROXY.sub("", " ".join(_settings(caller)))):
+        port = int(url["port"] or 80)
+        for service in services:
+            if 0 < port < 65536 and url["host"].lower() in service.names_for(caller):
+                service.ports[port] = "http"
 
 
-def _addresses(service: Service) -> Iterator[str]:
-    """Yield the parts of a service's settings that are addresses. Elsewhere, `admin:1234` may be a password."""
+def _settings(service: Service) -> Iterator[str]:
     for member in service.members.values():
-        settings = list((member.get("environment") or {}).items())
-        settings += [("", argument) for argument in member.get("command") or []]
-        for variable, value in settings:
-            for word in (value or "").split():
-                is_address = "://" in word or _ADDRESS_VARIABLE.search(variable)
-                if is_address and "udp://" not in word:
-                    yield word.rpartition("@")[2].partition("?")[0]
+        for variable, value in (member.get("environment") or {}).items():
+            yield f"{variable}={value}"
+        yield from member.get("entrypoint") or []
+        yield from member.get("command") or []
 
 
 def _apply_choices(services: Sequence[Service], choices: Choices, errors: list[str]) -> None:
     by_member = {name: service for service in services for name in service.members}
+    for name, service in by_member.items():
+        for published in service.members[name].get("ports", []):
+            if published.get("app_protocol") in PROTOCOLS and published.get("protocol", "tcp") == "tcp":
+                service.ports[published["target"]] = published["app_protocol"]
+    for name, port, _ in (*choices.ports, *choices.plaintext):
+        if port == CATCH_ALL_PORT:
+            errors.append(f"{name}: port {port} stands for all undeclared ports; choose another one")
     for name, port, protocol in choices.ports:
         if name in by_member:
             by_member[name].ports[port] = protocol
@@ -271,11 +283,18 @@ def _conflicts(config: Definition, services: Sequence[Service]) -> Iterator[str]
         remedy = f"or use --exclude {service.name}"
         for port in sorted(SIDECAR_PORTS & service.ports.keys()):
             yield f"{service.name}: the sidecar needs port {port}; choose another one, {remedy}"
-        if len(service.ports) > PORTS_MAX:
-            yield f"{service.name}: has {len(service.ports)} TCP ports; declare at most {PORTS_MAX}, {remedy}"
+        for name, network in service.networks.items():
+            if network.get("enable_ipv4") is False:
+                yield f"{service.name}: the sidecar needs IPv4 in the network {name}; enable it, {remedy}"
     for name, count in names.items():
         if count > 1:
             yield f"{name}: the overlay would have two services with this name; rename one of your services"
+
+
+def _lacks_traefik_port(labels: Mapping[str, str]) -> bool:
+    names = [name for name in labels if name.startswith("traefik.")]
+    is_routed = bool(names) and labels.get("traefik.enable") != "false"
+    return is_routed and not any(name.endswith(".port") for name in names)
 
 
 def _warnings(service: Service) -> Iterator[str]:
@@ -285,13 +304,16 @@ def _warnings(service: Service) -> Iterator[str]:
     for port in service.plaintext_ports:
         yield f"{name}: port {port} also accepts plain text from its networks"
     if service.udp_ports:
-        # The name of a service with TCP ports leads to a virtual IP, which carries only TCP.
-        remedy = f"; other services must send it to the host {service.mesh_name}-udp" if service.ports else ""
-        yield f"{name}: UDP (port {min(service.udp_ports)}) is not encrypted{remedy}"
-    for attachment in service.definition["networks"].values():
-        if address := (attachment or {}).get("ipv4_address"):
-            yield f"{name}: other services cannot call it at {address}; use its host name"
+        yield f"{name}: UDP (port {min(service.udp_ports)}) is not encrypted"
+    if any(network.get("enable_ipv6") for network in service.networks.values()):
+        yield f"{name}: TCP between services is refused over IPv6, so its servers and clients must also use IPv4"
+    if len(service.instances) > 1:
+        others = ", ".join(service.instances[1:])
+        yield f"{name}: its further instances become services ({others}); name them, too, in `up`, `stop` and `logs`"
     for member, definition in service.members.items():
+        if _lacks_traefik_port(definition.get("labels", {})):
+            label = f"traefik.http.services.{member}.loadbalancer.server.port"
+            yield f"{member}: Docker no longer lists its ports, so Traefik needs the label {label}"
         has_socket = any(
             mount.get("source", "").endswith("docker.sock") for mount in definition.get("volumes", [])
         )

@@ -6,22 +6,29 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from mesh.proxies.container_networks import NETWORK_REDIRECT_PORT
+
 PREFIX = "raftmesh-"
 REPLICAS = ("raftmesh-1", "raftmesh-2", "raftmesh-3")
-MESH_NETWORK = "raftmesh-mesh"
 PEER_NETWORK = "raftmesh-peers"
 ROLE_LABEL = "io.raftmesh.role"
+# On each instance of a scaled service, the name of that service.
+SERVICE_LABEL = "io.raftmesh.service"
 
 REPLICA_UID = 5678
 # This user's traffic is not redirected. The usual 5678 would not do, because application images use it, too.
 SIDECAR_UID = 56780
 ADMIN_PORT = 15000
 READINESS_PORT = 15002
-SIDECAR_PORTS = frozenset({ADMIN_PORT, 15001, READINESS_PORT, 15006, 15053})
+SIDECAR_PORTS = frozenset({ADMIN_PORT, 15001, READINESS_PORT, NETWORK_REDIRECT_PORT, 15006})
 
 DATA_DIR = Path("/var/lib/raftmesh")
 # Here the jobs mount the volumes that they fill, each under its owner's name.
 VOLUMES_DIR = Path("/volumes")
+# A job creates this file when it has succeeded. Docker empties the directory at each start.
+DONE_FILE = Path("/dev/shm/done")
+# A routing rule that blocks TCP from the start of a pod until its firewall is installed.
+STARTUP_BLOCK = "priority 1 ipproto tcp prohibit"
 
 
 class Pod(Struct, frozen=True, omit_defaults=True):
@@ -30,32 +37,18 @@ class Pod(Struct, frozen=True, omit_defaults=True):
     Attributes:
         name: The name of its Dataplane.
         service: The name of its MeshService.
-        ports: The protocol of each TCP port that other services call.
-        host_names: The names by which it finds its own address.
+        networks: The alias under which Docker resolves its address, by network. The replicas are in the first one.
+        ports: The protocol of each declared TCP port. All other ports share the catch-all inbound.
         plaintext_ports: The ports that containers without a sidecar may call.
         calls_outsiders: Whether it may call containers without a sidecar.
-        is_scaled: Whether the service has further instances.
     """
 
     name: str
     service: str
+    networks: dict[str, str]
     ports: dict[int, str] = {}
-    host_names: list[str] = []
     plaintext_ports: list[int] = []
     calls_outsiders: bool = False
-    is_scaled: bool = False
-
-    @property
-    def mesh_alias(self) -> str:
-        """The name under which Docker resolves the pod's address in the mesh network."""
-        return f"{self.name}.{MESH_NETWORK}"
-
-
-class MeshLayout(Struct, frozen=True):
-    """The input of the setup job. `callers` lists the services that may call each service."""
-
-    pods: list[Pod]
-    callers: dict[str, list[str]]
 
 
 def peer_alias(replica: str) -> str:

@@ -13,7 +13,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import yaml
+
 from raftmesh.compose.errors import ComposeError
+from raftmesh.compose.layout import PREFIX, REPLICAS
 
 OVERLAY_NAME = "compose.raftmesh.yaml"
 COMPOSE_VERSION_MIN = (2, 29)
@@ -93,8 +96,38 @@ class Project:
             )
         return inspect_image(image) or {}
 
+    def service_files(self) -> dict[str, list[str]]:
+        """Return the files that contribute to each service, in their order, and relative to the overlay."""
+        files: dict[str, list[str]] = {}
+        for path in self.files:
+            try:
+                # This loader accepts Compose's own tags, and constructs only strings, lists and dictionaries.
+                documents = list(yaml.load_all(path.read_text(), Loader=yaml.BaseLoader))
+            except yaml.YAMLError:
+                raise ComposeError(
+                    f"{path}: is not valid YAML 1.1; check it for tabs and repeated anchors"
+                ) from None
+            for document in filter(None, documents):
+                for service in document.get("services", ()):
+                    files.setdefault(service, []).append(os.path.relpath(path, self.overlay_path.parent))
+        return files
+
     def _command(self) -> list[str]:
         return ["compose", *self.flags, "--profile", "*", *(f"--file={path}" for path in self.files)]
+
+
+def require_replica_count(project_name: str, count: int) -> None:
+    """Raise ComposeError if the project's volumes hold a control plane with another number of replicas."""
+    listed = docker("volume", "ls", "--quiet", f"--filter=label=com.docker.compose.project={project_name}")
+    volumes = [name for name in listed.split() if name.startswith(f"{project_name}_{PREFIX}")]
+    former_count = sum(f"{project_name}_{replica}" in volumes for replica in REPLICAS)
+    if former_count not in (0, count):
+        raise ComposeError(
+            f"--replicas {count}: this project's mesh was created with --replicas {former_count}. Keep that number, or "
+            "delete the mesh with the policies that you applied; your application's volumes stay:\n"
+            f"  docker compose --project-name {project_name} --profile '*' down --remove-orphans"
+            f" && docker volume rm {' '.join(volumes)}"
+        )
 
 
 def find_project(files: Sequence[Path], flags: Sequence[str]) -> Project:

@@ -1,7 +1,7 @@
-"""The overlay's two jobs, which create all secrets inside volumes. Compose repeats them at each `up`.
+"""The overlay's two jobs, which create all secrets inside volumes. They run whenever their containers start.
 
-python -m raftmesh.compose.provisioning certificates    before the replicas start
-python -m raftmesh.compose.provisioning setup LAYOUT    beside the first replica, with its local token
+python -m raftmesh.compose.provisioning certificates HOST...    before the replicas start
+python -m raftmesh.compose.provisioning setup PODS              beside the first replica, with its local token
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -21,7 +21,7 @@ import yaml
 
 from raftmesh.client.client import Client, connect
 from raftmesh.client.errors import Error
-from raftmesh.compose.layout import DATA_DIR, REPLICA_UID, REPLICAS, SIDECAR_UID, VOLUMES_DIR, MeshLayout, Pod
+from raftmesh.compose.layout import DATA_DIR, DONE_FILE, REPLICA_UID, REPLICAS, SIDECAR_UID, VOLUMES_DIR, Pod
 from raftmesh.compose.resources import dataplane, services_and_permissions
 from raftstore.net.certificates import CA_CERT, create_ca, issue
 from raftstore.private_files import write_private
@@ -31,19 +31,29 @@ WAIT_S = 120.0
 POLL_S = 0.2
 
 
-def create_certificates() -> None:
-    """Create the cluster's CA, and give each replica only its own key. Existing certificates are renewed."""
+def create_certificates(host_names: Sequence[str]) -> None:
+    """Create the cluster's CA, and give each replica only its own key. Existing certificates are renewed.
+
+    Args:
+        host_names: The name by which the sidecars call each replica.
+    """
     ca_dir = DATA_DIR / "ca"
     if not (ca_dir / CA_CERT).exists():
         create_ca(ca_dir)
-    for replica in REPLICAS:
-        issue(ca_dir, replica, [replica])
+    # The log records the members. `init` checks this, too, but the overlay may come from another machine.
+    former_count = sum((ca_dir / f"{replica}.pem").exists() for replica in REPLICAS)
+    if (VOLUMES_DIR / REPLICAS[0] / "log").exists() and former_count != len(host_names):
+        sys.exit(
+            f"Error: the mesh was created with --replicas {former_count}; run `raftmesh compose init` again"
+        )
+    for replica, host_name in zip(REPLICAS, host_names, strict=False):
+        issue(ca_dir, replica, [replica, host_name])
         for name in (CA_CERT, f"{replica}.key", f"{replica}.pem"):
             _hand_over(VOLUMES_DIR / replica / "tls" / name, (ca_dir / name).read_bytes(), REPLICA_UID)
         os.chown(VOLUMES_DIR / replica, REPLICA_UID, REPLICA_UID)
 
 
-def set_up_mesh(layout: MeshLayout) -> None:
+def set_up_mesh(pods: Sequence[Pod]) -> None:
     """Enable mTLS, write the services and permissions, and give each sidecar a token."""
     client = connect()
     _wait_for("a leader", client.index)
@@ -52,9 +62,9 @@ def set_up_mesh(layout: MeshLayout) -> None:
         _raftmesh("mesh", "init")
     domains = _wait_for("the mesh's identity", lambda: _trust_domains(client))
     with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "mesh.yaml").write_text(yaml.safe_dump_all(services_and_permissions(layout, domains)))
+        Path(folder, "mesh.yaml").write_text(yaml.safe_dump_all(services_and_permissions(pods, domains)))
         _raftmesh("sync", folder, "--name", "compose", "--yes", "--allow-mass-deletion")
-    for pod in layout.pods:
+    for pod in pods:
         _issue_token(client, pod)
 
 
@@ -65,7 +75,7 @@ def _trust_domains(client: Client) -> list[str]:
 
 def _issue_token(client: Client, pod: Pod) -> None:
     # A token is bound to the name, labels and tags. The addresses are not known yet, and do not count.
-    request = {"dataplane": dataplane(pod, "192.0.2.1", "192.0.2.2"), "validFor": "720h"}
+    request = {"dataplane": dataplane(pod, dict.fromkeys(pod.networks, "192.0.2.1")), "validFor": "720h"}
     token = str(client.call("POST", "/tokens/dataplane", body=request).body)
     volume = VOLUMES_DIR / pod.name
     _hand_over(volume / CA_CERT, (DATA_DIR / "tls" / CA_CERT).read_bytes(), SIDECAR_UID)
@@ -97,6 +107,9 @@ def _wait_for(subject: str, read: Callable[[], T]) -> T:
 
 if __name__ == "__main__":
     if sys.argv[1] == "certificates":
-        create_certificates()
+        create_certificates(sys.argv[2:])
     else:
-        set_up_mesh(msgspec.json.decode(sys.argv[2], type=MeshLayout))
+        set_up_mesh(msgspec.json.decode(sys.argv[2], type=list[Pod]))
+    DONE_FILE.touch()
+    # `docker compose up --exit-code-from` stops everything as soon as any container exits.
+    os.execvp("sleep", ["sleep", "infinity"])

@@ -2,64 +2,74 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from mesh.naming import domain_prefix
-from raftmesh.compose.layout import MeshLayout, Pod
+from mesh.proxies.container_networks import CALLS_OUTSIDERS, CATCH_ALL_PORT, NETWORK_TAG
+from raftmesh.compose.layout import Pod
 
 MESH = "default"
 
 
-def dataplane(pod: Pod, address: str, service_address: str) -> dict[str, Any]:
-    """Return the Dataplane of a pod.
-
-    Args:
-        address: The pod's address in the mesh network.
-        service_address: Its address in the application's network, where a server that binds its host name listens.
-    """
-    inbounds = []
-    for port, protocol in pod.ports.items():
-        tags = {"kuma.io/service": pod.service, "kuma.io/protocol": protocol}
-        inbound: dict[str, Any] = {"port": port, "serviceAddress": service_address, "tags": tags}
-        # A probe delays the first call, so it is used only where no retry leads past a stopped instance.
-        if pod.is_scaled and protocol == "tcp":
-            inbound["serviceProbe"] = {"tcp": {}}
-        inbounds.append(inbound)
+def dataplane(pod: Pod, addresses: Mapping[str, str]) -> dict[str, Any]:
+    """Return the Dataplane of a pod, given its address in each of its networks."""
+    inbounds: list[dict[str, Any]] = []
+    for network in pod.networks:
+        for port, protocol in _ports(pod).items():
+            tags = {"kuma.io/service": pod.service, "kuma.io/protocol": protocol, NETWORK_TAG: network}
+            inbounds.append({"address": addresses[network], "port": port, "tags": tags})
+    labels = {"app": pod.service, "kuma.io/workload": pod.service}
+    if pod.calls_outsiders:
+        labels[CALLS_OUTSIDERS] = "true"
     return {
         "type": "Dataplane",
         "mesh": MESH,
         "name": pod.name,
-        "labels": {"app": pod.service, "kuma.io/workload": pod.service},
-        "networking": {"address": address, "inbound": inbounds},
+        "labels": labels,
+        "networking": {"address": inbounds[0]["address"], "inbound": inbounds},
     }
 
 
-def services_and_permissions(layout: MeshLayout, trust_domains: Sequence[str]) -> Iterator[dict[str, Any]]:
-    """Yield a MeshService for each service with ports, and the permission of its callers.
+def services_and_permissions(pods: Sequence[Pod], trust_domains: Sequence[str]) -> Iterator[dict[str, Any]]:
+    """Yield each service's MeshService, the permission for its networks, and a MeshTLS for each plain-text port.
 
-    A generated MeshService would come too late for an application that resolves all names when it starts.
+    A generated MeshService could come too late for an application's first call.
     """
-    ports_by_service = {pod.service: pod.ports for pod in layout.pods if pod.ports}
-    for service, ports in ports_by_service.items():
-        service_spec = {
-            "selector": {"dataplaneLabels": {"matchLabels": {"app": service}}},
-            "ports": [{"port": port, "targetPort": port, "appProtocol": ports[port]} for port in ports],
-        }
-        yield {"type": "MeshService", "mesh": MESH, "name": service, "spec": service_spec}
+    services = {pod.service: pod for pod in pods}
+    for name, pod in services.items():
+        labels = {"app": name}
+        ports = [
+            {"port": port, "targetPort": port, "appProtocol": protocol}
+            for port, protocol in _ports(pod).items()
+        ]
+        yield _resource(
+            "MeshService", name, selector={"dataplaneLabels": {"matchLabels": labels}}, ports=ports
+        )
 
+        target = {"kind": "Dataplane", "labels": labels}
+        callers = [caller for caller in services if services[caller].networks.keys() & pod.networks.keys()]
         allowed = [
             {"spiffeID": {"type": "Exact", "value": f"{domain_prefix(domain)}service/{caller}"}}
             for domain in trust_domains
-            for caller in layout.callers[service]
+            for caller in callers
         ]
-        permission_spec = {
-            "targetRef": {"kind": "Dataplane", "labels": {"app": service}},
-            "rules": [{"default": {"allow": allowed}}],
-        }
-        yield {
-            "type": "MeshTrafficPermission",
-            "mesh": MESH,
-            "name": f"to-{service}",
-            "spec": permission_spec,
-        }
+        yield _resource(
+            "MeshTrafficPermission", f"to-{name}", targetRef=target, rules=[{"default": {"allow": allowed}}]
+        )
+
+        for port in pod.plaintext_ports:
+            yield _resource(
+                "MeshTLS",
+                f"plaintext-{name}-{port}",
+                targetRef=target | {"sectionName": str(port)},
+                rules=[{"default": {"mode": "Permissive"}}],
+            )
+
+
+def _ports(pod: Pod) -> dict[int, str]:
+    return pod.ports | {CATCH_ALL_PORT: "tcp"}
+
+
+def _resource(kind: str, name: str, **spec: Any) -> dict[str, Any]:
+    return {"type": kind, "mesh": MESH, "name": name, "spec": spec}

@@ -6,7 +6,7 @@ _EXAMPLES = """
 up  # see it work: three replicas, two services, and traffic
 up --zones 2  # a demo with two zones and a global control plane
 compose init  # write an overlay for the application in this directory
-compose init --port api:8000/http --exclude mailer  # with a further port, and one service outside the mesh
+compose init --port api:8000/http --exclude mailer  # with an HTTP port, and one service outside the mesh
 compose test --verify ./count-votes -- curl -fsS http://localhost:8080/  # disturb each call and service
 compose test --control-plane -- curl -fsS http://localhost:8080/  # disturb the mesh's replicas and sidecars
 apply -f timeout.yaml --reason "slow peers"  # write all documents of a file, or none

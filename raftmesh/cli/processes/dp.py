@@ -106,13 +106,10 @@ def _with_redirection(options: Options, flags: RunFlags) -> Options:
     if flags.dns_port is not None and not 0 <= flags.dns_port <= 65535:
         raise BadInput(f"--dns-port {flags.dns_port}: must be between 0 and 65535")
     is_disabled = not flags.dns_enabled or flags.dns_port == 0
-    if flags.dns_aliases and (is_disabled or not (flags.transparent_proxy or paths)):
-        raise BadInput("--dns-alias: needs the DNS server; add --transparent-proxy, and do not disable DNS")
     variables = {name: value for name, value in os.environ.items() if "_TRANSPARENT_PROXY_" in name}
     options = replace(
         options,
         dns_port=0 if is_disabled else flags.dns_port or DNS_PORT,
-        dns_aliases=tuple(flags.dns_aliases),
         given_dns_port=flags.dns_port,
         redirection_variables=variables,
     )

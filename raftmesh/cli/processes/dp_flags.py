@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -39,14 +38,6 @@ def _flag(*names: str, variables: str = "", **attributes: Any) -> Any:
 
 def _port_flag(*names: str, **attributes: Any) -> Any:
     return _flag(*names, **{"type": int, "metavar": "PORT", "default": None, **attributes})
-
-
-def _parse_dns_alias(text: str) -> tuple[str, str]:
-    alias, _, target = text.lower().partition("=")
-    for name in (alias, target):
-        if len(name) > 253 or not all(re.fullmatch(r"[a-z0-9_-]{1,63}", label) for label in name.split(".")):
-            raise ValueError(f"{text!r} must be two host names, such as db=db.svc.mesh.local")
-    return alias, target
 
 
 @dataclass(frozen=True)
@@ -282,12 +273,6 @@ class RunFlags:
         "--dns-proxy-port",
         variables="DNS_PROXY_PORT DNS_CORE_DNS_PORT",
         help="the port of the DNS server (default: where the rules lead, else 15053)",
-    )
-    dns_aliases: Sequence[tuple[str, str]] = flag(
-        "--dns-alias",
-        type=Parsed("name=mesh_name", _parse_dns_alias, BadInput),
-        multiple=True,
-        help="resolve a further name like that of a loaded destination: db=db.svc.mesh.local; can be repeated",
     )
     readiness_port: int | None = _port_flag(
         "--readiness-port",

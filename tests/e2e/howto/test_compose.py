@@ -117,12 +117,11 @@ def test_only_tls_is_on_the_wire(caller: str, port: int) -> None:
     assert python_in(f"{caller}-network", CAPTURE % port) == "plain:lo tls:eth"
 
 
-def test_the_database_serves_only_the_identities_of_its_network() -> None:
+def test_the_database_is_known_only_in_its_network() -> None:
     assert python_in("worker", GREET_DATABASE % "db") == "served"
     assert python_in("web", GREET_DATABASE % "db") == "unknown"
-    assert python_in("web", GREET_DATABASE % "db.svc.mesh.local") == "closed"
     for address in shell("docker compose exec -T db hostname -I").split():
-        assert python_in("worker", GREET_DATABASE % address) == "closed"
+        assert python_in("worker", GREET_DATABASE % address) == "served"
 
 
 def test_an_application_has_no_rights_and_the_overlay_no_secret() -> None:
@@ -132,7 +131,8 @@ def test_an_application_has_no_rights_and_the_overlay_no_secret() -> None:
         api.request("GET", "/meshes")
         print(api.getresponse().status)
     """
-    assert python_in("web", program) in ("401", "403")
+    # Only the sidecar's user reaches the replicas, but root in a container could become that user.
+    assert shell("docker compose exec -T --user 56780 web python3", program).strip() in ("401", "403")
     assert "not-for-the-overlay" not in Path("compose.raftmesh.yaml").read_text()
 
 
@@ -145,9 +145,25 @@ def test_doctor_is_clean() -> None:
     follow(Step("docker compose exec -T raftmesh-1 raftmesh doctor", "…\n0 errors, 0 warnings"))
 
 
-def test_an_undeclared_port_is_reported() -> None:
-    shell("docker compose exec --detach worker python3 -m http.server 9999")
-    follow(Step("docker compose logs worker-network", "…\n… worker listens on port 9999, …"))
+def test_a_timeout_ends_a_call_to_a_paused_service() -> None:
+    timeout = """
+        type: MeshTimeout
+        mesh: default
+        name: web-to-api
+        spec:
+          targetRef: {kind: Dataplane, labels: {app: web}}
+          to:
+          - targetRef: {kind: MeshService, name: api}
+            default: {http: {requestTimeout: 2s}}
+    """
+    shell("docker compose exec -T raftmesh-1 raftmesh apply -f -; docker compose pause api api-2", timeout)
+    try:
+        follow(
+            Step(f"{CHECK} || docker compose logs --tail 3 web", "…\n… HTTP Error 504: Gateway Timeout\n…")
+        )
+    finally:
+        shell("docker compose unpause api api-2")
+        shell("docker compose exec -T raftmesh-1 raftmesh delete meshtimeout web-to-api")
 
 
 def test_all_scenarios_pass() -> None:
@@ -182,9 +198,8 @@ def test_the_application_is_restored_after_an_interruption(ending: signal.Signal
 def test_it_starts_again_with_a_changed_overlay() -> None:
     (port,) = free_ports(1)
     shell(DOWN.script)
-    # A caller without a sidecar uses the API's address in its own network, which need not be that of the host name.
     text = Path("compose.yaml").read_text()
-    Path("compose.yaml").write_text(text.replace("deploy: {replicas: 2}", "environment: {BIND: 0.0.0.0}"))
+    Path("compose.yaml").write_text(text.replace("deploy: {replicas: 2}", ""))
     shell(f"raftmesh compose init --exclude web --allow-plaintext api:8000 --api-port {port}")
     shell(UP.script)
     follow(CALL)

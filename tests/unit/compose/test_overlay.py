@@ -6,16 +6,24 @@ from typing import Any
 
 import msgspec
 import pytest
+import yaml
 
 from raftmesh.cli.resources.documents import decode_document
 from raftmesh.compose.application import Application, Choices, analyze, parse_service_port
 from raftmesh.compose.errors import ComposeError
-from raftmesh.compose.layout import MeshLayout
+from raftmesh.compose.layout import SERVICE_LABEL, Pod
 from raftmesh.compose.overlay import SETUP, Overlay, Reset
 from raftmesh.compose.resources import dataplane, services_and_permissions
 
 IMAGES = {"db": {"ExposedPorts": {"5432/tcp": {}}}}
-NETWORKS = {"default": {}, "back": {}, "named": {"name": "shop_named"}, "shared": {"external": True}}
+NETWORKS = {
+    "default": {},
+    "back": {},
+    "named": {"name": "shop_named"},
+    "shared": {"external": True},
+    "dual": {"enable_ipv6": True},
+    "six": {"enable_ipv4": False},
+}
 
 
 def application(choices: Choices = Choices(), **services: dict[str, Any]) -> Application:
@@ -27,28 +35,62 @@ def application(choices: Choices = Choices(), **services: dict[str, Any]) -> App
 
 
 def overlay(**services: Any) -> Overlay:
-    return Overlay(application(**services).services, "raftmesh", "compose.yaml")
+    return Overlay(
+        application(**services).services,
+        "raftmesh",
+        dict.fromkeys(services, ("compose.yaml", "override.yaml")),
+    )
 
 
 def generated(**services: Any) -> dict[str, Any]:
     return overlay(**services).document()["services"]
 
 
-def aliases(sidecar: dict[str, Any]) -> set[str]:
-    return {flag.split("=")[1] for flag in sidecar["command"] if flag.startswith("--dns-alias")}
+@pytest.mark.parametrize(
+    ("setting", "ports"),
+    [
+        ("A=http://api:8000/a", {8000: "http"}),
+        ("A=http://API/a,http://u:p@api.shop_named:81", {80: "http", 81: "http"}),
+        ("A=http://api:4711@other/", {}),
+        ("A=http://api:$PORT http://api:70000 http://api.example.com http://myapi", {}),
+        ("API_HOSTS=https://api:443 redis://api:6379 api:9093", {}),
+        ("HTTPS_PROXY=http://api:3128", {}),
+    ],
+)
+def test_only_http_urls_name_ports(setting: str, ports: dict[int, str]) -> None:
+    networks = {"networks": {"named": None}}
+    for web in ({"environment": dict([setting.split("=")])}, {"command": ["env", setting]}):
+        assert application(api=networks, web=web | networks).services[0].ports == ports
 
 
-def test_ports_come_from_the_image_the_file_the_callers_and_the_flags() -> None:
-    database, web = application(
-        Choices(ports=[parse_service_port("db:7/grpc")]),
-        db={"expose": ["1-2", "9/udp"], "ports": [{"target": 3, "app_protocol": "http"}]},
-        web={
-            "environment": {"A": "x://u:p@db:4/a", "DB_HOSTS": "db:5,mydb:8", "B": None},
-            "command": ["x://db:6"],
-        },
+def test_a_declared_protocol_takes_precedence_over_a_url() -> None:
+    api, _ = application(
+        Choices(ports=[parse_service_port("api:1/tcp")]),
+        api={"ports": [{"target": 2, "app_protocol": "grpc"}], "expose": ["3", "1000-2000"]},
+        web={"command": ["http://api:1", "http://api:2", "http://api:3"]},
     ).services
-    assert database.ports == dict.fromkeys([5432, 1, 2, 4, 5, 6], "tcp") | {3: "http", 7: "grpc"}
-    assert web.ports == {}
+    assert [api.ports[port] for port in (1, 2, 3)] == ["tcp", "grpc", "http"]
+    assert len(api.ports) < 20
+
+
+def test_the_overlay_grows_linearly() -> None:
+    def size(count: int) -> int:
+        services = {f"s{number:03}": {"expose": ["80"]} for number in range(count)}
+        return len("".join(overlay(**services).render("").split()))
+
+    assert size(60) - size(40) == size(40) - size(20)
+
+
+def test_there_is_one_replica_unless_three_are_asked_for() -> None:
+    assert "raftmesh-2" not in overlay(web={}).render("")
+    three = Overlay(application(web={}).services, "raftmesh", replica_count=3)
+    assert "raftmesh-3" in three.document()["services"]
+
+
+def test_replicas_join_a_shared_network_only_if_a_service_has_no_other() -> None:
+    both = generated(web={"networks": {"shared": None, "back": None}})
+    assert set(both["raftmesh-1"]["networks"]) == {"back", "raftmesh-peers"}
+    assert "shared" in generated(web={"networks": {"shared": None}})["raftmesh-1"]["networks"]
 
 
 def test_no_secret_is_copied() -> None:
@@ -67,7 +109,6 @@ def test_an_application_gets_no_volume_or_right_and_a_sidecar_only_its_own_secre
     assert set(services["web"]) == {"network_mode", "networks", "depends_on", "cap_drop"}
     sidecar = services["web-sidecar"]
     assert sidecar["volumes"] == ["raftmesh-sidecar-web:/var/lib/raftmesh", "raftmesh-rules:/run/raftmesh:ro"]
-    assert "cap_add" not in sidecar
     assert "ports" not in services["raftmesh-1"]
 
 
@@ -75,11 +116,6 @@ def test_an_application_has_no_raw_sockets_unless_it_asks_for_them() -> None:
     services = generated(web={"scale": 2}, probe={"cap_add": ["cap_net_raw"]})
     assert services["web"]["cap_drop"] == services["web-2"]["cap_drop"] == ["NET_RAW"]
     assert "cap_drop" not in services["probe"]
-
-
-def test_a_name_may_have_its_network_as_the_domain() -> None:
-    services = generated(db={"networks": {"named": None}}, web={"networks": {"named": None}})
-    assert {"db", "db.shop_named"} <= aliases(services["web-sidecar"])
 
 
 def test_names_and_permissions_follow_the_networks() -> None:
@@ -91,15 +127,15 @@ def test_names_and_permissions_follow_the_networks() -> None:
         Order_API={"networks": {"back": None, "default": None}, "links": ["db:store"]},
         web={},
     )
-    assert aliases(services["order-api-sidecar"]) == {"db", "my_db", "pg", "store"}
-    assert aliases(services["web-sidecar"]) == aliases(services["db-sidecar"]) == set()
-    assert services["db-network"]["networks"]["back"] == {"aliases": []}
+    assert {"db", "my_db", "pg"} < set(services["db-network"]["networks"]["back"]["aliases"])
+    assert "my_db" not in services["db-network"]["networks"]["shared"]["aliases"]
+    assert services["order-api-network"]["links"] == ["db-network:store"]
 
-    layout = msgspec.json.decode(services[SETUP]["entrypoint"][-1], type=MeshLayout)
-    service, permission = services_and_permissions(layout, ["zone"])
+    pods = msgspec.json.decode(services[SETUP]["entrypoint"][-1], type=list[Pod])
+    service, permission, *_ = services_and_permissions(pods, ["zone"])
     allowed = [entry["spiffeID"]["value"] for entry in permission["spec"]["rules"][0]["default"]["allow"]]
     assert allowed == ["spiffe://zone/service/db", "spiffe://zone/service/order-api"]
-    for document in (service, permission, dataplane(layout.pods[0], "10.0.0.1", "10.1.0.1")):
+    for document in (service, permission, dataplane(pods[0], {"back": "10.0.0.1", "shared": "10.1.0.1"})):
         decode_document(0, document)
 
 
@@ -112,9 +148,9 @@ def test_network_settings_move_to_the_owner_of_the_namespace() -> None:
     assert services["web-network"]["sysctls"] == {"net.a": "1"}
 
 
-def test_an_application_waits_for_both_sidecars_but_starts_no_other_profile() -> None:
+def test_an_application_waits_for_its_sidecar_and_starts_no_other_profile() -> None:
     services = generated(db={}, web={}, debug={"expose": ["80"], "profiles": ["tools"]})
-    assert set(services["web"]["depends_on"]) == {"web-network", "web-sidecar", "db-sidecar"}
+    assert set(services["web"]["depends_on"]) == {"web-network", "web-sidecar"}
     assert services["debug-sidecar"]["profiles"] == services["debug-network"]["profiles"] == ["tools"]
 
 
@@ -126,7 +162,13 @@ def test_each_instance_has_its_own_sidecar() -> None:
         services["db-2"]["network_mode"] == services["db-2-sidecar"]["network_mode"] == "service:db-2-network"
     )
     assert services["web"]["depends_on"]["db-2"] == healthy
-    with pytest.raises(ComposeError, match="move its environment there"):
+    assert services["db-2"]["labels"] == {SERVICE_LABEL: "db"}
+    *layers, _ = yaml.load_all(scaled.render(""), yaml.BaseLoader)
+    assert [layer["services"]["db-2"]["extends"]["file"] for layer in layers] == [
+        "compose.yaml",
+        "override.yaml",
+    ]
+    with pytest.raises(ComposeError, match="db: its instances would differ in environment"):
         scaled.check_instances({"db": {"environment": {"A": "1"}}, "db-2": {}, "web": {}})
 
 
@@ -142,7 +184,8 @@ def test_services_that_share_a_namespace_share_a_sidecar() -> None:
     [
         ({"web": {"network_mode": "host"}}, "network_mode: host .* --exclude web"),
         ({"web": {"expose": ["15001"]}}, "needs port 15001"),
-        ({"web": {"expose": ["1000-2000"]}}, "1001 TCP ports"),
+        ({"web": {"networks": {"six": None}}}, "web: the sidecar needs IPv4"),
+        ({"choices": Choices(plaintext=[parse_service_port("db:49151")])}, "db: port 49151"),
         ({"web": {"user": "56780:1"}}, "sidecar's user"),
         ({"choices": Choices(excluded=["web"]), "web": {"links": ["db:store"]}}, "links: db:store"),
         ({"db-sidecar": {}}, "two services"),
@@ -164,8 +207,10 @@ def test_errors(arguments: dict[str, Any], message: str) -> None:
         ({"web": {}, "choices": Choices(excluded=["web"])}, "db: its calls to web have no mTLS"),
         ({"choices": Choices(plaintext=[parse_service_port("db:5432")])}, "accepts plain text"),
         ({"web": {"networks": {"shared": None}}}, "network shared have no mTLS"),
-        ({"web": {"expose": ["53/udp", "53"]}}, "web-udp"),
-        ({"web": {"networks": {"back": {"ipv4_address": "10.0.0.5"}}}}, "use its host name"),
+        ({"web": {"expose": ["53/udp", "53"]}}, "web: UDP"),
+        ({"web": {"networks": {"dual": None}}}, "web: TCP between services is refused over IPv6"),
+        ({"web": {"scale": 2}}, "web: its further instances"),
+        ({"web": {"labels": {"traefik.enable": "true"}}}, "web: Docker no longer lists its ports"),
         ({"web": {"volumes": [{"source": "/var/run/docker.sock"}]}}, "secrets"),
         ({"web": {"cap_add": ["NET_ADMIN"]}}, "NET_ADMIN"),
         ({"web": {"cap_add": ["net_admin"]}}, "NET_ADMIN"),

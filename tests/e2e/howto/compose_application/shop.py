@@ -1,6 +1,5 @@
 """An application that knows nothing of a mesh: web calls api, which stores an order that a worker completes."""
 
-import os
 import socket
 import sys
 import time
@@ -53,5 +52,5 @@ elif ROLE == "worker":
         time.sleep(0.5)
 else:
     # Some servers, such as Next.js, listen only on the address of their host name.
-    host = os.environ.get("BIND", socket.gethostname()) if ROLE == "api" else ""
+    host = socket.gethostname() if ROLE == "web" else ""
     ThreadingHTTPServer((host, 8000), Handler).serve_forever()

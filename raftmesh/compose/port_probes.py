@@ -1,0 +1,67 @@
+"""Refuses an application's connections to closed ports, which Envoy would accept and then close.
+
+Scripts that wait for a port, and clients that try the next address, depend on the refusal. So the firewall queues each
+SYN of the application until a probe of the same address and port has its answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import socket
+import struct
+
+from raftmesh.compose.firewall import PROBE_MARK, REFUSED_MARK
+from raftmesh.compose.packet_queue import Packet, PacketQueue, Verdict
+
+# After this time Envoy gets the connection, so that its timeouts apply. TCP would repeat the SYN after one second.
+PROBE_TIMEOUT_S = 0.25
+PROBES_MAX = 512
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+
+
+async def answer_queue(queue: PacketQueue) -> None:
+    """Give each queued SYN its verdict, until cancelled."""
+    probes: set[asyncio.Task[None]] = set()
+
+    def receive() -> None:
+        packet = queue.receive()
+        if packet is None:
+            return
+        if len(probes) >= PROBES_MAX:
+            queue.decide(packet.id, Verdict.ACCEPT)
+            return
+        probe = asyncio.create_task(_decide(queue, packet))
+        probes.add(probe)
+        probe.add_done_callback(probes.discard)
+
+    asyncio.get_running_loop().add_reader(queue, receive)
+    await asyncio.Event().wait()
+
+
+async def _decide(queue: PacketQueue, packet: Packet) -> None:
+    mark = None
+    # Without a socket for the probe, the call goes to Envoy.
+    with contextlib.suppress(OSError):
+        if await _is_refused(packet.destination, packet.destination_port):
+            mark = REFUSED_MARK
+    queue.decide(packet.id, Verdict.ACCEPT, mark)
+
+
+async def _is_refused(address: str, port: int) -> bool:
+    loop = asyncio.get_running_loop()
+    answered = asyncio.Event()
+    with socket.socket() as probe:
+        probe.setblocking(False)
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, PROBE_MARK)
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+        error = probe.connect_ex((address, port))
+        if error == errno.EINPROGRESS:
+            loop.add_writer(probe, answered.set)
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(answered.wait(), PROBE_TIMEOUT_S)
+            loop.remove_writer(probe)
+            # On a busy machine, the timeout may expire although the answer has arrived.
+            error = probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+    return error == errno.ECONNREFUSED

@@ -1,0 +1,87 @@
+"""Container networks: which proxies see the claim of an address, and what a claim can cause (ADR 246)."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh
+from mesh.kinds.proxies.pods import POD_UID
+from raftmesh.compose import resources
+from raftmesh.compose.layout import Pod
+from tests.support.xds.envoy.worlds import node, rendered, view_of
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.envoy.resources.redirection.container_networks import LISTENER_NAME
+from xds.types import CLUSTER, LISTENER
+
+Json = dict[str, Any]
+
+
+def service(name: str, **addresses: str) -> list[Json]:
+    """Return the Dataplane and the MeshService of a service with these addresses, by network."""
+    pod = Pod(name, name, addresses, {80: "http"})
+    document = resources.dataplane(pod, addresses)
+    document["networking"] |= TRANSPARENT
+    return [document, next(resources.services_and_permissions([pod], []))]
+
+
+WEB = service("web", front="10.0.0.2")
+API = service("api", front="10.0.0.3", back="10.1.0.3")
+
+
+def config(name: str, *documents: Json) -> Json:
+    source = DerivedConfigSource(view_of([mesh(mtls=MTLS), *documents]))
+    found = rendered(source.connect(node(name), lambda deltas: None).snapshot())
+    assert not source.failures
+    return found
+
+
+def identities(found: Json) -> dict[str, str]:
+    """Return the identity that a caller requires at each address."""
+    others, *chains = found[LISTENER][LISTENER_NAME]["filterChains"]
+    assert not others
+    required = {}
+    for chain in chains:
+        cluster = found[CLUSTER][chain["filters"][-1]["typedConfig"]["cluster"]]
+        assert cluster["type"] == "ORIGINAL_DST"
+        context = cluster["transportSocket"]["typedConfig"]["commonTlsContext"]["combinedValidationContext"]
+        (san,) = context["defaultValidationContext"]["matchTypedSubjectAltNames"]
+        required[chain["filterChainMatch"]["prefixRanges"][0]["addressPrefix"]] = san["matcher"]["exact"]
+    return required
+
+
+def test_a_caller_knows_only_the_addresses_in_its_networks() -> None:
+    found = config("web", *WEB, *API)
+    assert identities(found) == {"10.0.0.3": "spiffe://default/api"}
+    assert "10.1.0.3" not in json.dumps(found)
+
+
+def test_one_listener_with_mtls_and_permissions_takes_all_other_ports() -> None:
+    listeners = config("api", *API)[LISTENER].values()
+    address = {"socketAddress": {"address": "0.0.0.0", "portValue": 15006}}
+    (catch_all,) = (listener for listener in listeners if listener["address"] == address)
+    (chain,) = catch_all["filterChains"]
+    assert chain["transportSocket"]["typedConfig"]["requireClientCertificate"]
+    assert chain["filters"][0]["name"] == "envoy.filters.network.rbac"
+
+
+def test_a_claim_does_not_reach_an_ordinary_proxy() -> None:
+    ordinary = dataplane("shop", 8080, networking=TRANSPARENT)
+    assert config("shop", ordinary, API[0]) == config("shop", ordinary)
+
+
+def test_a_kubernetes_pod_cannot_claim_an_address() -> None:
+    pod, its_service = service("tenant", front="10.0.0.3")
+    pod["labels"][POD_UID] = "1"
+    assert config("web", *WEB, *API, pod, its_service) == config("web", *WEB, *API)
+
+
+def test_a_reused_address_belongs_to_the_proxy_that_connected_last() -> None:
+    def insight(name: str, day: int) -> Json:
+        subscription = {"id": name, "connectTime": f"2026-01-0{day}T00:00:00Z"}
+        return {"type": "DataplaneInsight", "mesh": "default", "name": name, "subscriptions": [subscription]}
+
+    documents = [*WEB, *API, *service("db", front="10.0.0.3")]
+    for former, current in (("api", "db"), ("db", "api")):
+        found = config("web", *documents, insight(former, 1), insight(current, 2))
+        assert identities(found) == {"10.0.0.3": f"spiffe://default/{current}"}
