@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from mesh.proxies.container_networks import NETWORK_REDIRECT_PORT
-from raftmesh.compose.layout import ADMIN_PORT, SIDECAR_PORTS, SIDECAR_UID
+from raftmesh.compose.layout import ADMIN_PORT, INBOUND_PORT, SIDECAR_PORTS, SIDECAR_UID
 
 PROBE_QUEUE = 1500
 PROBE_MARK = 0x1501
@@ -73,15 +73,12 @@ def _mangle(subnets: Sequence[str]) -> Iterator[str]:
 
 
 def _nat_inbound(subnets: Sequence[str], gateways: Sequence[str]) -> Iterator[str]:
-    """Yield a chain that returns to the redirection only if a container calls a port with a listening socket."""
-    yield ":COMPOSE_INBOUND - [0:0]"
-    yield "-A PREROUTING -p tcp -j COMPOSE_INBOUND"
-    yield f"-A COMPOSE_INBOUND -p tcp --dport {ADMIN_PORT} -j ACCEPT"
+    """Yield the rules that redirect a container's call if its port has a listening socket."""
+    yield f"-A PREROUTING -p tcp --dport {ADMIN_PORT} -j ACCEPT"
     for gateway in gateways:
-        yield f"-A COMPOSE_INBOUND -s {gateway} -j ACCEPT"
+        yield f"-A PREROUTING -s {gateway} -j ACCEPT"
     for subnet in subnets:
-        yield f"-A COMPOSE_INBOUND -s {subnet} -m socket --nowildcard -j RETURN"
-    yield "-A COMPOSE_INBOUND -j ACCEPT"
+        yield f"-A PREROUTING -s {subnet} -p tcp -m socket --nowildcard -j REDIRECT --to-ports {INBOUND_PORT}"
 
 
 def _nat_outbound(subnets: Sequence[str], gateways: Sequence[str]) -> Iterator[str]:

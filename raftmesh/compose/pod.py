@@ -26,7 +26,7 @@ from dp.transparent_proxy.model import Family
 from dp.transparent_proxy.programs import CannotInstall, Iptables, call, choose_filter
 from dp.transparent_proxy.settings import Settings, merge_settings
 from raftmesh.compose.firewall import PROBE_QUEUE, firewall_rules
-from raftmesh.compose.layout import SIDECAR_UID, STARTUP_BLOCK, Pod
+from raftmesh.compose.layout import INBOUND_PORT, SIDECAR_UID, STARTUP_BLOCK, Pod
 from raftmesh.compose.packet_queue import PacketQueue
 from raftmesh.compose.port_probes import answer_queue
 from raftmesh.compose.resources import dataplane
@@ -44,7 +44,9 @@ def hold_network() -> None:
         # The rule is missing if the kernel lacks this family.
         with contextlib.suppress(CannotInstall):
             call(["ip", flag, "rule", "delete", *STARTUP_BLOCK.split()])
-    settings = {"ipFamilyMode": "ipv4", "redirect": {"inbound": {"preserveClientAddress": True}}}
+    # The firewall alone decides which incoming connections are redirected.
+    inbound = {"port": INBOUND_PORT, "preserveClientAddress": True, "excludePortsForIPs": ["0.0.0.0/0"]}
+    settings = {"ipFamilyMode": "ipv4", "redirect": {"inbound": inbound}}
     installation.install(merge_settings([settings]), SIDECAR_UID, [], in_pod=True)
     asyncio.run(answer_queue(queue))
 

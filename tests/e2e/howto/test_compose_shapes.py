@@ -11,10 +11,11 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
-from urllib.request import urlopen
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
@@ -59,9 +60,13 @@ def call(*targets: str, caller: str = "client") -> list[str]:
     return inside(caller, f"python3 /shapes/call.py {urls}").splitlines()
 
 
-def from_host(path: str) -> str:
-    with urlopen(f"http://127.0.0.1:{os.environ['WEB_PORT']}/{path}", timeout=30) as response:
+def fetch(url: str) -> str:
+    with build_opener(ProxyHandler({})).open(url, timeout=30) as response:
         return response.read().decode()
+
+
+def from_host(path: str) -> str:
+    return fetch(f"http://127.0.0.1:{os.environ['WEB_PORT']}/{path}")
 
 
 def wait_for(read: Callable[[], object], expected: object) -> None:
@@ -211,6 +216,15 @@ def test_a_new_port_works_at_once_and_sees_only_the_call(callee: str) -> None:
     server += "s.accept()[0].send(b'first')"
     client = f"docker compose exec -T client sh -c 'read port; nc -d -w 20 {callee} $port'"
     assert inside(callee, f"python3 -u | {client}", server) == "first"
+
+
+def test_the_calls_of_the_host_outlast_a_full_backlog() -> None:
+    (address,) = addresses("client", "front")
+    with ThreadPoolExecutor(10) as pool:
+        with temporarily("docker compose pause client", "docker compose unpause client"):
+            answers = pool.map(fetch, [f"http://{address}:8001/"] * 10)
+            wait_for(lambda: int(inside("sentinel", "nstat -asz TcpExtListenOverflows").split()[2]) > 0, True)
+        assert set(answers) == {"ok"}
 
 
 def test_an_excluded_service_calls_a_static_address() -> None:

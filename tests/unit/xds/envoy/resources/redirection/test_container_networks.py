@@ -67,7 +67,8 @@ def test_one_listener_with_mtls_and_permissions_takes_all_other_ports() -> None:
 
 def test_a_claim_does_not_reach_an_ordinary_proxy() -> None:
     ordinary = dataplane("shop", 8080, networking=TRANSPARENT)
-    assert config("shop", ordinary, API[0]) == config("shop", ordinary)
+    assert "10.0.0.3" in json.dumps(config("web", *WEB, *API)[LISTENER])
+    assert "10.0.0.3" not in json.dumps(config("shop", ordinary, *API)[LISTENER])
 
 
 def test_a_kubernetes_pod_cannot_claim_an_address() -> None:
