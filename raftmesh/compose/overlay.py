@@ -150,17 +150,13 @@ class Overlay:
         return {replica: _unique_alias(replica, project) for replica in REPLICAS[: self.replica_count]}
 
     def _instance_documents(self) -> list[dict[str, Any]]:
-        """Return the YAML documents that define the further instances of scaled services. Raises ComposeError.
+        """Return the YAML documents that define the further instances of scaled services.
 
         `extends` reads one file, but Compose merges the documents of the overlay as it merges the files.
         """
         layers: dict[int, dict[str, Any]] = {}
         for service in self.services:
             for instance in service.instances[1:]:
-                if service.name not in self.service_files:
-                    raise ComposeError(
-                        f"{service.name}: a scaled service cannot come from `include`; name its file with --file"
-                    )
                 for position, file in enumerate(self.service_files[service.name]):
                     layers.setdefault(position, {})[instance] = {
                         "extends": {"file": file, "service": service.name}

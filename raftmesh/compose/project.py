@@ -13,8 +13,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.layout import PREFIX, REPLICAS
 
@@ -79,12 +77,11 @@ class Project:
         """The path of the overlay, beside the first file."""
         return self.files[0].with_name(OVERLAY_NAME)
 
-    def config(self, overlay: str = "") -> dict[str, Any]:
+    def config(self, overlay: str = "", *flags: str) -> dict[str, Any]:
         """Return the normalized model with all profiles, and with the text of an overlay. Raises ComposeError."""
         overlay_flags = ["--file", "-"] if overlay else []
-        return dict(
-            json.loads(docker(*self._command(), *overlay_flags, "config", "--format", "json", stdin=overlay))
-        )
+        text = docker(*self._command(), *overlay_flags, "config", *flags, "--format", "json", stdin=overlay)
+        return dict(json.loads(text))
 
     def image_config(self, config: Mapping[str, Any], service: str) -> dict[str, Any]:
         """Return the configuration of a service's image, which is built or pulled if necessary."""
@@ -99,17 +96,12 @@ class Project:
     def service_files(self) -> dict[str, list[str]]:
         """Return the files that contribute to each service, in their order, and relative to the overlay."""
         files: dict[str, list[str]] = {}
+        directory = self.overlay_path.parent
         for path in self.files:
-            try:
-                # This loader accepts Compose's own tags, and constructs only strings, lists and dictionaries.
-                documents = list(yaml.load_all(path.read_text(), Loader=yaml.BaseLoader))
-            except yaml.YAMLError:
-                raise ComposeError(
-                    f"{path}: is not valid YAML 1.1; check it for tabs and repeated anchors"
-                ) from None
-            for document in filter(None, documents):
-                for service in document.get("services", ()):
-                    files.setdefault(service, []).append(os.path.relpath(path, self.overlay_path.parent))
+            alone = Project([path], [*self.flags, f"--project-directory={directory}"])
+            # An override file is incomplete, and may even be empty.
+            for service in alone.config("services: {}", "--no-consistency")["services"]:
+                files.setdefault(service, []).append(os.path.relpath(path, directory))
         return files
 
     def _command(self) -> list[str]:
