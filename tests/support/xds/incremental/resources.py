@@ -11,6 +11,7 @@ from typing import Any
 
 from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from mesh.kinds.proxies.pods import HEADLESS, INSTANCE_TAG, MANAGER, POD_UID
+from mesh.proxies.container_networks import CATCH_ALL_PORT, NETWORK_TAG
 from mesh.records import CLUSTER_IP, OUTSIDE_BACKEND, SERVICE_DETAILS
 from mesh.records.kubernetes import ServiceDetails, UnmeshedGroup, UnmeshedPort
 from mesh.records.outside_backends import OutsideBackend
@@ -95,6 +96,11 @@ def instances(service: str, number: int) -> Variants:
     ill = dataplane(f"{service}-{number}", 8080, address=address, service=service)
     ill["networking"]["inbound"][0]["state"] = "NotReady"
     return (*found, ill)
+
+
+def container(name: str, address: str) -> Json:
+    tags = {NETWORK_TAG: "front"}
+    return dataplane(name, CATCH_ALL_PORT, address=address, service="box", tags=tags, networking=TRANSPARENT)
 
 
 def with_listener(name: str, kind: str, port: int) -> Variants:
@@ -354,6 +360,9 @@ def pool() -> list[Variants]:
             OUTSIDE_BACKEND.document(OutsideBackend(protocol, ((address, 8080),)), "legacy.shop.80")
             for protocol, address in (("http", "10.244.0.5"), ("http2", "10.244.0.6"))
         ),
+        (container("box-1", "172.18.0.2"),),
+        (container("box-2", "172.18.0.3"), container("box-2", "172.18.0.2")),
+        (mesh_service("box", CATCH_ALL_PORT, "tcp", vip="241.0.0.77"),),
     ]
 
 
@@ -389,6 +398,7 @@ PROXIES = (
     node("cart-0.shop"),
     node("edge", **ADMIN),
     node("kong"),
+    node("box-1"),
     NodeInfo("other.visitor", metadata={"features": []}),
     node("entrance", *UNIFIED),
     node("exit", *UNIFIED),
