@@ -15,7 +15,7 @@ import msgspec
 from raftmesh.compose.docker_api import Engine, EngineError
 from raftmesh.compose.errors import ComposeError
 from raftmesh.compose.faults import PROJECT, SERVICE, Cluster
-from raftmesh.compose.layout import PEER_NETWORK, REPLICAS, ROLE_LABEL, peer_alias
+from raftmesh.compose.layout import PEER_NETWORK, REPLICAS, ROLE_LABEL, SERVICE_LABEL, peer_alias
 from raftmesh.compose.resilience.injection import LABEL, Injectors, idle_container, injectors
 from raftmesh_api.cluster import ClusterStatus
 
@@ -24,7 +24,6 @@ LOCK_ATTEMPTS = 10
 MESH_START_S = 120.0
 PLACEHOLDERS_MAX = 10
 PROBE_S = 30.0
-SERVICE_LABEL = "io.raftmesh.service"
 _RUNNING_LABEL = f"{LABEL}.running"
 _HEALTH_INTERVAL_NS = 30 * 10**9  # Docker's default
 

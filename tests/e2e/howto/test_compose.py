@@ -21,7 +21,7 @@ from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.compose, pytest.mark.long]
 
-INIT, UP, CALL, TOP, TEST, DOWN = steps((ROOT / "docs/start/compose.md").read_text())
+INIT, UP, CALL, TOP, HANG, MEND, FAIL_FAST, TEST, DOWN = steps((ROOT / "docs/start/compose.md").read_text())
 CHECK = "curl -fsS http://localhost:$WEB_PORT/"
 # Orders through the pod's own server, and prints the interfaces on which the item was readable meanwhile.
 CAPTURE = """
@@ -145,53 +145,47 @@ def test_doctor_is_clean() -> None:
     follow(Step("docker compose exec -T raftmesh-1 raftmesh doctor", "…\n0 errors, 0 warnings"))
 
 
-def test_a_timeout_ends_a_call_to_a_paused_service() -> None:
-    timeout = """
-        type: MeshTimeout
-        mesh: default
-        name: web-to-api
-        spec:
-          targetRef: {kind: Dataplane, labels: {app: web}}
-          to:
-          - targetRef: {kind: MeshService, name: api}
-            default: {http: {requestTimeout: 2s}}
-    """
-    shell("docker compose exec -T raftmesh-1 raftmesh apply -f -; docker compose pause api api-2", timeout)
-    try:
-        follow(
-            Step(f"{CHECK} || docker compose logs --tail 3 web", "…\n… HTTP Error 504: Gateway Timeout\n…")
-        )
-    finally:
-        shell("docker compose unpause api api-2")
-        shell("docker compose exec -T raftmesh-1 raftmesh delete meshtimeout web-to-api")
+def test_a_timeout_mends_a_call_that_hangs() -> None:
+    follow(HANG, within_s=0)
+    shell(MEND.script)
+    follow(FAIL_FAST, within_s=0)
+
+
+def test_each_kind_of_fault_takes_effect_through_the_mesh() -> None:
+    scenarios = "--scenario cut:api --scenario slow:web --scenario kill-one --scenario lose:db"
+    results = json.loads(shell(f"raftmesh compose test {scenarios} -o json -- {CHECK}"))["results"]
+    assert {result["scenario"]: result["effect"] for result in results} == {
+        "cut:api:db:5432": "fails fast",
+        "slow:web:api:8000": "slower",
+        "kill-one:api": "unaffected",
+        "lose:db": "fails fast",
+    }
 
 
 def test_all_scenarios_pass() -> None:
     follow(TEST, within_s=0)
 
 
-def test_a_failing_check_is_reported_and_a_restarted_database_recovers() -> None:
+def test_a_failing_check_is_reported() -> None:
     check = f"{CHECK} && ! docker compose ps --status paused | grep Paused"
-    scenarios = "--scenario pause-leader --scenario restart-service:db --duration 1s"
-    paused, restarted = json.loads(
-        shell(f"raftmesh compose test {scenarios} -o json -- sh -c '{check}'", status=1)
+    command = (
+        f"raftmesh compose test --control-plane --scenario pause-leader --duration 1s -- sh -c '{check}'"
     )
-    assert paused["problem"] and "Paused" in paused["lastFailure"]
-    assert not restarted["problem"]
+    assert "(Paused)" in shell(command, status=1)
 
 
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])
 def test_the_application_is_restored_after_an_interruption(ending: signal.Signals) -> None:
-    command = "exec raftmesh compose test --scenario lose-quorum --duration 2m -- true"
+    command = "exec env --default-signal raftmesh compose test --control-plane --scenario lose-quorum -- true"
     count_healthy = "docker compose ps raftmesh-{1,2,3} | grep -c '(healthy)'"
     with subprocess.Popen(["bash", "-c", command]) as process:
         follow(Step(count_healthy, "1"))
         process.send_signal(ending)
     if ending == signal.SIGKILL:
-        shell("raftmesh compose test --scenario kill-leader -- no-such-check", status=2)
+        shell("raftmesh compose test --dry-run -- true")
     else:
         assert process.returncode == 130
-    follow(Step(count_healthy, "3"), within_s=0)
+    follow(Step(count_healthy, "3"))
     shell(CHECK)
 
 
@@ -200,7 +194,7 @@ def test_it_starts_again_with_a_changed_overlay() -> None:
     shell(DOWN.script)
     text = Path("compose.yaml").read_text()
     Path("compose.yaml").write_text(text.replace("deploy: {replicas: 2}", ""))
-    shell(f"raftmesh compose init --exclude web --allow-plaintext api:8000 --api-port {port}")
+    shell(f"raftmesh compose init --replicas 3 --exclude web --allow-plaintext api:8000 --api-port {port}")
     shell(UP.script)
     follow(CALL)
     shell(f"curl -fsS http://127.0.0.1:{port}/ready")

@@ -32,7 +32,7 @@ def order():
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        body = order() if ROLE == "api" else urlopen(TARGET, timeout=8).read()
+        body = order() if ROLE == "api" else urlopen(TARGET).read()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
