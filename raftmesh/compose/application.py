@@ -307,6 +307,10 @@ def _warnings(service: Service) -> Iterator[str]:
         yield f"{name}: UDP (port {min(service.udp_ports)}) is not encrypted"
     if any(network.get("enable_ipv6") for network in service.networks.values()):
         yield f"{name}: TCP between services is refused over IPv6, so its servers and clients must also use IPv4"
+    for network, settings in service.networks.items():
+        address = service.attachment(network).get("ipv4_address")
+        if address and not any("ip_range" in pool for pool in settings.get("ipam", {}).get("config", [])):
+            yield f"{name}: after a reboot, a replica may take {address}; give {network} an ip_range without it"
     if len(service.instances) > 1:
         others = ", ".join(service.instances[1:])
         yield f"{name}: its further instances become services ({others}); name them, too, in `up`, `stop` and `logs`"

@@ -223,7 +223,9 @@ class Overlay:
     def _network_dependencies(self, service: Service) -> dict[str, Any]:
         """Return the `links` and `depends_on` of a service's network containers, if they need any."""
         declared = service.definition.get("depends_on", {})
-        dependencies = _static_networks([self._by_name[name] for name in declared if name in self._by_name])
+        dependencies = _static_networks(
+            [self._by_name[name] for name in declared if name in self._by_name], restart=False
+        )
         links = []
         for link in service.definition.get("links", []):
             target, _, alias = link.partition(":")
@@ -284,7 +286,7 @@ class Overlay:
             "volumes": [f"{name}:{DATA_DIR}"],
             "healthcheck": _healthcheck(5681),
             "stop_grace_period": "20s",
-            "depends_on": {CERTIFICATES: _HEALTHY_AT_RESTART} | _static_networks(self.services),
+            "depends_on": {CERTIFICATES: _HEALTHY_AT_RESTART} | _static_networks(self.services, restart=True),
         }
         if self.api_port and name == REPLICAS[0]:
             container["environment"]["RAFTMESH_API_SERVER_HTTP_INTERFACE"] = "0.0.0.0"
@@ -343,10 +345,10 @@ def _unique_alias(name: str, scope: str) -> str:
     return f"{name}.{hashlib.sha256(scope.encode()).hexdigest()[:8]}.internal"
 
 
-def _static_networks(services: Sequence[Service]) -> dict[str, Any]:
+def _static_networks(services: Sequence[Service], *, restart: bool) -> dict[str, Any]:
     """Return dependencies on the network containers with static addresses, which Docker does not reserve."""
     return {
-        f"{service.mesh_name}-network": _STARTED | {"required": not _profiles(service)}
+        f"{service.mesh_name}-network": _STARTED | {"required": not _profiles(service), "restart": restart}
         for service in services
         if service.has_static_address
     }

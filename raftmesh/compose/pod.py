@@ -44,7 +44,7 @@ def hold_network() -> None:
         # The rule is missing if the kernel lacks this family.
         with contextlib.suppress(CannotInstall):
             call(["ip", flag, "rule", "delete", *STARTUP_BLOCK.split()])
-    # The firewall alone decides which incoming connections are redirected. `enabled: false` would remove their listener.
+    # The firewall alone decides which incoming connections are redirected. `enabled: false` would remove the listener.
     all_sources = ["0.0.0.0/1", "128.0.0.0/1"]
     inbound = {"port": INBOUND_PORT, "preserveClientAddress": True, "excludePortsForIPs": all_sources}
     settings = {"ipFamilyMode": "ipv4", "redirect": {"inbound": inbound}}

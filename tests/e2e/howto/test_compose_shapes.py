@@ -132,7 +132,7 @@ def variant(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
         patch.chdir(directory)
         patch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
         patch.setenv("WEB_PORT", str(free_ports(1)[0]))
-        patch.setenv("LEGACY_PREFIX", f"10.213.{os.getpid() % 250}")
+        patch.setenv("STATIC_PREFIX", f"10.213.{os.getpid() % 250}")
         patch.setenv("RAFTMESH_BASE", BASE)
         patch.setenv("COMPOSE_FILE", FILES)
         patch.delenv("COMPOSE_PROJECT_NAME", raising=False)
@@ -228,7 +228,7 @@ def test_the_calls_of_the_host_outlast_a_full_backlog() -> None:
 
 
 def test_an_excluded_service_calls_a_static_address() -> None:
-    assert inside("outsider", "redis-cli -h $LEGACY_PREFIX.2 ping") == "PONG"
+    assert inside("outsider", "redis-cli -h $STATIC_PREFIX.2 ping") == "PONG"
 
 
 # --- failover ---------------------------------------------------------------------------------------
@@ -258,9 +258,15 @@ def test_sentinel_promotes_the_standby() -> None:
     assert inside("client", "redis-cli -h primary", "set key kept\nwait 1 60000\n").split() == ["OK", "1"]
     sentinel("monitor main primary 6379 1")
     wait_for(lambda: {standby, "ok"} <= set(sentinel("replicas main")), True)
-    sentinel("set main down-after-milliseconds 3000")
+    # Sentinel gives an attempt up if the standby's INFO is late, and by default repeats it after six minutes.
+    sentinel("set main down-after-milliseconds 3000 failover-timeout 5000")
     with temporarily("docker compose pause primary", "docker compose unpause primary"):
-        wait_for(lambda: sentinel("get-master-addr-by-name main"), [standby, "6379"])
+        eventually_blocking(
+            lambda: standby in sentinel("get-master-addr-by-name main"),
+            lambda: shell("docker compose logs sentinel"),
+            90,
+            poll_s=0.3,
+        )
         assert inside("client", f"redis-cli -h {standby} getset key new") == "kept"
 
 

@@ -209,6 +209,7 @@ def test_errors(arguments: dict[str, Any], message: str) -> None:
         ({"web": {"networks": {"shared": None}}}, "network shared have no mTLS"),
         ({"web": {"expose": ["53/udp", "53"]}}, "web: UDP"),
         ({"web": {"networks": {"dual": None}}}, "web: TCP between services is refused over IPv6"),
+        ({"web": {"networks": {"back": {"ipv4_address": "10.0.0.2"}}}}, "web: after a reboot"),
         ({"web": {"scale": 2}}, "web: its further instances"),
         ({"web": {"labels": {"traefik.enable": "true"}}}, "web: Docker no longer lists its ports"),
         ({"web": {"volumes": [{"source": "/var/run/docker.sock"}]}}, "secrets"),

@@ -39,7 +39,7 @@ services:
     networks:
       back: {}
       # Docker would give this address to the first container that asks for none.
-      legacy: {ipv4_address: "${LEGACY_PREFIX}.2"}
+      assigned: {ipv4_address: "${STATIC_PREFIX}.2"}
   standby:
     <<: *shape
     command: [redis-server, --protected-mode, "no", --replicaof, primary, "6379"]
@@ -53,8 +53,9 @@ services:
   outsider:
     <<: *shape
     command: [python3, /shapes/server.py]
-    depends_on: [primary]
-    networks: [back, legacy]
+    depends_on:
+      primary: {condition: service_started, restart: true}
+    networks: [back, assigned]
   tests:
     <<: *shape
     command: [sh, -c, "python3 /shapes/call.py http://api:8000/colour | grep ultra && exit 7"]
@@ -66,5 +67,5 @@ services:
 networks:
   front: {}
   back: {internal: true}
-  legacy:
-    ipam: {config: [{subnet: "${LEGACY_PREFIX}.0/24"}]}
+  assigned:
+    ipam: {config: [{subnet: "${STATIC_PREFIX}.0/24"}]}
