@@ -171,7 +171,7 @@ async def _kill(deployment: Deployment, service: str, count: int, load: Load, *,
 
 async def _require_state(deployment: Deployment, victims: Sequence[Container], expected: str) -> None:
     if not victims:
-        raise ComposeError("the service has finished meanwhile; leave it out with --exclude")
+        raise ComposeError("the service has finished meanwhile; omit it with --exclude")
     for victim in victims:
         state = (await deployment.engine.inspect(victim.id))["State"]["Status"]
         if state != expected:
