@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from raftmesh.compose.errors import ComposeError
+from raftmesh.compose.layout import PREFIX, REPLICAS
 
 OVERLAY_NAME = "compose.raftmesh.yaml"
 COMPOSE_VERSION_MIN = (2, 29)
@@ -76,12 +77,11 @@ class Project:
         """The path of the overlay, beside the first file."""
         return self.files[0].with_name(OVERLAY_NAME)
 
-    def config(self, overlay: str = "") -> dict[str, Any]:
+    def config(self, overlay: str = "", *flags: str) -> dict[str, Any]:
         """Return the normalized model with all profiles, and with the text of an overlay. Raises ComposeError."""
         overlay_flags = ["--file", "-"] if overlay else []
-        return dict(
-            json.loads(docker(*self._command(), *overlay_flags, "config", "--format", "json", stdin=overlay))
-        )
+        text = docker(*self._command(), *overlay_flags, "config", *flags, "--format", "json", stdin=overlay)
+        return dict(json.loads(text))
 
     def image_config(self, config: Mapping[str, Any], service: str) -> dict[str, Any]:
         """Return the configuration of a service's image, which is built or pulled if necessary."""
@@ -93,8 +93,33 @@ class Project:
             )
         return inspect_image(image) or {}
 
+    def service_files(self) -> dict[str, list[str]]:
+        """Return the files that contribute to each service, in their order, and relative to the overlay."""
+        files: dict[str, list[str]] = {}
+        directory = self.overlay_path.parent
+        for path in self.files:
+            alone = Project([path], [*self.flags, f"--project-directory={directory}"])
+            # An override file is incomplete, and may even be empty.
+            for service in alone.config("services: {}", "--no-consistency")["services"]:
+                files.setdefault(service, []).append(os.path.relpath(path, directory))
+        return files
+
     def _command(self) -> list[str]:
         return ["compose", *self.flags, "--profile", "*", *(f"--file={path}" for path in self.files)]
+
+
+def require_replica_count(project_name: str, count: int) -> None:
+    """Raise ComposeError if the project's volumes hold a control plane with another number of replicas."""
+    listed = docker("volume", "ls", "--quiet", f"--filter=label=com.docker.compose.project={project_name}")
+    volumes = [name for name in listed.split() if name.startswith(f"{project_name}_{PREFIX}")]
+    former_count = sum(f"{project_name}_{replica}" in volumes for replica in REPLICAS)
+    if former_count not in (0, count):
+        raise ComposeError(
+            f"--replicas {count}: this project's mesh was created with --replicas {former_count}. Keep that number, or "
+            "delete the mesh with the policies that you applied; your application's volumes stay:\n"
+            f"  docker compose --project-name {project_name} --profile '*' down --remove-orphans"
+            f" && docker volume rm {' '.join(volumes)}"
+        )
 
 
 def find_project(files: Sequence[Path], flags: Sequence[str]) -> Project:

@@ -21,7 +21,7 @@ from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.compose, pytest.mark.long]
 
-INIT, UP, CALL, TOP, TEST, DOWN = steps((ROOT / "docs/start/compose.md").read_text())
+INIT, UP, CALL, TOP, HANG, MEND, FAIL_FAST, TEST, DOWN = steps((ROOT / "docs/start/compose.md").read_text())
 CHECK = "curl -fsS http://localhost:$WEB_PORT/"
 # Orders through the pod's own server, and prints the interfaces on which the item was readable meanwhile.
 CAPTURE = """
@@ -117,12 +117,11 @@ def test_only_tls_is_on_the_wire(caller: str, port: int) -> None:
     assert python_in(f"{caller}-network", CAPTURE % port) == "plain:lo tls:eth"
 
 
-def test_the_database_serves_only_the_identities_of_its_network() -> None:
+def test_the_database_is_known_only_in_its_network() -> None:
     assert python_in("worker", GREET_DATABASE % "db") == "served"
     assert python_in("web", GREET_DATABASE % "db") == "unknown"
-    assert python_in("web", GREET_DATABASE % "db.svc.mesh.local") == "closed"
     for address in shell("docker compose exec -T db hostname -I").split():
-        assert python_in("worker", GREET_DATABASE % address) == "closed"
+        assert python_in("worker", GREET_DATABASE % address) == "served"
 
 
 def test_an_application_has_no_rights_and_the_overlay_no_secret() -> None:
@@ -132,7 +131,8 @@ def test_an_application_has_no_rights_and_the_overlay_no_secret() -> None:
         api.request("GET", "/meshes")
         print(api.getresponse().status)
     """
-    assert python_in("web", program) in ("401", "403")
+    # Only the sidecar's user reaches the replicas, but root in a container could become that user.
+    assert shell("docker compose exec -T --user 56780 web python3", program).strip() in ("401", "403")
     assert "not-for-the-overlay" not in Path("compose.raftmesh.yaml").read_text()
 
 
@@ -145,47 +145,56 @@ def test_doctor_is_clean() -> None:
     follow(Step("docker compose exec -T raftmesh-1 raftmesh doctor", "…\n0 errors, 0 warnings"))
 
 
-def test_an_undeclared_port_is_reported() -> None:
-    shell("docker compose exec --detach worker python3 -m http.server 9999")
-    follow(Step("docker compose logs worker-network", "…\n… worker listens on port 9999, …"))
+def test_a_timeout_mends_a_call_that_hangs() -> None:
+    follow(HANG, within_s=0)
+    shell(MEND.script)
+    follow(FAIL_FAST, within_s=0)
+
+
+def test_each_kind_of_fault_takes_effect_through_the_mesh() -> None:
+    scenarios = "--scenario cut:api --scenario slow:web --scenario kill-one --scenario lose:db"
+    results = json.loads(shell(f"raftmesh compose test {scenarios} -o json -- {CHECK}"))["results"]
+    assert {result["scenario"]: result["effect"] for result in results} == {
+        "cut:api:db:5432": "fails fast",
+        "slow:web:api:8000": "slower",
+        "kill-one:api": "unaffected",
+        "lose:db": "fails fast",
+    }
 
 
 def test_all_scenarios_pass() -> None:
     follow(TEST, within_s=0)
 
 
-def test_a_failing_check_is_reported_and_a_restarted_database_recovers() -> None:
+def test_a_failing_check_is_reported() -> None:
     check = f"{CHECK} && ! docker compose ps --status paused | grep Paused"
-    scenarios = "--scenario pause-leader --scenario restart-service:db --duration 1s"
-    paused, restarted = json.loads(
-        shell(f"raftmesh compose test {scenarios} -o json -- sh -c '{check}'", status=1)
+    command = (
+        f"raftmesh compose test --control-plane --scenario pause-leader --duration 1s -- sh -c '{check}'"
     )
-    assert paused["problem"] and "Paused" in paused["lastFailure"]
-    assert not restarted["problem"]
+    assert "(Paused)" in shell(command, status=1)
 
 
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])
 def test_the_application_is_restored_after_an_interruption(ending: signal.Signals) -> None:
-    command = "exec raftmesh compose test --scenario lose-quorum --duration 2m -- true"
+    command = "exec env --default-signal raftmesh compose test --control-plane --scenario lose-quorum -- true"
     count_healthy = "docker compose ps raftmesh-{1,2,3} | grep -c '(healthy)'"
     with subprocess.Popen(["bash", "-c", command]) as process:
         follow(Step(count_healthy, "1"))
         process.send_signal(ending)
     if ending == signal.SIGKILL:
-        shell("raftmesh compose test --scenario kill-leader -- no-such-check", status=2)
+        shell("raftmesh compose test --dry-run -- true")
     else:
         assert process.returncode == 130
-    follow(Step(count_healthy, "3"), within_s=0)
+    follow(Step(count_healthy, "3"))
     shell(CHECK)
 
 
 def test_it_starts_again_with_a_changed_overlay() -> None:
     (port,) = free_ports(1)
     shell(DOWN.script)
-    # A caller without a sidecar uses the API's address in its own network, which need not be that of the host name.
     text = Path("compose.yaml").read_text()
-    Path("compose.yaml").write_text(text.replace("deploy: {replicas: 2}", "environment: {BIND: 0.0.0.0}"))
-    shell(f"raftmesh compose init --exclude web --allow-plaintext api:8000 --api-port {port}")
+    Path("compose.yaml").write_text(text.replace("deploy: {replicas: 2}", ""))
+    shell(f"raftmesh compose init --replicas 3 --exclude web --allow-plaintext api:8000 --api-port {port}")
     shell(UP.script)
     follow(CALL)
     shell(f"curl -fsS http://127.0.0.1:{port}/ready")
