@@ -187,7 +187,16 @@ def _write_overlay(project: Project, flags: InitFlags) -> Application:
         api_port=flags.api_port,
     )
     text = overlay.render(_command_line())
-    overlay.check_instances(project.config(text)["services"])
+    try:
+        merged = project.config(text)
+    except ComposeError as error:
+        if "cannot extend service" not in str(error):
+            raise
+        remedy = (
+            "A service with replicas cannot come from `include`; name its file with --file, or use --exclude."
+        )
+        raise ComposeError(f"{error}\n{remedy}") from None
+    overlay.check_instances(merged["services"])
     path.write_text(text)
     return application
 

@@ -6,11 +6,12 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Any, NamedTuple
 
 from mesh.proxies.container_networks import CATCH_ALL_PORT
 from raftmesh.compose.errors import ComposeError
-from raftmesh.compose.layout import PREFIX, SIDECAR_PORTS, SIDECAR_UID
+from raftmesh.compose.layout import PREFIX, REPLICAS, SIDECAR_PORTS, SIDECAR_UID
 
 Definition = Mapping[str, Any]
 PROTOCOLS = ("tcp", "http", "http2", "grpc")
@@ -18,7 +19,7 @@ PROTOCOLS = ("tcp", "http", "http2", "grpc")
 PORTS_MAX = 16
 _HTTP_URL = re.compile(r"\bhttp://(?:[^\s/@]*@)?(?P<host>[\w.-]+)(?::(?P<port>\d{1,5}))?(?![\w.:@$-])")
 # A forward proxy gets CONNECT requests, which an HTTP port does not pass on.
-_FORWARD_PROXY = re.compile(r"(?:(?:https?|all)_proxy=|--proxy(?:-server)?[= ])\S+", re.IGNORECASE)
+_FORWARD_PROXY = re.compile(r"(?:proxy(?:_ur[il])?=|--proxy(?:-server)?[= ])\S+", re.IGNORECASE)
 
 
 class ServicePort(NamedTuple):
@@ -90,6 +91,37 @@ class Service:
         return any(
             self.attachment(network).keys() & {"ipv4_address", "ipv6_address"} for network in self.networks
         )
+
+    @property
+    def may_compete(self) -> bool:
+        """Whether its pod takes a port, name or address that another service may need while this one is off."""
+        has_own_settings = self.definition.keys() & {
+            "ports",
+            "hostname",
+            "container_name",
+            "links",
+            "external_links",
+        }
+        return bool(has_own_settings) or any(
+            self.attachment(name) or _is_shared(network) for name, network in self.networks.items()
+        )
+
+    @property
+    def has_usual_gateways(self) -> bool:
+        """Whether the host is known to have the first address in each of its networks."""
+        for network in self.networks.values():
+            if (
+                _is_shared(network)
+                or network.get("driver_opts")
+                or network.get("ipam", {}).get("driver", "default") != "default"
+            ):
+                return False
+            for pool in network.get("ipam", {}).get("config", []):
+                first = str(_subnet(pool).network_address + 1)
+                # Without a gateway, Docker takes one from the range.
+                if pool.keys() - {"subnet"} and pool.get("gateway") != first:
+                    return False
+        return True
 
     def attachment(self, network: str) -> dict[str, Any]:
         """Return its settings for one of its networks."""
@@ -172,7 +204,20 @@ def analyze(config: Definition, image_config: Callable[[str], Definition], choic
     ]
     for service in services:
         warnings += _warnings(service)
+    warnings += _crowded_networks(config, services)
     return Application(services, warnings)
+
+
+def _crowded_networks(config: Definition, services: Sequence[Service]) -> Iterator[str]:
+    for name, network in config["networks"].items():
+        members = [
+            instance for service in services if name in service.networks for instance in service.instances
+        ]
+        for pool in network.get("ipam", {}).get("config", []):
+            # The network, the gateway and broadcasts have an address each.
+            free = _subnet(pool).num_addresses - 3 - len(members)
+            if members and free < len(REPLICAS):
+                yield f"{members[0]}: the network {name} may lack addresses for the replicas; enlarge its subnet"
 
 
 def _group_services(config: Definition, excluded: Sequence[str], errors: list[str]) -> list[Service]:
@@ -198,6 +243,15 @@ def _group_services(config: Definition, excluded: Sequence[str], errors: list[st
     return list(services.values())
 
 
+def _subnet(pool: Definition) -> IPv4Network | IPv6Network:
+    try:
+        return ip_network(pool.get("subnet") or "0.0.0.0/0", strict=False)
+    except ValueError:
+        raise ComposeError(
+            f"ipam: subnet: {pool['subnet']!r} is invalid; write it like 10.5.0.0/24"
+        ) from None
+
+
 def _is_shared(network: Definition) -> bool:
     return bool(network.get("external")) or network.get("driver", "bridge") != "bridge"
 
@@ -215,7 +269,7 @@ def _add_declared_ports(service: Service, definition: Definition, image: Definit
     published = definition.get("ports", [])
     entries = [*(image.get("ExposedPorts") or {}), *definition.get("expose", [])]
     entries += [f"{port['target']}/{port.get('protocol', 'tcp')}" for port in published]
-    for entry in entries:
+    for entry in filter(None, entries):
         numbers, _, transport = str(entry).partition("/")
         first, _, last = numbers.partition("-")
         for number in range(int(first), int(last or first) + 1):
@@ -281,6 +335,11 @@ def _conflicts(config: Definition, services: Sequence[Service]) -> Iterator[str]
             f"{instance}-{role}" for instance in service.instances for role in ("network", "sidecar")
         )
         remedy = f"or use --exclude {service.name}"
+        if service.may_compete and 0 in (
+            service.definition.get("scale"),
+            service.definition.get("deploy", {}).get("replicas"),
+        ):
+            yield f"{service.name}: with 0 replicas, it would hold its ports and names; give it a profile, {remedy}"
         for port in sorted(SIDECAR_PORTS & service.ports.keys()):
             yield f"{service.name}: the sidecar needs port {port}; choose another one, {remedy}"
         for name, network in service.networks.items():
@@ -303,6 +362,8 @@ def _warnings(service: Service) -> Iterator[str]:
         yield f"{name}: its calls to {', '.join(service.outsiders)} have no mTLS, and theirs need --allow-plaintext"
     for port in service.plaintext_ports:
         yield f"{name}: port {port} also accepts plain text from its networks"
+    if service.may_compete and "profiles" in service.definition:
+        yield f"{name}: its sidecar outlasts `run`, and only `docker compose --profile '*' down` removes it"
     if service.udp_ports:
         yield f"{name}: UDP (port {min(service.udp_ports)}) is not encrypted"
     if any(network.get("enable_ipv6") for network in service.networks.values()):

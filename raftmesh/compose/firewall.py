@@ -58,6 +58,10 @@ def _filter(subnets: Sequence[str], gateways: Sequence[str]) -> Iterator[str]:
         yield f"-A INPUT -s {subnet} -p tcp -m conntrack --ctstate INVALID -j DROP"
         yield f"-A INPUT -s {subnet} -p tcp {_RESET}"
         yield f"-A OUTPUT -d {subnet} {_NEW_CALL} {_RESET}"
+    # A network that is connected later has no redirection, so it stays closed.
+    for subnet in subnets:
+        yield f"-A INPUT -d {subnet} -j ACCEPT"
+    yield f"-A INPUT -i eth+ -p tcp {_RESET}"
 
 
 def _mangle(subnets: Sequence[str]) -> Iterator[str]:

@@ -30,6 +30,8 @@ VOLUMES_DIR = Path("/volumes")
 DONE_FILE = Path("/dev/shm/done")
 # A routing rule that blocks TCP from the start of a pod until its firewall is installed.
 STARTUP_BLOCK = "priority 1 ipproto tcp prohibit"
+# Tells a network container that the host has the first address in each of its networks.
+USUAL_GATEWAYS = "--usual-gateways"
 
 
 class Pod(Struct, frozen=True, omit_defaults=True):

@@ -9,6 +9,7 @@ Only network settings are copied from the application, because any other value m
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -73,6 +74,8 @@ class _Dumper(yaml.SafeDumper):
         return True
 
 
+# Compose reads more strings as numbers than PyYAML does, such as 12e4, so these are quoted.
+_Dumper.add_implicit_resolver("tag:yaml.org,2002:float", re.compile(r"\d[\d.eEo+-]*$"), list("0123456789"))
 _Dumper.add_representer(Reset, lambda dumper, _: dumper.represent_sequence("!reset", []))
 _Dumper.add_representer(Override, lambda dumper, value: dumper.represent_mapping("!override", value))
 
@@ -205,9 +208,11 @@ class Overlay:
             networks[name] = service.attachment(name) | {"aliases": [*service.aliases(name, pod.name), alias]}
         # After a reboot, Docker starts the application sooner than Python could install the firewall.
         script = f"ip -4 rule add {layout.STARTUP_BLOCK}; ip -6 rule add {layout.STARTUP_BLOCK}; "
-        container = self._container(
-            "network", "sh", "-c", script + "exec python -m raftmesh.compose.pod network"
-        )
+        gateways = layout.USUAL_GATEWAYS if service.has_usual_gateways else ""
+        script += f"python -m raftmesh.compose.pod network {gateways} || exit; "
+        # If this container ended with the prober, the application would lose its network.
+        script += "while true; do python -m raftmesh.compose.port_probes; sleep 1; done"
+        container = self._container("network", "sh", "-c", script)
         container |= self._network_dependencies(service)
         container |= {key: definition[key] for key in _MOVED_KEYS if key in definition}
         for member in service.members.values():
@@ -355,7 +360,10 @@ def _static_networks(services: Sequence[Service], *, restart: bool) -> dict[str,
 
 
 def _profiles(service: Service) -> dict[str, Any]:
-    return {"profiles": service.definition["profiles"]} if "profiles" in service.definition else {}
+    """Return a pod's profiles. If possible it has none, so that `run --no-deps` finds it, and `down` removes it."""
+    if service.may_compete and "profiles" in service.definition:
+        return {"profiles": service.definition["profiles"]}
+    return {}
 
 
 def _network_sysctls(definition: Definition) -> dict[str, str]:
@@ -375,4 +383,6 @@ def _healthcheck(port: int) -> dict[str, Any]:
     request = r"GET /ready HTTP/1.0\r\n\r\n"
     script = f'exec 3<>/dev/tcp/127.0.0.1/{port} && printf "{request}" >&3'
     script += " && read -r _ status _ <&3 && ((status == 200))"
+    # A container that is left in a former namespace has no route.
+    script += " && { read -r && read -r; } </proc/net/route"
     return {"test": ["CMD", "bash", "-c", script], "interval": "5s", "timeout": "10s", "start_period": "3m"}

@@ -1,12 +1,11 @@
 """The two containers beside each instance of a service.
 
-python -m raftmesh.compose.pod network                 owns the network namespace, and installs its rules
+python -m raftmesh.compose.pod network                 installs the rules of the network namespace
 python -m raftmesh.compose.pod sidecar POD FLAGS...    waits for the rules, and becomes `raftmesh dp run`
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 import logging
@@ -15,7 +14,7 @@ import socket
 import sys
 import time
 from collections.abc import Sequence
-from ipaddress import ip_interface
+from ipaddress import ip_interface, ip_network
 from typing import NoReturn
 
 import msgspec
@@ -25,10 +24,8 @@ from dp.transparent_proxy import installation, record
 from dp.transparent_proxy.model import Family
 from dp.transparent_proxy.programs import CannotInstall, Iptables, call, choose_filter
 from dp.transparent_proxy.settings import Settings, merge_settings
-from raftmesh.compose.firewall import PROBE_QUEUE, firewall_rules
-from raftmesh.compose.layout import INBOUND_PORT, SIDECAR_UID, STARTUP_BLOCK, Pod
-from raftmesh.compose.packet_queue import PacketQueue
-from raftmesh.compose.port_probes import answer_queue
+from raftmesh.compose.firewall import firewall_rules
+from raftmesh.compose.layout import INBOUND_PORT, SIDECAR_UID, STARTUP_BLOCK, USUAL_GATEWAYS, Pod
 from raftmesh.compose.resources import dataplane
 
 RULES_WAIT_S = 120.0
@@ -36,11 +33,10 @@ POLL_S = 0.1
 _FAMILY_FLAGS: dict[Family, str] = {"ipv4": "-4", "ipv6": "-6"}
 
 
-def hold_network() -> None:
-    """Install the firewall and the redirection, and then probe ports forever. Raises RunnerError or OSError."""
-    queue = PacketQueue(PROBE_QUEUE)
+def install_rules(*, has_usual_gateways: bool) -> None:
+    """Install the firewall and the redirection. Raises RunnerError or OSError."""
     for family, flag in _FAMILY_FLAGS.items():
-        _install_firewall(family)
+        _install_firewall(family, has_usual_gateways)
         # The rule is missing if the kernel lacks this family.
         with contextlib.suppress(CannotInstall):
             call(["ip", flag, "rule", "delete", *STARTUP_BLOCK.split()])
@@ -49,7 +45,6 @@ def hold_network() -> None:
     inbound = {"port": INBOUND_PORT, "preserveClientAddress": True, "excludePortsForIPs": all_sources}
     settings = {"ipFamilyMode": "ipv4", "redirect": {"inbound": inbound}}
     installation.install(merge_settings([settings]), SIDECAR_UID, [], in_pod=True)
-    asyncio.run(answer_queue(queue))
 
 
 def run_sidecar(pod: Pod, flags: Sequence[str]) -> NoReturn:
@@ -73,7 +68,7 @@ def _subnets(family: Family) -> list[str]:
     return subnets
 
 
-def _install_firewall(family: Family) -> None:
+def _install_firewall(family: Family, has_usual_gateways: bool) -> None:
     subnets = _subnets(family)
     if not subnets:
         return
@@ -84,6 +79,9 @@ def _install_firewall(family: Family) -> None:
         )
     routes = json.loads(call(["ip", "-json", _FAMILY_FLAGS[family], "route", "show", "default"]))
     gateways = [route["gateway"] for route in routes if "gateway" in route]
+    # Only one of the host's addresses is in the default route.
+    if has_usual_gateways and family == "ipv4":
+        gateways = sorted({*gateways, *(str(ip_network(subnet)[1]) for subnet in subnets)})
     # Docker's DNS server has rules in this namespace, which must stay.
     call([packet_filter.restore, "--noflush"], firewall_rules(subnets, gateways, redirects=family == "ipv4"))
 
@@ -92,7 +90,7 @@ if __name__ == "__main__":
     logging.basicConfig(format="%(levelname)s %(message)s", level=logging.INFO)
     try:
         if sys.argv[1] == "network":
-            hold_network()
+            install_rules(has_usual_gateways=USUAL_GATEWAYS in sys.argv)
         else:
             run_sidecar(msgspec.json.decode(sys.argv[2], type=Pod), sys.argv[3:])
     except (RunnerError, OSError) as error:

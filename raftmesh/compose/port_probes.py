@@ -12,7 +12,7 @@ import errno
 import socket
 import struct
 
-from raftmesh.compose.firewall import PROBE_MARK, REFUSED_MARK
+from raftmesh.compose.firewall import PROBE_MARK, PROBE_QUEUE, REFUSED_MARK
 from raftmesh.compose.packet_queue import Packet, PacketQueue, Verdict
 
 # After this time Envoy gets the connection, so that its timeouts apply. TCP would repeat the SYN after one second.
@@ -65,3 +65,7 @@ async def _is_refused(address: str, port: int) -> bool:
             # On a busy machine, the timeout may expire although the answer has arrived.
             error = probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
     return error == errno.ECONNREFUSED
+
+
+if __name__ == "__main__":
+    asyncio.run(answer_queue(PacketQueue(PROBE_QUEUE)))

@@ -87,7 +87,8 @@ class Project:
         """Return the configuration of a service's image, which is built or pulled if necessary."""
         definition = config["services"][service]
         image = definition.get("image") or f"{config['name']}-{service}"
-        if inspect_image(image) is None:
+        # Like `up`, this does not require the image of a service that a profile turns off.
+        if inspect_image(image) is None and "profiles" not in definition:
             docker(
                 *self._command(), "build" if "build" in definition else "pull", service, shows_progress=True
             )

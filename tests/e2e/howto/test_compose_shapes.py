@@ -25,6 +25,7 @@ from raftmesh.compose.layout import SIDECAR_PORTS, SIDECAR_UID
 from tests.support.howto.vm import BASE
 
 pytestmark = [pytest.mark.compose, pytest.mark.long]
+only_meshed = pytest.mark.parametrize("variant", ["meshed"], indirect=True)
 at_both_ports = pytest.mark.parametrize("port", [8000, 8001], ids=["http", "undeclared"])
 
 INIT = "raftmesh compose init --exclude outsider --allow-plaintext primary:6379"
@@ -122,7 +123,7 @@ def firewall_rule(service: str, table: str, rule: str) -> Iterator[None]:
         yield
 
 
-@pytest.fixture(scope="module", autouse=True, params=["plain", "meshed"])
+@pytest.fixture(scope="module", autouse=True, params=["meshed", "plain"])
 def variant(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     if not shell(f"docker compose version >&2 && docker images --quiet {BASE}", status=None):
         pytest.skip("needs `docker compose` and the base image: make test-overlay")
@@ -148,12 +149,6 @@ def variant(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
             print(
                 shell("docker compose logs --tail 5; docker compose --profile '*' down --volumes --timeout 0")
             )
-
-
-@pytest.fixture
-def mesh(variant: str) -> None:
-    if variant == "plain":
-        pytest.skip("is about the mesh")
 
 
 # --- names, addresses and ports ---------------------------------------------------------------------
@@ -227,6 +222,11 @@ def test_the_calls_of_the_host_outlast_a_full_backlog() -> None:
         assert set(answers) == {"ok"}
 
 
+def test_the_host_calls_in_each_network() -> None:
+    for network in ("front", "back"):
+        assert fetch(f"http://{addresses('api', network)[0]}:8001/") == "ok"
+
+
 def test_an_excluded_service_calls_a_static_address() -> None:
     assert inside("outsider", "redis-cli -h $STATIC_PREFIX.2 ping") == "PONG"
 
@@ -273,21 +273,37 @@ def test_sentinel_promotes_the_standby() -> None:
 # --- security and policies --------------------------------------------------------------------------
 
 
-def test_plain_text_and_the_ports_of_sidecars_are_closed(mesh: None) -> None:
+@only_meshed
+def test_plain_text_and_the_ports_of_sidecars_are_closed() -> None:
     assert call("api:8000", "api:8001", caller="outsider") == ["closed"] * 2
     assert set(call(*(f"api:{port}/ready" for port in SIDECAR_PORTS))) == {"refused"}
     assert call("standby:15002/ready", "standby:15003", caller="outsider") == ["refused"] * 2
     assert "envoy" not in "".join(call("standby:15000/config_dump", caller="outsider"))
 
 
-def test_no_plain_text_goes_to_an_unknown_container(mesh: None) -> None:
+@only_meshed
+def test_no_plain_text_goes_to_an_unknown_container() -> None:
     link = f"{Path.cwd().name}_front {containers('outsider')[0]}"
     with temporarily(f"docker network connect {link}", f"docker network disconnect {link}"):
         (address,) = addresses("outsider", "front")
         assert call(f"{address}:8000", caller="proxy") == ["closed"]
 
 
-def test_calls_fail_without_a_sidecar(mesh: None) -> None:
+@only_meshed
+def test_a_network_that_is_connected_later_stays_closed() -> None:
+    link = f"{Path.cwd().name}_back {containers('proxy-network')[0]}"
+    with temporarily(f"docker network connect {link}", f"docker network disconnect {link}"):
+        assert call(f"{addresses('proxy', 'back')[0]}:80", caller="outsider") == ["refused"]
+
+
+@only_meshed
+def test_a_pod_outlives_its_prober() -> None:
+    inside("client-network", "pkill -KILL --exact python")
+    wait_for(lambda: call("api:8001", "api:7000"), ["ok", "refused"])
+
+
+@only_meshed
+def test_calls_fail_without_a_sidecar() -> None:
     (sidecar,) = containers("client-sidecar")
     with temporarily(f"docker kill {sidecar}", f"docker start {sidecar}"):
         assert call("api:8000", "outsider:8000") == ["refused"] * 2
@@ -295,7 +311,8 @@ def test_calls_fail_without_a_sidecar(mesh: None) -> None:
     wait_until_serving()
 
 
-def test_the_caller_checks_which_service_answers(mesh: None) -> None:
+@only_meshed
+def test_the_caller_checks_which_service_answers() -> None:
     first, second = addresses("api", "front")
     (client,) = addresses("client", "front")
     assert call(f"{client}:8001", caller="proxy") == ["ok"]
@@ -305,7 +322,8 @@ def test_the_caller_checks_which_service_answers(mesh: None) -> None:
             assert call(f"{first}:8001", caller="proxy") == [expected]
 
 
-def test_a_permission_applies_to_all_ports(mesh: None) -> None:
+@only_meshed
+def test_a_permission_applies_to_all_ports() -> None:
     identity = json.loads(inside("raftmesh-1", "raftmesh get meshidentity main -o json"))
     client = {"type": "Exact", "value": f"spiffe://{identity['status']['trustDomain']}/service/client"}
     with policy(
@@ -315,7 +333,8 @@ def test_a_permission_applies_to_all_ports(mesh: None) -> None:
         assert call("api:8000", "api:8001", caller="proxy") == ["ok"] * 2
 
 
-def test_a_timeout_answers_if_the_packets_are_lost(mesh: None) -> None:
+@only_meshed
+def test_a_timeout_answers_if_the_packets_are_lost() -> None:
     timeout = {"targetRef": TO_API, "default": {"http": {"requestTimeout": "1s"}}}
     address = addresses("api", "back")[0]
     with (
@@ -325,7 +344,8 @@ def test_a_timeout_answers_if_the_packets_are_lost(mesh: None) -> None:
         wait_for(lambda: call(f"{address}:8000"), ["504"])
 
 
-def test_a_retry_stays_on_the_instance(mesh: None) -> None:
+@only_meshed
+def test_a_retry_stays_on_the_instance() -> None:
     def first_calls() -> set[str]:
         return set(call(*(f"api:8000/fails-once/{os.urandom(8).hex()}" for _ in range(10))))
 
@@ -335,13 +355,15 @@ def test_a_retry_stays_on_the_instance(mesh: None) -> None:
         wait_for(first_calls, {"ok"})
 
 
-def test_faults_are_injected_at_http_ports(mesh: None) -> None:
+@only_meshed
+def test_faults_are_injected_at_http_ports() -> None:
     abort = {"http": [{"abort": {"httpStatus": 418, "percentage": 100}}]}
     with policy("MeshFaultInjection", targetRef=API, rules=[{"default": abort}]):
         wait_for(lambda: call("api:8000", "api:8001"), ["418", "ok"])
 
 
-def test_a_route_balances_over_the_instances_in_the_callers_networks(mesh: None) -> None:
+@only_meshed
+def test_a_route_balances_over_the_instances_in_the_callers_networks() -> None:
     rule = {
         "matches": [{"path": {"type": "Exact", "value": "/addresses"}}],
         "default": {"backendRefs": [TO_API | {"port": 8000}]},
@@ -365,6 +387,10 @@ def test_pull_and_a_second_up_change_nothing() -> None:
     before = shell(started)
     shell("docker compose pull; docker compose up --detach")
     assert shell(started) == before
+
+
+def test_a_tool_of_a_profile_runs_alone() -> None:
+    assert shell("docker compose run --rm --no-deps -T tool python3 /shapes/call.py http://api:8001/") == "ok"
 
 
 def test_a_new_service_calls_at_once_and_closes_no_connection() -> None:
@@ -399,7 +425,8 @@ def test_up_returns_the_exit_code_of_a_service() -> None:
     shell("docker compose --profile tests up --exit-code-from tests", status=7)
 
 
-def test_the_remedy_for_another_number_of_replicas_works(mesh: None) -> None:
+@only_meshed
+def test_the_remedy_for_another_number_of_replicas_works() -> None:
     remedy = shell(f"{INIT} --replicas 3 2>&1", status=1).splitlines()[-1]
     shell(remedy)
     shell(f"{INIT} --replicas 3; docker compose run --rm -T tests", status=7)

@@ -54,6 +54,7 @@ def generated(**services: Any) -> dict[str, Any]:
         ("A=http://api:4711@other/", {}),
         ("A=http://api:$PORT http://api:70000 http://api.example.com http://myapi", {}),
         ("API_HOSTS=https://api:443 redis://api:6379 api:9093", {}),
+        ("PROXY_URL=http://api:3128", {}),
         ("HTTPS_PROXY=http://api:3128", {}),
     ],
 )
@@ -149,7 +150,7 @@ def test_network_settings_move_to_the_owner_of_the_namespace() -> None:
 
 
 def test_an_application_waits_for_its_sidecar_and_starts_no_other_profile() -> None:
-    services = generated(db={}, web={}, debug={"expose": ["80"], "profiles": ["tools"]})
+    services = generated(db={}, web={}, debug={"ports": [{"target": 80}], "profiles": ["tools"]})
     assert set(services["web"]["depends_on"]) == {"web-network", "web-sidecar"}
     assert services["debug-sidecar"]["profiles"] == services["debug-network"]["profiles"] == ["tools"]
 
@@ -220,3 +221,28 @@ def test_errors(arguments: dict[str, Any], message: str) -> None:
 )
 def test_warnings(arguments: dict[str, Any], message: str) -> None:
     assert message in "\n".join(application(db={}, **arguments).warnings)
+
+
+@pytest.mark.parametrize(
+    ("pool", "is_usual"),
+    [
+        ({}, True),
+        ({"gateway": "10.5.0.1"}, True),
+        ({"gateway": "10.5.0.6"}, False),
+        ({"ip_range": "10.5.0.4/30"}, False),
+    ],
+)
+def test_no_container_is_taken_for_the_host(pool: dict[str, str], is_usual: bool) -> None:
+    networks = {"small": {"ipam": {"config": [{"subnet": "10.5.0.0/29", **pool}]}}}
+    web = {"networks": {"small": None}, "scale": 3}
+    services, warnings = analyze(
+        {"name": "shop", "services": {"web": web}, "networks": networks}, lambda _: {}, Choices()
+    )
+    assert services[0].has_usual_gateways == is_usual
+    assert "enlarge its subnet" in warnings[-1]
+
+
+def test_odd_values_that_compose_accepts() -> None:
+    assert "hostname: '0123e4'" in overlay(web={"expose": [""], "hostname": "0123e4"}).render("")
+    with pytest.raises(ComposeError, match="web: with 0 replicas"):
+        application(web={"scale": 0, "ports": [{"target": 80}]})

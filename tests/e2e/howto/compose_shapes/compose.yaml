@@ -62,6 +62,12 @@ services:
     profiles: [tests]
     depends_on:
       api: {condition: service_healthy}
+    # Because of this name, its sidecar starts only with it.
+    hostname: tester
+    networks: [front]
+  tool:
+    <<: *shape
+    profiles: [tools]
     networks: [front]
 
 networks:
