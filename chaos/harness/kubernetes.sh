@@ -149,7 +149,9 @@ join_second_node() {
     install -d -m 700 "$keys"
     cp "$pki"/ca.{crt,key} "$keys"
     on_second _namespaces
-    if ! on_first_network ip link show node2 >/dev/null 2>&1; then
+    if ! on_second run ip link show uplink >/dev/null 2>&1; then
+        # The namespace of an earlier second node, and with it the link, stays until its last socket has timed out.
+        on_first_network ip link delete node2 2>/dev/null || true
         on_first_network ip link add node2 type veth peer name uplink netns "$(cat "$second/state/first.pid")"
         on_first_network ip address add "$SECOND_GATEWAY/24" dev node2
         on_first_network ip link set node2 up
