@@ -67,7 +67,10 @@ def count_traffic(
             _append(manager, "access_log", (tap.logger(is_inbound=side == INBOUND),))
         if side != INBOUND:
             _append(manager["http_filters"][-1]["typed_config"], "upstream_log", _of_attempts(counting, side))
-    if not managers or any(hcm.tcp_proxies(listener)):
+    # All meshes share an egress's listener, which the first TCP service of one must not drain.
+    # The flag spares the runners of 0.3.0 a drain at the upgrade.
+    is_shared = side == ZONE and Counting.EARLY_DENIALS in counting
+    if is_shared or not managers or any(hcm.tcp_proxies(listener)):
         _append(listener, "access_log", _of_connections(counting, side, name))
     if side != OUTBOUND:
         _append(listener, "access_log", _of_rejections(counting, side, name))
