@@ -35,10 +35,12 @@ class PodHost:
     def __init__(self, pod: Pod, node: Machine) -> None:
         self.address, self.network, self._pod = pod.address, node.network, pod
 
-    def new_socket(self, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
+    def new_socket(
+        self, kind: socket.SocketKind = socket.SOCK_STREAM, family: socket.AddressFamily = socket.AF_INET
+    ) -> socket.socket:
         """A non-blocking socket of the pod."""
         with entered(self._pod.network):
-            made = socket.socket(type=kind)
+            made = socket.socket(family, kind)
         made.setblocking(False)
         return made
 
