@@ -28,6 +28,7 @@ from raftstore.private_files import write_private
 
 T = TypeVar("T")
 WAIT_S = 120.0
+SYNC_ATTEMPTS = 5
 POLL_S = 0.2
 
 
@@ -63,7 +64,10 @@ def set_up_mesh(pods: Sequence[Pod]) -> None:
     domains = _wait_for("the mesh's identity", lambda: _trust_domains(client))
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "mesh.yaml").write_text(yaml.safe_dump_all(services_and_permissions(pods, domains)))
-        _raftmesh("sync", folder, "--name", "compose", "--yes", "--allow-mass-deletion")
+        # A sync is refused if a MeshService changes meanwhile, as its status does while proxies come and go.
+        _raftmesh(
+            "sync", folder, "--name", "compose", "--yes", "--allow-mass-deletion", attempts=SYNC_ATTEMPTS
+        )
     for pod in pods:
         _issue_token(client, pod)
 
@@ -89,9 +93,12 @@ def _hand_over(path: Path, content: bytes, uid: int) -> None:
     os.chown(path.parent, uid, uid)
 
 
-def _raftmesh(*arguments: str) -> None:
-    if status := subprocess.call(["raftmesh", *arguments]):
-        sys.exit(status)
+def _raftmesh(*arguments: str, attempts: int = 1) -> None:
+    for _ in range(attempts):
+        status = subprocess.call(["raftmesh", *arguments])
+        if not status:
+            return
+    sys.exit(status)
 
 
 def _wait_for(subject: str, read: Callable[[], T]) -> T:
