@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import json
-import os
-import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,6 +12,7 @@ import pytest
 
 from chaos.waiting import eventually_blocking
 from dp.ports import free_ports
+from tests.support.howto.compose import copied_project, shell
 from tests.support.howto.pages import OUTPUT_S, Step, matches, steps
 from tests.support.howto.vm import BASE
 from tests.support.paths import ROOT
@@ -54,15 +52,8 @@ except ConnectionError:
 """
 
 
-def shell(script: str, stdin: str = "", status: int | None = 0) -> str:
-    script = script.replace("localhost:8080", "localhost:$WEB_PORT")
-    done = subprocess.run(["bash", "-ec", script], input=stdin, capture_output=True, text=True, timeout=900)
-    assert status in (None, done.returncode), done.stdout + done.stderr
-    return done.stdout
-
-
 def python_in(service: str, program: str) -> str:
-    return shell(f"docker compose exec -T {service} python3", program).strip()
+    return shell(f"docker compose exec -T {service} python3", program)
 
 
 def follow(step: Step, within_s: float = OUTPUT_S) -> None:
@@ -77,31 +68,17 @@ def follow(step: Step, within_s: float = OUTPUT_S) -> None:
 
 @pytest.fixture(scope="module", autouse=True)
 def application(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    if subprocess.run(
-        f"docker compose version && docker inspect {BASE}", shell=True, capture_output=True
-    ).returncode:
-        pytest.skip("needs `docker compose` and the base image: make test-overlay")
-    directory = tmp_path_factory.mktemp("compose") / f"shop-{os.getpid()}"
-    shutil.copytree(Path(__file__).with_name("compose_application"), directory)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.chdir(directory)
-        patch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-        patch.setenv("WEB_PORT", str(free_ports(1)[0]))
-        patch.setenv("RAFTMESH_BASE", BASE)
-        patch.delenv("COMPOSE_PROJECT_NAME", raising=False)
-        patch.delenv("COMPOSE_FILE", raising=False)
+    source = Path(__file__).with_name("compose_application")
+    with copied_project(source, tmp_path_factory.mktemp("compose") / "shop") as patch:
         for target in ("application", "database"):
             shell(
                 f"docker build --network host --build-arg BASE={BASE} --target {target} -t raftmesh-test-{target} ."
             )
-        try:
-            follow(INIT, within_s=0)
-            patch.setenv("COMPOSE_FILE", "compose.yaml:compose.raftmesh.yaml")
-            shell(UP.script)
-            follow(CALL)
-            yield
-        finally:
-            print(shell("docker compose logs --tail 5; docker compose down --volumes --remove-orphans"))
+        follow(INIT, within_s=0)
+        patch.setenv("COMPOSE_FILE", "compose.yaml:compose.raftmesh.yaml")
+        shell(UP.script)
+        follow(CALL)
+        yield
 
 
 def test_calls_reach_both_instances_through_the_mesh() -> None:
@@ -132,7 +109,7 @@ def test_an_application_has_no_rights_and_the_overlay_no_secret() -> None:
         print(api.getresponse().status)
     """
     # Only the sidecar's user reaches the replicas, but root in a container could become that user.
-    assert shell("docker compose exec -T --user 56780 web python3", program).strip() in ("401", "403")
+    assert shell("docker compose exec -T --user 56780 web python3", program) in ("401", "403")
     assert "not-for-the-overlay" not in Path("compose.raftmesh.yaml").read_text()
 
 

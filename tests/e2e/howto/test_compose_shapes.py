@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -20,8 +18,8 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from chaos.waiting import eventually_blocking
-from dp.ports import free_ports
 from raftmesh.compose.layout import SIDECAR_PORTS, SIDECAR_UID
+from tests.support.howto.compose import copied_project, shell
 from tests.support.howto.vm import BASE
 
 pytestmark = [pytest.mark.compose, pytest.mark.long]
@@ -44,12 +42,6 @@ while (header := stream.read(9))[3] != 0:
     stream.read(int.from_bytes(header[:3]))
 print(stream.read(int.from_bytes(header[:3])).decode())
 """
-
-
-def shell(script: str, stdin: str = "", status: int | None = 0) -> str:
-    done = subprocess.run(["bash", "-ec", script], input=stdin, capture_output=True, text=True, timeout=600)
-    assert status in (None, done.returncode), done.stdout + done.stderr
-    return done.stdout.strip()
 
 
 def inside(service: str, command: str, stdin: str = "", status: int | None = 0) -> str:
@@ -125,30 +117,17 @@ def firewall_rule(service: str, table: str, rule: str) -> Iterator[None]:
 
 @pytest.fixture(scope="module", autouse=True, params=["meshed", "plain"])
 def variant(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    if not shell(f"docker compose version >&2 && docker images --quiet {BASE}", status=None):
-        pytest.skip("needs `docker compose` and the base image: make test-overlay")
-    directory = tmp_path_factory.mktemp("compose") / f"shapes-{request.param}-{os.getpid()}"
-    shutil.copytree(Path(__file__).with_name("compose_shapes"), directory)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.chdir(directory)
-        patch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-        patch.setenv("WEB_PORT", str(free_ports(1)[0]))
+    source = Path(__file__).with_name("compose_shapes")
+    with copied_project(source, tmp_path_factory.mktemp("compose") / f"shapes-{request.param}") as patch:
         patch.setenv("STATIC_PREFIX", f"10.213.{os.getpid() % 250}")
-        patch.setenv("RAFTMESH_BASE", BASE)
         patch.setenv("COMPOSE_FILE", FILES)
-        patch.delenv("COMPOSE_PROJECT_NAME", raising=False)
         shell(f"docker build --network host --build-arg BASE={BASE} -t raftmesh-test-shapes .")
         if request.param == "meshed":
             shell(INIT)
             patch.setenv("COMPOSE_FILE", f"{FILES}:compose.raftmesh.yaml")
-        try:
-            shell("docker compose up --wait")
-            wait_until_serving()
-            yield request.param
-        finally:
-            print(
-                shell("docker compose logs --tail 5; docker compose --profile '*' down --volumes --timeout 0")
-            )
+        shell("docker compose up --wait")
+        wait_until_serving()
+        yield request.param
 
 
 # --- names, addresses and ports ---------------------------------------------------------------------

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import json
-import os
-import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,10 +13,9 @@ from xml.etree import ElementTree
 import pytest
 
 from chaos.waiting import eventually_blocking
-from dp.ports import free_ports
 from tests.support.gui.chromium import chromium
+from tests.support.howto import compose
 from tests.support.howto.pages import matches, steps
-from tests.support.howto.vm import BASE
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.compose, pytest.mark.long]
@@ -49,10 +45,8 @@ SLOWER = {
 
 
 def shell(script: str, status: int | None = 0) -> str:
-    script = "exec 2>&1; " + script.replace("localhost:8080", "localhost:$WEB_PORT")
-    done = subprocess.run(["bash", "-ec", script], capture_output=True, text=True, timeout=1800)
-    assert status in (None, done.returncode), done.stdout
-    return done.stdout
+    """Return both output streams, as a terminal shows them."""
+    return compose.shell(f"exec 2>&1; {script}", status=status)
 
 
 def results() -> dict[str, Any]:
@@ -69,24 +63,12 @@ def is_working() -> bool:
 
 
 @pytest.fixture(autouse=True)
-def poll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    if subprocess.run(
-        f"docker compose version && docker inspect {BASE}", shell=True, capture_output=True
-    ).returncode:
-        pytest.skip("needs `docker compose` and the base image: make test-overlay")
-    monkeypatch.chdir(shutil.copytree(ROOT / "compose/votes", tmp_path / f"votes-{os.getpid()}"))
-    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
-    monkeypatch.setenv("WEB_PORT", str(free_ports(1)[0]))
-    monkeypatch.setenv("RAFTMESH_BASE", BASE)
-    monkeypatch.delenv("COMPOSE_PROJECT_NAME", raising=False)
-    monkeypatch.delenv("COMPOSE_FILE", raising=False)
-    try:
+def poll(tmp_path: Path) -> Iterator[None]:
+    with compose.copied_project(ROOT / "compose/votes", tmp_path / "votes"):
         shell(UP.script)
         eventually_blocking(is_working, poll_s=0.5)
         yield
         eventually_blocking(lambda: not shell(LEFTOVERS), "no container of the test is left", poll_s=0.5)
-    finally:
-        shell("docker compose down --volumes --timeout 0")
 
 
 async def test_all_five_weaknesses_are_found() -> None:
@@ -114,9 +96,9 @@ async def test_all_five_weaknesses_are_found() -> None:
 def test_none_is_reported_for_the_mended_twin() -> None:
     shell("docker compose down; docker compose -f compose.yaml -f compose.mended.yaml up --detach")
     output = shell(TEST.script)
-    assert output.endswith(
-        "The check fails without each of: db, nginx, redis, vote.\n30 passed, 0 failed\n"
-    ), output
+    assert output.endswith("The check fails without each of: db, nginx, redis, vote.\n30 passed, 0 failed"), (
+        output
+    )
     # Only the check itself could time out on a frozen entry point.
     assert with_effect("hangs") == {"pause:nginx"}
 
