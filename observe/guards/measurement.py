@@ -30,7 +30,15 @@ from observe.guards.untrusted_clients import (
     served_rates,
     without_failures,
 )
-from observe.guards.verdict import ANY_CALLER, HARM, NAMELESS, Verdict, compare_calls, in_order
+from observe.guards.verdict import (
+    ANY_CALLER,
+    HARM,
+    NAMELESS,
+    Verdict,
+    compare_calls,
+    in_order,
+    without_lost_baselines,
+)
 from observe.guards.versions import may_be_health_checked, version_of
 from observe.traffic import comparison
 from observe.traffic.comparison import Rate
@@ -251,6 +259,8 @@ class Period:
         whole = compare_calls(
             before, self.calls, self._observed_s(before, counting), pause_s, normal=dict(self._plan.normal)
         )
+        if self._summary.restarted > self._end - self._window_s - limits.BASELINE_S:
+            whole = without_lost_baselines(whole)
         if self._canary is None:
             return whole, gap
         harm = (each for each in whole.evidence if each.verdict in HARM)

@@ -120,6 +120,17 @@ def in_order(evidence: Iterable[Evidence]) -> Verdict:
     return Verdict(tuple(sorted(evidence, key=rank)))
 
 
+def without_lost_baselines(verdict: Verdict) -> Verdict:
+    """Return the verdict after a restart has lost counts: calls without a baseline may have been failing before."""
+    evidence = []
+    for found in verdict.evidence:
+        if found.verdict in HARM and not (found.before.calls or found.before.refused):
+            detail = f"{_format(to_counts(found.after).failed)} failed, but a replica's restart has lost the baseline"
+            found = replace(found, verdict="too-few", detail=detail)
+        evidence.append(found)
+    return in_order(evidence)
+
+
 def _count_once(evidence: Sequence[Evidence]) -> Sequence[Evidence]:
     """Return the callers' evidence, or without any the destinations': both ends count the same calls."""
     return [found for found in evidence if found.caller != ANY_CALLER] or evidence

@@ -228,3 +228,12 @@ def test_refusals_count_only_if_they_hit_callers_that_were_served(case: str) -> 
     plan = before.as_baseline()
     verdict, _ = period(edges_after, plan).verdict(1, 30, is_global=False)
     assert (verdict.is_harmful, verdict.is_harmless) == (is_harmful, not is_harmful)
+
+
+@pytest.mark.parametrize(("restarted", "finding"), [(NOW - WINDOW_S - 10, "too-few"), (0, "errors")])
+def test_failures_are_not_new_if_a_restart_has_lost_the_baseline(restarted: float, finding: str) -> None:
+    reporting = {("Dataplane", "default", name): heard() for name in PROXIES}
+    failing = Values(1, NOW, 10, 5, failures=[(Failure(Reason.APPLICATION_ERROR, 500), 5)])
+    summary = Summary(0, NOW, restarted=restarted, edges={OUTBOUND: failing}, reporting=reporting)
+    period = Period(summary, NOW, WINDOW_S, VIEW, GuardPlan(scope=(CALL,), served=()), None)
+    assert period.verdict(1, 30, is_global=False)[0].evidence[0].verdict == finding
