@@ -24,6 +24,7 @@ from dp.errors import RunnerError
 from dp.http.client import Failed
 from dp.options import Options
 from dp.workdir import write_private
+from mesh.conditions import Condition
 from mesh.tasks.concurrency import hedge
 
 log = logging.getLogger("raftmesh.dp")
@@ -47,6 +48,7 @@ START_S: Final = 5.0
 SLOW_START_S: Final = 60.0
 # The number of zones for which an omitted server name is reported.
 OMITTED_SNI_MAX: Final = 4
+MESSAGE_CHARS_MAX: Final = 400
 _NO_REPORTS: Final = "Kuma and older releases of raftmesh do not accept reports"
 # The body of a 409 for a real conflict. Any other 409 means that Envoy's stream has not been registered.
 NAME_IN_USE: Final = (
@@ -109,27 +111,18 @@ class NotRecorded(Exception):
 class Reports:
     """The reports of one runner.
 
-    cache_error: returns why the cache or the token cannot be written, or "".
-    redirection_error: the same for redirected traffic.
-    unknown_name: returns a name of the mesh that the application keeps looking up in vain, or "".
-    opa_error: returns why OPA does not decide as the policies say, or "".
+    conditions: returns the message of each host condition; one that is empty does not hold.
     omitted_sni: returns, by zone, a server name that a proxyless application does not send to endpoints there.
     """
 
     def __init__(
         self,
         options: Options,
-        cache_error: Callable[[], str] = str,
-        redirection_error: Callable[[], str] = str,
-        unknown_name: Callable[[], str] = str,
-        opa_error: Callable[[], str] = str,
+        conditions: Callable[[], Mapping[Condition, str]] = dict,
         omitted_sni: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
         self._options = options
-        self._cache_error = cache_error
-        self._redirection_error = redirection_error
-        self._unknown_name = unknown_name
-        self._opa_error = opa_error
+        self._conditions = conditions
         self._omitted_sni = omitted_sni
         self._context = tls_context(options)
         self._last_address = ""
@@ -159,19 +152,17 @@ class Reports:
         on_problem: called with the reason why the proxy is not ready, or with "", once that is known.
         """
         await self._explain_start(admin)
-        told, problem, failures, pause_s = ("", "", "", "", ""), "", 0, 0.0
+        told: object = ("", [], "")
+        problem, failures, pause_s = "", 0, 0.0
         while True:
             await asyncio.sleep(pause_s)
             pause_s = max(pause_s, CHECK_S)
             try:
                 _, rejected = await admin.request("GET", REJECTED)
-                news = (
-                    rejected.strip(),
-                    self._cache_error(),
-                    self._redirection_error(),
-                    self._unknown_name(),
-                    self._opa_error(),
-                )
+                conditions = self._listed_conditions()
+                # The log keeps conditions for one Envoy, so its successor needs them again.
+                run_id = current_run_id(self._options.work_dir) if conditions else ""
+                news = (rejected.strip(), conditions, run_id)
                 # A report that seemed to fail may have been recorded, so `told` is uncertain after a failure.
                 if news != told or problem or failures:
                     async with asyncio.timeout(ASK_S):
@@ -191,10 +182,10 @@ class Reports:
 
     async def watch_proxyless(self) -> None:
         """Report storage errors and omitted server names, until cancelled. This is `watch` without an Envoy."""
-        reported: tuple[str, Mapping[str, str]] = ("", {})
+        reported: object = ([], {})
         while True:
             await asyncio.sleep(CHECK_S)
-            news = (self._cache_error(), self._omitted_sni())
+            news = (self._listed_conditions(), self._omitted_sni())
             if news == reported:
                 continue
             try:
@@ -204,6 +195,13 @@ class Reports:
                 await asyncio.sleep(ASK_PAUSE_S_MAX)
             else:
                 reported = news
+
+    def _listed_conditions(self) -> list[dict[str, str]]:
+        return [
+            {"type": condition, "message": re.sub("[^ -~]", "?", message)[:MESSAGE_CHARS_MAX]}
+            for condition, message in sorted(self._conditions().items())
+            if message
+        ]
 
     async def _explain_start(self, admin: Admin) -> None:
         """Return once Envoy has a configuration. Meanwhile, warn once of each obstacle to its start."""
@@ -248,14 +246,7 @@ class Reports:
         except OSError:
             raise NotRecorded("its Envoy was started by an earlier release", may_succeed=False) from None
         body = {"proxyType": options.proxy_type, "mesh": options.mesh, "name": options.name, "secret": secret}
-        report = {
-            **body,
-            "goodbye": deregisters,
-            "cacheError": re.sub("[^ -~]", "?", self._cache_error())[:200],
-        }
-        report["redirectionError"] = re.sub("[^ -~]", "?", self._redirection_error())[:300]
-        report["unknownName"] = _printable_name(self._unknown_name())
-        report["opaError"] = re.sub("[^ -~]", "?", self._opa_error())[:400]
+        report = {**body, "goodbye": deregisters, "conditions": self._listed_conditions()}
         omitted = list(self._omitted_sni().items())[:OMITTED_SNI_MAX]
         report["omittedSni"] = {_printable_name(zone): _printable_name(name) for zone, name in omitted}
         errors: list[NotRecorded] = []

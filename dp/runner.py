@@ -18,6 +18,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
+from dp.conditions import HostMonitor
 from dp.control_plane import Bootstrap, with_admin_port
 from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
@@ -42,6 +43,7 @@ from dp.redirection import Redirection
 from dp.reports import Reports
 from dp.services import services
 from dp.workdir import work_dir
+from mesh.conditions import Condition
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
 
@@ -159,17 +161,26 @@ async def _serve(options: Options, signals: Signals) -> None:
             refusal = watch_refusals(
                 log_path, admin, credential.remedy, report, yields_name=options.yields_name
             )
-            reports = Reports(
-                options,
-                lambda: credential.storage_problem or (cache.error if cache else ""),
-                lambda: redirection.problem,
-                redirection.unknown_name,
-                opa_problem,
-            )
+            host = HostMonitor()
+            stack.callback(asyncio.ensure_future(host.run()).cancel)
+
+            def conditions() -> dict[Condition, str]:
+                known = {
+                    Condition.STORAGE: credential.storage_problem or (cache.error if cache else ""),
+                    Condition.REDIRECTION: redirection.problem,
+                    Condition.UNKNOWN_NAME: redirection.unknown_name(),
+                    Condition.RESOLVER: redirection.names.resolver_error() if redirection.names else "",
+                    Condition.OPA: opa_problem(),
+                }
+                return host.conditions(time.monotonic()) | {
+                    name: text for name, text in known.items() if text
+                }
+
+            reports = Reports(options, conditions)
             watching = asyncio.ensure_future(reports.watch(admin, partial(setattr, readiness, "problem")))
             stack.callback(watching.cancel)
             start = partial(launcher.start, config)
-            await _run_envoy(options, start, admin, refusal, signals, reports.deregister)
+            await _run_envoy(options, start, admin, refusal, signals, reports.deregister, host)
             await launcher.handovers.wait(stopping.result())
 
 
@@ -192,6 +203,7 @@ async def _run_envoy(
     refusal: Awaitable[str],
     signals: Signals,
     deregister: Deregister,
+    host: HostMonitor,
 ) -> None:
     log_path, refused = options.work_dir / log_file.NAME, asyncio.ensure_future(refusal)
     refused.add_done_callback(lambda _: signals.stop_at_once())
@@ -203,7 +215,7 @@ async def _run_envoy(
     if options.in_pod:
         beside.append(asyncio.ensure_future(log_file.show(log_file.Tail(log_path))))
     try:
-        await supervise(start, admin, signals.stopping, options.access_log_bytes, deregister)
+        await supervise(start, admin, signals.stopping, options.access_log_bytes, deregister, host)
         if refused.done():
             raise BootstrapRefused(f"{options.proxy_type} {options.name!r}: refused: {refused.result()}")
     except EnvoyFailed:
@@ -244,15 +256,18 @@ async def supervise(
     stopping: asyncio.Future[float],
     access_log_bytes: int = 0,
     deregister: Deregister = no_deregistration,
+    host: HostMonitor | None = None,
 ) -> None:
     """Keep one Envoy running until `stopping` is done; its result is the drain time in seconds.
 
-    access_log_bytes: the limit of each file of access logs; 0 for none.
+    access_log_bytes: the limit of each file of access logs; 0 for none. host: is told of starts and exits.
     """
+    host = host or HostMonitor()
     policy = RestartPolicy()
     while not stopping.done():
         envoy = await start()
         log.info("envoy: running as process %d", envoy.pid)
+        host.envoy_pid = envoy.pid
         exited = asyncio.ensure_future(envoy.wait())
         beside = [
             asyncio.ensure_future(announce_ready(admin)),
@@ -264,6 +279,7 @@ async def supervise(
                 forbid_core_dump(envoy.pid)
                 await drain(admin, exited, stopping.result(), deregister)
                 return
+            host.note_exit(exited.result(), time.monotonic())
             pause_s = policy.exited(time.monotonic())
             if pause_s is None:
                 raise EnvoyFailed(

@@ -24,10 +24,7 @@ class ProxyState(Model, frozen=True, kw_only=True):
         caller: Its name as a source of traffic.
         calls: The destinations that its resource names.
         unready_services: The services in its tags that have no ready inbound.
-        cache_error: Why its runner cannot write its cache.
-        redirection_error: Why the redirected traffic of its host fails.
-        unknown_name: A mesh hostname that its application keeps failing to resolve.
-        opa_error: Why its OPA does not decide as the policies say.
+        conditions: The faults of its host, each with a `type` and a `message`, as in its insight.
         omitted_sni: By zone, a server name that its gRPC library does not send to endpoints there.
         duplicate: Another machine that has claimed its name, as in its insight.
     """
@@ -52,10 +49,7 @@ class ProxyState(Model, frozen=True, kw_only=True):
     unready_services: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
     unready_ports: tuple[int, ...] = ()
-    cache_error: str = ""
-    redirection_error: str = ""
-    unknown_name: str = ""
-    opa_error: str = ""
+    conditions: tuple[Any, ...] = ()
     omitted_sni: dict[str, str] | None = None
     duplicate: Any = None
 

@@ -410,7 +410,7 @@ class Proxy(Machine):
 
     def _report(self) -> Json:
         identity = {"proxyType": "dataplane", "mesh": MESH, "name": self.name, "secret": self._secret}
-        return identity | {"cacheError": self.disk.error}
+        return identity | {"conditions": [{"type": "StorageFailing", "message": self.disk.error}]}
 
     async def _deregister(self, replica: Replica) -> None:
         """Ask one replica until it has recorded the deregistration."""

@@ -14,6 +14,8 @@ REQUEST_BOUNDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0
 READY_BOUNDS: Final = (0.1, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 # Lookups of a name keep failing if they have for REPEATED_S, without a pause of FORGOTTEN_S.
 REPEATED_S, FORGOTTEN_S, MISSES_MAX = 5.0, 30.0, 32
+# The same for all other names. A single lookup, with the retries of its client, takes up to 10 s.
+RESOLVER_FAILING_S, RESOLVER_FORGOTTEN_S = 12.0, 90.0
 _OF_MESH: Final = (b"\4mesh\0", b"\4mesh\5local\0")
 
 
@@ -70,3 +72,27 @@ class Misses:
             if last - first >= REPEATED_S and now - last < FORGOTTEN_S:
                 return name
         return b""
+
+
+class ResolverHealth:
+    """Whether the host's name servers fail all lookups. Times are monotonic seconds."""
+
+    def __init__(self) -> None:
+        self._error = ""
+        self._first = self._last = 0.0
+
+    def add(self, name: bytes, error: str, now: float) -> None:
+        """Note the result of a forwarded lookup. `error` is "" for any answer about the name, including a denial."""
+        if name.endswith(_OF_MESH):
+            return  # no name server needs to know these
+        if not (error and self._error) or now - self._last >= RESOLVER_FORGOTTEN_S:
+            self._error = error
+            self._first = now
+        self._last = now
+
+    def error(self, now: float) -> str:
+        """Return why the lookups keep failing; "" if they do not."""
+        is_failing = (
+            self._last - self._first >= RESOLVER_FAILING_S and now - self._last < RESOLVER_FORGOTTEN_S
+        )
+        return self._error if is_failing else ""

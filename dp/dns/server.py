@@ -15,9 +15,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from dp.dns.counts import Counts, Misses
+from dp.dns.counts import Counts, Misses, ResolverHealth
 from dp.dns.message import (
     AAAA,
+    REFUSED,
     SERVER_FAILURE,
     UDP_BYTES_MAX,
     A,
@@ -52,6 +53,7 @@ class DnsServer:
         self.table = table or Table()
         self.ask: Callable[[bytes, Callable[[], None]], bool] = lambda name, then: False
         self.counts, self.misses = Counts(), Misses()
+        self.resolver = ResolverHealth()
         self._upstream = upstream
         self._clients = 0
         self._sockets: list[socket.socket] = []
@@ -120,6 +122,9 @@ class DnsServer:
             if not answer:
                 self._report(question, reason)
             code = code_of(answer) if answer else SERVER_FAILURE
+            if question.type in (A, AAAA) and question.name not in self.table:
+                error = (reason or "they respond with errors") if code in (SERVER_FAILURE, REFUSED) else ""
+                self.resolver.add(question.name, error, time.monotonic())
             if code and question.name in self.table and is_lookup(query):
                 answer = response(query, question)
                 code = 0

@@ -101,6 +101,11 @@ class NameService:
         )
         return "" if is_guessed or name in self.server.table or not self._has_received else text(name)
 
+    def resolver_error(self) -> str:
+        """Return why the host's name servers fail all lookups; "" if they do not."""
+        error = self.server.resolver.error(time.monotonic())
+        return error and f"its name servers resolve no name outside the mesh ({error})"
+
     def missed_server(self, installed: Installed) -> str:
         """Return the message if resolv.conf names a server whose queries the rules do not redirect; else ""."""
         if installed.name_servers is None:

@@ -32,6 +32,7 @@ from dp.reports import Reports, with_new_run_id
 from dp.rpc import Stream, serve_grpc
 from dp.runner import READY_POLL_S, Signals, probed_socket, until_address_changes
 from dp.workdir import locked_dir, work_dir
+from mesh.conditions import Condition
 from mesh.proxies.types import PROXYLESS_FEATURE
 from mesh.resource import PROXYLESS
 from mesh.tasks.concurrency import race
@@ -94,7 +95,9 @@ async def serving(options: Options) -> AsyncIterator[Relay]:
         (shared / files.SOCKET).chmod(0o666)
         files.write_bootstrap(shared, config["node"]["id"])
         stack.callback(asyncio.ensure_future(relay.run()).cancel)
-        reports = Reports(options, lambda: credential.storage_problem, omitted_sni=relay.omitted_sni)
+        reports = Reports(
+            options, lambda: {Condition.STORAGE: credential.storage_problem}, omitted_sni=relay.omitted_sni
+        )
         stack.callback(asyncio.ensure_future(reports.watch_proxyless()).cancel)
         yield relay
 

@@ -90,7 +90,7 @@ CODES: dict[str, Code] = {
     ),
     "clients-turned-away": Code(
         "error",
-        "give these clients a proxy, or allow them with a MeshTLS in Permissive mode",
+        "give these clients a proxy, or let them call through a gateway; if they have one, check their redirection",
     ),
     "called-by-address": Code(
         "error",
@@ -157,11 +157,13 @@ CODES: dict[str, Code] = {
         "check the listener's hostname, and the names, dates and whole chain of its certificate, such as with curl -v",
     ),
     "tls-mismatch": Code(
-        "error", "give both ends the same mode, a common version and a common cipher (MeshTLS)"
+        "error",
+        "check that the address is that of a TLS server, and add the stricter end's versions and ciphers to the other",
     ),
     "instance-unreachable": Code(
         "error",
-        "correct the address in the Dataplane, start its proxy, or open the firewall between the hosts",
+        "correct the address in the Dataplane, start its proxy, or let callers reach its port through the firewall; "
+        "if connections open and then stall, check the path's MTU",
     ),
     "application-unreachable": Code(
         "error",

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 from typing import Any
 
+from mesh.conditions import Condition
 from mesh.kinds.observability.insights import (
     DiscoverySubscription,
     DiscoverySubscriptionStatus,
     DuplicateProxy,
+    HostCondition,
     MtlsInsight,
     RejectedResource,
     Version,
+    host_conditions,
 )
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
@@ -29,7 +32,16 @@ class ProxySummary(ProxyState, frozen=True, kw_only=True):
     """The API's `ProxyState`, with precise types for the fields that are copied from the proxy's status resource."""
 
     rejections: tuple[RejectedResource, ...]
+    conditions: tuple[HostCondition, ...] = ()
     duplicate: DuplicateProxy | None = None
+
+    @property
+    def unknown_name(self) -> str:
+        """A mesh hostname that its application keeps failing to resolve, or ""."""
+        for condition in self.conditions:
+            if condition.type == Condition.UNKNOWN_NAME:
+                return condition.message
+        return ""
 
     def serves(self, service: str) -> bool:
         """Return whether the proxy is connected and ready for traffic to `service`, which must be one of its own."""
@@ -64,10 +76,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
         certificate_issued=certificate.last_certificate_regeneration or "",
         certificate_expires=certificate.certificate_expiration_time or "",
         rejections=rejections,
-        cache_error=stream.cache_error if is_connected else "",
-        redirection_error=stream.redirection_error if is_connected else "",
-        unknown_name=stream.unknown_name if is_connected else "",
-        opa_error=stream.opa_error if is_connected else "",
+        conditions=host_conditions(stream) if is_connected else (),
         omitted_sni=stream.omitted_sni if is_connected else None,
         duplicate=stream.duplicate,
         **of_kind,

@@ -158,19 +158,6 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
             f"runs at {proxy.address}, and a second machine at {duplicate.address} was refused under its name"
         )
         yield diagnostic("proxy-duplicated", subject, message)
-    if proxy.cache_error:
-        yield diagnostic(
-            "cache-not-written",
-            subject,
-            "has a runner that cannot persist its cache or token",
-            proxy.cache_error,
-        )
-    if proxy.redirection_error:
-        yield diagnostic(
-            "redirection-broken", subject, "has broken traffic redirection", proxy.redirection_error
-        )
-    if proxy.opa_error:
-        yield diagnostic("opa-broken", subject, "has an OPA that cannot apply its policies", proxy.opa_error)
     if expires := proxy.certificate_expires:
         try:
             end_s, start_s = _seconds(expires), _seconds(proxy.certificate_issued or expires)

@@ -14,6 +14,7 @@ from mesh.documents.json_form import rfc3339
 from mesh.kinds.services.service_key import ServiceKey
 from observe.traffic.failures import REDIRECTS, Failure, Reason
 from observe.traffic.history.episodes import Episode
+from observe.traffic.history.load import Load
 from xds.types import LATENCY_BOUNDS_MS as LATENCY_BOUNDS_MS
 
 TAGGED = "Service"
@@ -119,6 +120,8 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         episodes: The open and the recent episodes. Like `baseline`, only in a Summary `with_history`.
         empty_rate: Connections that carried nothing. Of an HTTP edge, they are not part of `rate`.
         backlog_since: Since when the open TCP connections of a caller have piled up; 0 if they do not.
+        load: The usual `rate` and `active`; None if they are unknown. Only in a Summary `with_history`.
+        failed_attempt_rate: The `attempts` that have got a connection; only in a Summary.
     """
 
     first_seen: float
@@ -153,6 +156,8 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     episodes: list[Episode] = []
     empty_rate: float = 0.0
     backlog_since: float = 0.0
+    load: Load | None = None
+    failed_attempt_rate: float = 0.0
 
     def add(self, other: Values) -> None:
         """Add what another worker knows, or another edge. The baseline stays that of `self`."""
@@ -165,6 +170,9 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         self.latency_us += other.latency_us
         self.timed += other.timed
         self.active += other.active
+        self.failed_attempt_rate += other.failed_attempt_rate
+        if other.load is not None:
+            self.load = other.load.plus(self.load)
         if other.last_error:
             self.last_error = max(self.last_error, other.last_error)
             self.errors_resumed = max(self.errors_resumed, other.errors_resumed)
@@ -256,6 +264,7 @@ class Values(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
         self.error_rate *= factor
         self.retried_rate *= factor
         self.empty_rate *= factor
+        self.failed_attempt_rate *= factor
         self.latency_us *= factor
         self.timed *= factor
         self.statuses = {name: rate * factor for name, rate in self.statuses.items()}

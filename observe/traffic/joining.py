@@ -21,6 +21,7 @@ _HANDSHAKES = (
     Reason.CALLER_NOT_TRUSTED, Reason.SERVER_NOT_TRUSTED, Reason.CALLER_WITHOUT_MTLS, Reason.CERTIFICATE_EXPIRED,
     Reason.TLS_FAILED, Reason.NO_LISTENER,
 )  # fmt: skip
+_UNSENT = (Reason.CONNECTION_REFUSED, Reason.CONNECTION_FAILED)
 # Requests that had not ended at the other end when it reported, or ended there because the caller gave up.
 _NO_CAUSE = (Reason.CANCELLED, Reason.UNKNOWN)
 _DRAIN = Failure(Reason.DRAINED.value, seen_by=DESTINATION)
@@ -121,6 +122,7 @@ def may_be_drained(failure: Failure) -> bool:
 def _use_attempts(values: Values, *, has_retries: bool) -> None:
     """Give the failures the addresses of the attempts like them. The attempts that are left were hidden by retries."""
     attempts, values.attempts = values.attempts, []
+    values.failed_attempt_rate = sum(rate for attempt, rate in attempts if attempt.reason not in _UNSENT)
     by_reason: dict[str, Shares] = defaultdict(list)
     for attempt, rate in attempts:
         by_reason[attempt.reason].append((attempt, rate))

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from cp.proxies.lifecycle.node_identity import key_of
 from mesh import naming
-from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.kinds.observability.insights import DiscoverySubscription, host_conditions
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.types import SERVER_LISTENER
 from mesh.resource import Resource, is_proxyless
@@ -121,10 +121,7 @@ def continue_subscription(
             stream,
             state=last.state,
             refused_ports=last.refused_ports,
-            cache_error=last.cache_error,
-            redirection_error=last.redirection_error,
-            unknown_name=last.unknown_name,
-            opa_error=last.opa_error,
+            conditions=host_conditions(last),
             omitted_sni=last.omitted_sni,
             duplicate=last.duplicate,
         )

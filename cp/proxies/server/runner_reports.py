@@ -25,8 +25,13 @@ from cp.proxies.server.bootstrap import HTTP_STATUS, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.view.live import LiveView
-from dp.reports import NAME_IN_USE, OMITTED_SNI_MAX, PATH, run_id_of
-from mesh.kinds.observability.insights import DUPLICATE_VALID_S, DiscoverySubscription
+from dp.reports import MESSAGE_CHARS_MAX, NAME_IN_USE, OMITTED_SNI_MAX, PATH, run_id_of
+from mesh.kinds.observability.insights import (
+    DUPLICATE_VALID_S,
+    FORMER_CONDITION_FIELDS,
+    DiscoverySubscription,
+    host_conditions,
+)
 from mesh.resource import ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
 from raftstore.errors import StoreError
@@ -37,18 +42,25 @@ from xds.server.addresses import plain_address
 
 TIMEOUT_S = 5.0
 # Writes of errors per second and worker. A deregistration needs no limit: an Envoy has only one.
-CACHE_WRITES_PER_S = 10
+CONDITION_WRITES_PER_S = 10
+CONDITIONS_MAX = 16
 
 _Name = Annotated[str, msgspec.Meta(max_length=253, pattern=r"\A[!-~]*\Z")]
+_Message = Annotated[str, msgspec.Meta(max_length=MESSAGE_CHARS_MAX, pattern=r"\A[ -~]*\Z")]
+
+
+class _Condition(msgspec.Struct, frozen=True):
+    # A newer runner may know more types.
+    type: Annotated[str, msgspec.Meta(pattern=r"\A[A-Za-z]{1,40}\Z")]
+    message: _Message
 
 
 class Report(msgspec.Struct, frozen=True, rename="camel"):
-    """proxyType, mesh, name: of the proxy. cacheError: why the runner cannot write its cache; "" if it can.
+    """The report of the proxy with this type, mesh and name.
 
-    redirectionError: why redirected traffic of its host fails, with the remedy.
-    unknownName: a name of the mesh that its application keeps looking up in vain.
-    opaError: why its OPA does not decide as the policies say.
-    omittedSni: by zone, a server name that its gRPC library does not send to endpoints there.
+    Attributes:
+        conditions: All faults of its host. Runners of release 0.3.0 send the four fields after it instead.
+        omitted_sni: By zone, a server name that its gRPC library does not send to endpoints there.
     """
 
     proxy_type: Annotated[str, msgspec.Meta(max_length=16)]
@@ -56,10 +68,11 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     name: Annotated[str, msgspec.Meta(max_length=253)]
     secret: Annotated[str, msgspec.Meta(min_length=32, max_length=256)]
     deregisters: bool = msgspec.field(default=False, name="goodbye")
-    cache_error: Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[ -~]*\Z")] = ""
-    redirection_error: Annotated[str, msgspec.Meta(max_length=300, pattern=r"\A[ -~]*\Z")] = ""
+    conditions: Annotated[tuple[_Condition, ...], msgspec.Meta(max_length=CONDITIONS_MAX)] = ()
+    cache_error: _Message = ""
+    redirection_error: _Message = ""
     unknown_name: _Name = ""
-    opa_error: Annotated[str, msgspec.Meta(max_length=400, pattern=r"\A[ -~]*\Z")] = ""
+    opa_error: _Message = ""
     omitted_sni: Annotated[dict[_Name, _Name], msgspec.Meta(max_length=OMITTED_SNI_MAX)] = {}
 
 
@@ -70,7 +83,7 @@ class RunnerReports:
         self._store = store
         self._live = live
         self._authentication = authentication
-        self._cache_writes = TokenBucket(CACHE_WRITES_PER_S, CACHE_WRITES_PER_S)
+        self._condition_writes = TokenBucket(CONDITION_WRITES_PER_S, CONDITION_WRITES_PER_S)
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post(PATH, self.handle)]
@@ -113,15 +126,13 @@ class RunnerReports:
             wanted = replace(
                 last,
                 state=state,
-                cache_error=report.cache_error,
-                redirection_error=report.redirection_error,
-                unknown_name=report.unknown_name,
-                opa_error=report.opa_error,
+                conditions=host_conditions(report),
                 omitted_sni=report.omitted_sni or None,
+                **dict.fromkeys(FORMER_CONDITION_FIELDS, ""),
             )
             if wanted == last:
                 return last
-            if state == last.state and not self._cache_writes.take(time.monotonic()):
+            if state == last.state and not self._condition_writes.take(time.monotonic()):
                 raise BootstrapError(503, "too many runners are reporting errors; retry")
             cause = "proxy reported on its host" if state == last.state else "proxy deregistered"
             write, precondition = newest_replaced(insight, wanted)

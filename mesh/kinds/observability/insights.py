@@ -8,6 +8,7 @@ from typing import Any, Literal
 
 from msgspec import field
 
+from mesh.conditions import Condition
 from mesh.kinds.base import Kds, Kind, Model, StringInt, UInt32
 
 # A duplicate proxy that has not tried to connect for this long is considered gone.
@@ -170,6 +171,34 @@ class DisplacedRun(Model):
     run_id: str = ""
 
 
+class HostCondition(Model):
+    """A fault that a proxy's runner has found on its host.
+
+    Attributes:
+        type: The kind of fault, such as `RedirectionBroken`, `CrashLoop` or `ResolverFailing`.
+        message: The details; for `UnknownName`, the mesh hostname that the application keeps looking up in vain.
+    """
+
+    type: str = ""
+    message: str = ""
+
+
+# In release 0.3.0, reports and subscriptions had a field for each condition.
+FORMER_CONDITION_FIELDS = {
+    "cache_error": Condition.STORAGE,
+    "redirection_error": Condition.REDIRECTION,
+    "unknown_name": Condition.UNKNOWN_NAME,
+    "opa_error": Condition.OPA,
+}
+
+
+def host_conditions(source: Any) -> tuple[HostCondition, ...]:
+    """Return the conditions in a subscription or in a runner's report, including those in the former fields."""
+    messages = {type_.value: getattr(source, field) for field, type_ in FORMER_CONDITION_FIELDS.items()}
+    messages.update((condition.type, condition.message) for condition in source.conditions)
+    return tuple(HostCondition(type_, message) for type_, message in messages.items() if message)
+
+
 class DiscoverySubscription(Model):
     """An xDS connection between a proxy and a control plane replica.
 
@@ -185,10 +214,11 @@ class DiscoverySubscription(Model):
             revoked (`goodbye`). It is absent otherwise.
         refused_ports: The ports on which Envoy does not listen, because it rejected their configuration.
         run_id: The ID of the Envoy process, if `raftmesh dp run` started it.
-        cache_error: The error that keeps the runner from writing its cache or token.
-        redirection_error: The reason why transparent proxying fails on the proxy's host.
-        unknown_name: A mesh hostname that does not exist, but that the application keeps looking up.
-        opa_error: The reason why the proxy's Open Policy Agent does not decide as the MeshOPAs specify.
+        conditions: The faults that the runner has found on the proxy's host.
+        cache_error: The condition `StorageFailing`, as release 0.3.0 recorded it.
+        redirection_error: The condition `RedirectionBroken`, as release 0.3.0 recorded it.
+        unknown_name: The condition `UnknownName`, as release 0.3.0 recorded it.
+        opa_error: The condition `OpaBroken`, as release 0.3.0 recorded it.
         omitted_sni: For each affected zone, a server name (SNI) that a proxyless gRPC client fails to send to the
             endpoints there.
         source_address: The IP address from which the proxy connected.
@@ -214,6 +244,7 @@ class DiscoverySubscription(Model):
     source_address: str = ""
     duplicate: DuplicateProxy | None = None
     displaced: DisplacedRun | None = None
+    conditions: tuple[HostCondition, ...] = ()
 
 
 class MtlsInsight(Model):

@@ -6,5 +6,6 @@ are measured. The *suspects* of a cause are a filter that selects the recorded c
 rules/         decide whether calls are bad
 comparisons/   what the rules compare: past and present, instances, caller and server
 explanations/  find out why the calls are bad
+hosts.py       lets the faults that runners report outrank these explanations
 problems.py    assembles the list from their causes and from those of the stored state
 """

@@ -65,7 +65,6 @@ _EFFECTS: Mapping[str, Sequence[str]] = {
     "instances-ejected": _ERRORS,
     "health-checks-failing": _ERRORS,
     "opa-absent": ("opa-failed",),
-    "opa-broken": ("opa-failed", "opa-denied"),
     "response-cut": ("timeout-too-short",),
     "timeout-too-short": ("slow-application",),
     "wrong-protocol": ("application-resets", "no-response"),
@@ -164,13 +163,13 @@ def _is_side_effect(effect: ProbableCause, cause: ProbableCause) -> bool:
         is_only_slow = problem.code in ("slow-application", "slow-network") and not candidate.failed
         return problem.code in _SIDE_EFFECTS or is_only_slow
 
-    if cause.problem.severity in ("info", "unknown") or _are_apart(effect.problem, cause.problem):
+    if cause.problem.severity in ("info", "unknown") or are_apart(effect.problem, cause.problem):
         return False
     failing = sum(each.failed + each.retried for each in cause.calls.values())
     return is_secondary(effect) and not is_secondary(cause) and failing > 0 and failing >= effect.failed / 2
 
 
-def _are_apart(one: Diagnostic, other: Diagnostic) -> bool:
+def are_apart(one: Diagnostic, other: Diagnostic) -> bool:
     """Return whether two problems of a service concern different instances, so that neither explains the other."""
     is_known = one.service == other.service and bool(one.instances and other.instances)
     return is_known and set(one.instances).isdisjoint(other.instances)
@@ -204,7 +203,7 @@ def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
         )
     if cause.code == "slow-application" and cause.severity != "error":
         return False  # the limit is what makes calls fail
-    if cause.code != "no-healthy-endpoint" and _are_apart(effect, cause):
+    if cause.code != "no-healthy-endpoint" and are_apart(effect, cause):
         return False
     is_same_zone = cause.zone in (effect.zone, "") or _EFFECTS.get(cause.code) is _TLS
     return is_same_zone and effect.code in _EFFECTS.get(cause.code, ())

@@ -300,6 +300,18 @@ class Evidence:
                 by_address[dataplane.mesh, dataplane.spec.networking.address].append(dataplane)
         return by_address
 
+    @cached_property
+    def _by_instance(self) -> Mapping[tuple[str, str, str], list[str]]:
+        by_instance = defaultdict(list)
+        for service in self.topology.services:
+            for name in service.proxies:
+                by_instance["Dataplane", service.mesh, name].append(service.name)
+        return by_instance
+
+    def services_of(self, proxy: ResourceKey) -> Sequence[str]:
+        """Return the names of the services of which a proxy is an instance."""
+        return self._by_instance.get(proxy, ())
+
     def reports_reasons(self, proxy: ProxyKey) -> bool:
         """Return whether a proxy's reports are up to date, and have statuses and the reasons of failures."""
         return not self.traffic.is_silent(proxy) and self.traffic.reporting[proxy].detailed

@@ -17,6 +17,7 @@ from mesh.registry import KINDS
 from observe.diagnosis.calls import effects, state
 from observe.diagnosis.calls.blame import began_with
 from observe.diagnosis.calls.chains import fold_chains
+from observe.diagnosis.calls.comparisons.load import explain_by_load
 from observe.diagnosis.calls.comparisons.siblings import with_detail, with_version
 from observe.diagnosis.calls.continuity import has_subsided, possible_repair
 from observe.diagnosis.calls.evidence import (
@@ -28,6 +29,7 @@ from observe.diagnosis.calls.evidence import (
 from observe.diagnosis.calls.explanations.destinations import dead_ends
 from observe.diagnosis.calls.explanations.drains import drained_connections
 from observe.diagnosis.calls.explanations.lost_listeners import lost_listeners
+from observe.diagnosis.calls.hosts import explain_by_hosts
 from observe.diagnosis.calls.rules.detection import detect
 from observe.diagnosis.calls.severity import severity_of
 from observe.traffic.coverage import format_names
@@ -50,8 +52,9 @@ def diagnose(
     """
     counted = merge_causes(detect(evidence) if detected is None else map(ProbableCause.copy, detected))
     uncounted = [*state.probable_causes(evidence, of_state), *dead_ends(evidence), *lost_listeners(evidence)]
-    causes = merge_causes([*uncounted, *counted])
-    causes = fold_chains(evidence, effects.fold(evidence, causes))
+    of_hosts, inferred = explain_by_hosts(evidence, merge_causes([*uncounted, *counted]))
+    causes = fold_chains(evidence, [*of_hosts, *effects.fold(evidence, inferred)])
+    causes = explain_by_load(evidence, causes)
     causes.sort(key=lambda each: (-each.failed, each.problem.severity != "error"))
     problems = [problem for each in causes if (problem := _problem(evidence, each))]
     return by_urgency(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from functools import partial
 
@@ -17,6 +17,7 @@ from mesh.kinds.proxies.pods import name_in_zone
 from mesh.proxies.serving import has_deregistered
 from mesh.registry import POLICY_KINDS
 from mesh.resource import CANARY, MANAGED_BY, Resource, ResourceKey, is_proxyless
+from observe.diagnosis.calls.comparisons.siblings import with_detail
 from observe.diagnosis.calls.effects import DOWN
 from observe.diagnosis.calls.evidence import (
     Call,
@@ -28,11 +29,13 @@ from observe.diagnosis.calls.evidence import (
     nothing,
     of_resources,
     of_service,
+    service_name,
 )
 from observe.diagnosis.calls.rules.handshakes import of_invalid_certificate
 from observe.diagnosis.incremental.change_log import IndexedSuspects, of_kinds
 from observe.traffic.counting.collector import default_interval_s
 from observe.traffic.coverage import format_names
+from observe.traffic.edges import Values
 from observe.traffic.limits import REPORT_LATE_S
 
 # A new proxy has no users yet, and gets this long for its first report; in a large zone, until that is overdue.
@@ -41,26 +44,25 @@ START_S = 60.0  # for an Envoy to accept its listeners
 # For so long after its stream has ended, gracefully or not, a proxy is a problem only if calls fail.
 STOPPED_S, MOVE_S = 30.0, 3.0
 REJECTION_S = 120.0  # from a change until the log shows that Envoy rejects it
+_CUT_OFF = "is cut off from the control plane"
+_RECONNECT = "check that its host reaches the replicas' port for proxies, by default 5678"
 
 
 def probable_causes(evidence: Evidence, problems: Iterable[Diagnostic]) -> Iterator[ProbableCause]:
     """Yield the problems in the stored state as causes, with their service, instances and possibly related changes."""
-    services = {
-        (service.mesh, name): service.name
-        for service in reversed(evidence.topology.services)
-        for name in service.proxies
-    }
     for problem in problems:
         key = ResourceKey(problem.type, "" if problem.type == "Mesh" else problem.mesh, problem.name)
         suspects: Suspects = of_resources(key) if problem.type in POLICY_KINDS else nothing
         if (proxy := evidence.topology.proxies.get(key)) is not None:
-            service = services.get((key.mesh, key.name), "") if key.kind == "Dataplane" else ""
+            service = next(iter(evidence.services_of(key)), "")
             since = proxy.since if problem.code == "proxy-offline" else ""
             problem = replace(
                 problem, service=service, instances=(name_in_zone(evidence.resource(proxy)),), since=since
             )
             suspects = _of_proxy(evidence, problem.code, proxy)
-            if problem.code in ("opa-absent", "opa-broken"):
+            if problem.code == "proxy-offline":
+                problem = _if_cut_off(evidence, problem, [proxy])
+            if problem.code == "opa-absent":
                 suspects = evidence.of_policies(["MeshOPA"], [evidence.resource(proxy)])
         elif problem.type in ("Service", "MeshExternalService"):
             resource = evidence.view.get(*key) if problem.type != "Service" else None
@@ -83,7 +85,7 @@ def probable_causes(evidence: Evidence, problems: Iterable[Diagnostic]) -> Itera
             is_counted = problem.code == "no-egress" and _may_be_for_other_zones(evidence, problem)
             yield ProbableCause(problem, suspects, is_configured=True, is_counted=is_counted)
     yield from _ingresses_down(evidence)
-    yield from _not_starting(evidence, services)
+    yield from _not_starting(evidence)
     yield from _unknown_names(evidence)
 
 
@@ -118,7 +120,7 @@ def _is_leftover(service: Resource) -> bool:
     return service.labels.get(MANAGED_BY) == SERVICE_GENERATOR or CANARY in service.labels
 
 
-def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -> Iterator[ProbableCause]:
+def _not_starting(evidence: Evidence) -> Iterator[ProbableCause]:
     """Yield a cause for each proxy whose Envoy is still initializing START_S after it connected."""
     starting = [
         key
@@ -132,6 +134,8 @@ def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -
         resource = evidence.resource(proxy)
         if proxy.status in ("offline", "rejecting"):
             continue
+        if is_proxyless(resource.labels) and not proxy.ports:
+            continue  # gRPC asks for its first listener when the application dials a name
         with contextlib.suppress(ValueError):  # the insights of other zones are not validated
             if (
                 evidence.traffic.now + evidence.age_s - datetime.fromisoformat(proxy.since).timestamp()
@@ -139,7 +143,7 @@ def _not_starting(evidence: Evidence, services: Mapping[tuple[str, str], str]) -
             ):
                 message, service = (
                     "has not accepted its listeners since it connected",
-                    services.get(key[1:], ""),
+                    next(iter(evidence.services_of(key)), ""),
                 )
                 problem = diagnostic(
                     "proxy-not-starting", (*key, proxy.zone), message, "", service, (name_in_zone(resource),)
@@ -207,12 +211,51 @@ def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> ProbableCause
     }
     detail = "; ".join(f"{state}: {format_names(each)}" for state, each in states.items() if each)
     problem = replace(problem, detail=detail, instances=tuple(sorted(names.values())))
+    problem = _if_cut_off(evidence, problem, instances)
     suspects = any_of(
         _of_down(evidence, instances),
         of_service(problem.mesh, problem.name, "left"),
     )
     is_stopped = bool(instances) and all(_has_just_left(evidence, each) for each in instances)
     return ProbableCause(problem, suspects, is_configured=True, is_counted=is_stopped)
+
+
+def _if_cut_off(evidence: Evidence, problem: Diagnostic, proxies: Sequence[ProxySummary]) -> Diagnostic:
+    """Say so if all these proxies have lost their streams without deregistering, and so may be running (ADR 65)."""
+    insights = [evidence.topology.sources[evidence.resource(proxy).key][1] for proxy in proxies]
+    is_lost = all(proxy.status == "offline" and proxy.since for proxy in proxies)
+    if not proxies or not is_lost or any(insight and has_deregistered(insight) for insight in insights):
+        return problem
+    if problem.type == "Service" and _has_traffic(evidence, problem, proxies):
+        problem = replace(problem, severity="warning", message=_CUT_OFF, remedy=_RECONNECT)
+        return with_detail(problem, "its calls go on, with the endpoints and policies of that moment")
+    problem = with_detail(
+        problem, "a proxy that has only lost the control plane runs on with outdated endpoints"
+    )
+    return replace(problem, remedy=f"{problem.remedy}; if it is running, {_RECONNECT}")
+
+
+def _has_traffic(evidence: Evidence, problem: Diagnostic, proxies: Sequence[ProxySummary]) -> bool:
+    """Return whether other proxies count successful calls from or to a service, well after it has disconnected."""
+    if evidence.traffic.now - max(map(since_s, proxies)) < evidence.window_s + evidence.lag_s:
+        return False
+
+    def succeeding() -> set[tuple[str, str]]:
+        names = set()
+        for (_, target), values in evidence.traffic.calls():
+            if _mostly_succeeds(values):
+                names.add((target.mesh, service_name(target)))
+        for (_, target), values in evidence.traffic.inbounds():
+            for identity, share in () if values.duration_s else values.callers.items():
+                if _mostly_succeeds(share):
+                    names.add((target.mesh, identity.rpartition("/")[2]))
+        return names
+
+    return (problem.mesh, problem.name) in evidence.once("succeeding", succeeding)
+
+
+def _mostly_succeeds(values: Values) -> bool:
+    return not values.duration_s and values.rate > 2 * (values.error_rate + values.unanswered_rate())
 
 
 def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
@@ -224,11 +267,11 @@ def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
         return has_deregistered(insight)  # it drains
     if any(each.silent for each in insight.spec.subscriptions[-1:]):
         return False
-    age_s = evidence.traffic.now + evidence.age_s - _since_s(proxy)
+    age_s = evidence.traffic.now + evidence.age_s - since_s(proxy)
     return abs(age_s) < (STOPPED_S if has_deregistered(insight) else MOVE_S)
 
 
-def _since_s(proxy: ProxySummary) -> float:
+def since_s(proxy: ProxySummary) -> float:
     """Return the Unix time at which a proxy last connected or disconnected, or 0 if it is unknown."""
     with contextlib.suppress(ValueError):  # the insights of other zones are not validated
         return datetime.fromisoformat(proxy.since).timestamp()
@@ -278,7 +321,7 @@ def _ingresses_down(evidence: Evidence) -> Iterator[ProbableCause]:
 def _has_ceased(evidence: Evidence, proxy: ProxySummary) -> bool:
     """Return whether a proxy has reported its traffic since it connected, but its next report is overdue."""
     heard = evidence.traffic.reporting.get((proxy.type, proxy.mesh, proxy.name))
-    return heard is not None and _since_s(proxy) < heard.heard_at and heard.due < evidence.traffic.now
+    return heard is not None and since_s(proxy) < heard.heard_at and heard.due < evidence.traffic.now
 
 
 # --- silence ---------------------------------------------------------------------------------------
@@ -325,6 +368,6 @@ def _is_new(evidence: Evidence, key: ResourceKey) -> bool:
     started_s, known = resource.created_ms / 1000, evidence.traffic.reporting.get(key)
     before = insight.spec.subscriptions[-2:-1] if insight is not None else ()
     if any(each.state in ("draining", "goodbye") for each in before):
-        started_s = _since_s(evidence.topology.proxies[key])
+        started_s = since_s(evidence.topology.proxies[key])
     first_s = max(FIRST_REPORT_S, default_interval_s(len(evidence.topology.proxies)) + REPORT_LATE_S)
     return evidence.traffic.now - started_s < first_s and (known is None or known.heard_at < started_s)

@@ -295,7 +295,7 @@ class Collector:
         reporter.sample = Sample(start, now, tuple(sums), tuple(sums.values()))
         for shifted in find_shifts(reporter.levels, sums):
             self.table.shifted_at[shifted.key.target.name] = now
-        self.table.add(reporter.source, reporter.sample, [each for each, _ in reporter.active])
+        self.table.add(reporter.source, reporter.sample, reporter.active)
         reporter.backlogs = follow_backlogs(reporter.backlogs, reporter.active, reporter.sample)
         for row, backlog in reporter.backlogs.items():
             if backlog.rises and backlog.is_piling_up(self.table.histories.usual_rate(row)):

@@ -113,13 +113,15 @@ class Table:
                 return series
         return None
 
-    def add(self, source: Source | None, sample: Sample, active: Iterable[Series]) -> None:
-        """Count the report of one proxy. source: None for a zone proxy. active: the series with open requests."""
+    def add(self, source: Source | None, sample: Sample, active: Iterable[tuple[Series, int]]) -> None:
+        """Count the report of one proxy. source: None for a zone proxy. active: the open requests of each series."""
         start, end, last = sample.start, sample.end, self._last
         if source is not None:
             self._observe(source, [(start, end)])
-        for series in active:
+        for series, level in active:
             last[series.row] = end
+            if self.histories.add_active(series, sample, level):
+                self._last_notable[series.row] = end
         for series, count in zip(sample.series, sample.counts, strict=True):
             last[row := series.row] = end
             if series.failing:
@@ -136,7 +138,8 @@ class Table:
             elif count >= series.notable:
                 self._last_notable[row] = end
         self._counts.add(sample)
-        self.histories.add(sample)
+        # The end of such an outage is no shift of the counts, but the absence of one.
+        self.shifted_at.update(dict.fromkeys(self.histories.add(sample), end))
 
     def note_backlog(self, row: int, since: float, now: float, due: float) -> None:
         """Note that a proxy's connections pile up. That holds until its next report is `due`."""

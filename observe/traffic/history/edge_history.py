@@ -52,6 +52,7 @@ class EdgeHistory:
     """
 
     __slots__ = (
+        "_burst",
         "_undecided",
         "baseline",
         "ended",
@@ -76,6 +77,7 @@ class EdgeHistory:
         self.is_copy = False
         self.last_reports: Sequence[tuple[int, float, Counted]] = ()
         self.last_failures: dict[Failure, float] = {}
+        self._burst: tuple[float, int, Counted] | None = None
         self._undecided: Baseline | None = None
 
     def add(self, start: float, end: float, counted: Counted, routed: int = 0) -> None:
@@ -110,12 +112,33 @@ class EdgeHistory:
             calls = max((calls, *affected.values()))
             if calls:
                 self._follow(start, end, elapsed_s, affected, calls)
+                self._note_burst(start, affected, counted)
             if abnormal := list(filter(self._is_abnormal, self.episodes.values())):
                 self._keep_report(calls, elapsed_s, counted)
                 self._withhold(outcomes, elapsed_s, abnormal)
                 return
             self.last_reports = ()
         self._learn(outcomes, elapsed_s)
+
+    def _note_burst(self, start: float, affected: dict[Signal, int], counted: Counted) -> None:
+        """Keep a report that shows an intermittent outage. The last one of a burst may have too little of it."""
+        counts = [affected.get(signal, 0) for signal, episode in self.episodes.items() if episode.pause_s]
+        if not counts:
+            self._burst = None
+        elif sum(counts) > (self._burst[1] / 2 if self._burst else 0):
+            self._burst = start, sum(counts), counted
+
+    @property
+    def is_intermittent(self) -> bool:
+        """Whether it has an outage that comes and goes."""
+        return self._burst is not None
+
+    def last_burst(self, before: float, now: float) -> Counted:
+        """Return the counts of an intermittent outage's last burst if that began before a time, and may return."""
+        burst = self._burst
+        if burst is None or burst[0] >= before:
+            return ()
+        return burst[2] if any(episode.may_return(now) for episode in list(self.episodes.values())) else ()
 
     def _repeats_total_outage(self, start: float, affected: dict[Signal, int], calls: int) -> bool:
         """Return whether a report only repeats what a sibling proxy has reported for the same time: all calls are bad.

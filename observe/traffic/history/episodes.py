@@ -11,6 +11,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from observe.traffic.failures import Reason
+
 # The calls must be 100 times as likely after a recovery as without one.
 _RECOVERY_LOG_RATIO = math.log(100)
 # Shares are kept this far from 0 and 1, where a single call would be infinite evidence.
@@ -24,6 +26,8 @@ _ESCALATION_SHARE, _ESCALATION_CALLS = 0.4, 4
 # In this many report intervals, each proxy of a service reports at least once.
 _ROUND = 1.5
 _FEW_CALLS = 3
+# An outage that returns within this time is intermittent. It is over after this many of its pauses.
+_PAUSE_S_MAX, _PAUSES = 60.0, 1.5
 
 
 class Signal(NamedTuple):
@@ -41,6 +45,7 @@ class Signal(NamedTuple):
 
 SLOW = Signal("slow")
 RETRIED = Signal("retried", is_error=True)
+_UNANSWERED = Signal(Reason.CANCELLED.value)
 EMPTY = Signal("empty")
 """An HTTP connection that has carried no request."""
 
@@ -59,6 +64,7 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
         later_calls: The calls since then, of which `later_affected` had the signal.
         peak_share: The highest share of affected calls in a report.
         quiet_s: For how long the edge had no calls before `worse_since`.
+        pause_s: If an outage has returned soon after its end, the time without it; otherwise 0.
     """
 
     signal: Signal
@@ -76,6 +82,7 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
     later_affected: float = 0.0
     peak_share: float = 0.0
     quiet_s: float = 0.0
+    pause_s: float = 0.0
 
     @classmethod
     def begin(
@@ -102,17 +109,29 @@ class Episode(msgspec.Struct, array_like=True, gc=False):
         # Without a good call there is no evidence of recovery, which saves the logarithms in a wide outage.
         if affected < calls or self.later_calls:
             evidence = self._recovery_evidence(self.later_affected + affected, self.later_calls + calls)
-        if evidence <= 0:
+        # The good calls of a pause do not count against the next burst.
+        if evidence <= 0 or (self.pause_s and affected >= _PARTIAL_SHARE * calls):
             self._extend(start, end, affected, calls)
             return
         self.later_affected += affected
         self.later_calls += calls
         # The report of a healthy instance says nothing about a sibling that has not reported again.
-        if evidence >= _RECOVERY_LOG_RATIO and end - self.last_affected > _ROUND * (end - start):
+        is_of_all = end - self.last_affected > _ROUND * (end - start)
+        if evidence >= _RECOVERY_LOG_RATIO and is_of_all and not self.may_return(end):
             self.ended = end
+
+    def may_return(self, now: float) -> bool:
+        """Return whether it is intermittent, and its next burst is not overdue yet."""
+        return self.is_confirmed and now < self.last_affected + _PAUSES * self.pause_s and self.pause_s > 0
 
     def continue_from(self, earlier: Episode) -> None:
         """Make this episode the return of one that has ended."""
+        pause_s = self.by - earlier.last_affected
+        # The caller of a TCP service only sees that its connections got no response.
+        is_failure = self.signal.is_error or self.signal == _UNANSWERED
+        was_outage = earlier.is_confirmed and earlier.peak_share >= _PARTIAL_SHARE
+        if is_failure and was_outage and pause_s <= _PAUSE_S_MAX:
+            self.pause_s = pause_s
         self.since, self.by = earlier.since, earlier.by
         if earlier.later_calls < _FEW_CALLS:
             # So few good calls were probably luck, and the next recovery needs more.

@@ -26,6 +26,7 @@ from observe.traffic.failures import Failure
 from observe.traffic.history.baseline import ROUTED
 from observe.traffic.history.edge_history import Counted, EdgeHistory
 from observe.traffic.history.episodes import Episode
+from observe.traffic.history.load import LoadMeter
 
 # Of the calls before a gateway's first unrouted request, this many enter the baseline of such requests.
 _EARLIER_ROUTED_MAX = 200
@@ -55,13 +56,15 @@ class Histories:
 
     def __init__(self) -> None:
         self._by_row: dict[int, EdgeHistory] = {}
+        self._meters: dict[int, LoadMeter] = {}
         self._abnormal: dict[int, Edge] = {}
         self._unshared: dict[int, Edge] = {}
         self._unrouted: dict[Source, dict[int, Target]] = {}
         self._routed: dict[Source, int] = {}
 
-    def add(self, sample: Sample) -> None:
-        """Count the report of one proxy."""
+    def add(self, sample: Sample) -> list[str]:
+        """Count the report of one proxy. Return the names of its destinations that have an intermittent outage."""
+        intermittent = []
         by_row: dict[int, list[tuple[Series, int]]] = defaultdict(list)
         for entry in zip(sample.series, sample.counts, strict=True):
             by_row[entry[0].row].append(entry)
@@ -73,9 +76,26 @@ class Histories:
                 self._unrouted.setdefault(key.source, {})[row] = key.target
             else:
                 self._count(row, (key.source, key.target), sample, counted)
+                if self._by_row[row].is_intermittent:
+                    intermittent.append(key.target.name)
+                if key.target.kind != INBOUND:
+                    self._meter(row, sample).add(sample.start, sample.end, _calls_in(counted), 0)
         for source in sources:
             if source.kind == "Gateway" or source in self._unrouted:
                 self._count_unrouted(source, sample, by_row)
+        return intermittent
+
+    def add_active(self, series: Series, sample: Sample, level: int) -> bool:
+        """Count the open connections of a series in a report. Return whether its edge has unusually many."""
+        target = series.key.target
+        if target.protocol != "tcp" or target.kind == INBOUND:
+            return False
+        meter = self._meter(series.row, sample)
+        meter.add(sample.start, sample.end, 0, level)
+        return meter.load is not None and meter.load.active.since > 0
+
+    def _meter(self, row: int, sample: Sample) -> LoadMeter:
+        return self._meters.get(row) or self._meters.setdefault(row, LoadMeter(sample.start))
 
     def _count_unrouted(self, source: Source, sample: Sample, by_row: Mapping[int, Counted]) -> None:
         """Count a source's unrouted requests among all its calls, so that routed ones show a recovery."""
@@ -108,6 +128,7 @@ class Histories:
                 self._unrouted[source].pop(row, None)
                 if not self._unrouted[source]:
                     del self._unrouted[source]
+        self._meters.pop(row, None)
         self._abnormal.pop(row, None)
         self._unshared.pop(row, None)
 
@@ -132,9 +153,14 @@ class Histories:
 
     def respond(self, row: int, values: Values, window_s: float, now: float) -> None:
         """Add the history of a row to its `values`, which have the rates of the last `window_s` seconds."""
+        if meter := self._meters.get(row):
+            values.load = meter.load
         history = self._by_row.get(row)
         if history is None:
             return
+        # An intermittent fault stays a problem between two of its bursts.
+        if burst := history.last_burst(now - window_s, now):
+            add_rates({row: values}, dict(burst), 1 / window_s)
         response = History(
             history.origin, history.last_call, history.last_normal, history.gap_s, history.is_copy
         )

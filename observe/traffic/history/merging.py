@@ -123,7 +123,7 @@ def _last_calls(values: Values, histories: Sequence[History]) -> Values | None:
     parts = [history.last_calls for history in histories if history.last_calls is not None]
     if not parts or sum(map(_activity, parts)) <= _activity(values):
         return None
-    total = Values(values.first_seen, 0.0, active=values.active, baseline=values.baseline)
+    total = Values(values.first_seen, 0.0, active=values.active, baseline=values.baseline, load=values.load)
     for part in parts:
         total.add(part)
     total.duration_s = max(part.duration_s for part in parts)

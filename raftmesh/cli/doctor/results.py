@@ -30,10 +30,10 @@ def count(results: Sequence[CheckResult], status: Status) -> int:
 
 
 def report(results: Sequence[CheckResult]) -> str:
-    """Return a table and a line with the totals. Errors come last, where a terminal still shows them."""
+    """Return a table and a line with the totals. Errors come first, where `head` and a pager show them."""
     rows = [
         [each.status, each.where, each.name, " ".join(each.message.split())]
-        for each in sorted(results, key=lambda each: _ORDER.index(each.status))
+        for each in sorted(results, key=lambda each: -_ORDER.index(each.status))
     ]
     text = table(["STATUS", "WHERE", "CHECK", "MESSAGE"], rows) if rows else ""
     return text + _totals(results)

@@ -9,6 +9,7 @@ from typing import Any
 from chaos.virtual_time import run
 from dp.options import Options
 from dp.reports import Recorded, Reports
+from mesh.conditions import Condition
 
 
 class _HealthyEnvoy:
@@ -25,7 +26,7 @@ def test_a_fault_is_withdrawn_although_the_response_to_its_report_was_lost() -> 
 
     class LossyReports(Reports):
         async def _report(self, *, deregisters: bool) -> Recorded:
-            recorded.append(self._unknown_name())
+            recorded.append(self._conditions()[Condition.UNKNOWN_NAME])
             if unknown_names:
                 unknown_names.clear()
                 raise TimeoutError
@@ -33,7 +34,7 @@ def test_a_fault_is_withdrawn_although_the_response_to_its_report_was_lost() -> 
 
     async def watch() -> None:
         options = Options(("https://cp.test:5678",), "web", "default", skip_verify=True)
-        reports = LossyReports(options, unknown_name=lambda: "".join(unknown_names))
+        reports = LossyReports(options, lambda: {Condition.UNKNOWN_NAME: "".join(unknown_names)})
         envoy: Any = _HealthyEnvoy()
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(reports.watch(envoy, lambda problem: None), 120)

@@ -27,7 +27,7 @@ _ALPHA = 0.05
 _LOST = Margin(0.3, 0.5)
 # Failed connection attempts for each abandoned call. At first, calls still wait on the connections that were open.
 _CONNECTING = 0.25
-_CHECK_NETWORK = "check the firewalls and the network between the callers and these instances"
+_CHECK_NETWORK = "check the firewalls, the MTU and the network between the callers and these instances"
 _CHECK_PROXY = "check whether the proxy is frozen or overloaded, and whether its host has lost the network"
 
 

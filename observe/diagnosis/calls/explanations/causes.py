@@ -35,7 +35,7 @@ from observe.diagnosis.calls.explanations import destinations, reached_limits
 from observe.diagnosis.calls.explanations.latency import overdue
 from observe.diagnosis.calls.explanations.missing_ingress import missing_ingress
 from observe.diagnosis.calls.explanations.proxyless import proxyless_closed
-from observe.diagnosis.calls.explanations.tls_causes import tls_rule, without_mtls
+from observe.diagnosis.calls.explanations.tls_causes import bypassed_server, tls_rule, without_mtls
 from observe.diagnosis.calls.symptom import ASK_ITS_ZONE, Symptom
 from observe.diagnosis.incremental.change_log import of_kinds
 from observe.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
@@ -452,7 +452,7 @@ _RULES: Mapping[str, Callable[[Symptom], ProbableCause | None]] = {
     Reason.WRONG_IDENTITY: _UNTRUSTED,
     Reason.CERTIFICATE_EXPIRED: _UNTRUSTED,
     Reason.CALLER_WITHOUT_MTLS: without_mtls,
-    Reason.SERVER_WITHOUT_TLS: _MISMATCH,
+    Reason.SERVER_WITHOUT_TLS: lambda symptom: bypassed_server(symptom) or _MISMATCH(symptom),
     Reason.TLS_FAILED: _MISMATCH,
     Reason.DENIED: _denied,
     Reason.TOKEN_REJECTED: _TOKENS_REFUSED,

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from mesh.proxies.selection import is_redirected
 from mesh.resource import ResourceKey
 from observe.diagnosis.calls.evidence import (
@@ -37,6 +39,22 @@ def tls_rule(code: str, message: str) -> Callable[[Symptom], ProbableCause]:
         )
 
     return rule
+
+
+def bypassed_server(symptom: Symptom) -> ProbableCause | None:
+    """Return a cause if plain text comes from the address of a transparent proxy that has a certificate."""
+    evidence = symptom.evidence
+    if symptom.failure.via or not symptom.servers:
+        return None
+    for server in symptom.servers:
+        if not (
+            is_redirected(evidence.view, server) and evidence.topology.proxies[server.key].certificate_expires
+        ):
+            return None
+    message = "has instances whose application is reached without its proxy"
+    problem = symptom.problem("redirection-broken", message, of_instance=True)
+    remedy = "install the redirection on these hosts again, and check that it does not exclude the port"
+    return ProbableCause(replace(problem, remedy=remedy))
 
 
 def without_mtls(symptom: Symptom) -> ProbableCause:

@@ -34,6 +34,12 @@ from raftmesh_api.problems import Severity
 
 # Only the destination's zone can tell these statuses of its proxies from those of the application.
 _OF_POLICIES = {401: "MeshJWT", 403: PERMISSION, 429: "MeshRateLimit"}
+# The evidence for these is a comparison with the past, so they may only be a change of habit.
+_IF_NORMAL = {
+    "client-errors": "if this status is normal, declare it in a MeshServiceProfile",
+    "endless-redirects": "if they are normal, declare their status in a MeshServiceProfile",
+    "no-response": "if the callers need no response, silence this problem",
+}
 
 
 def refused_calls(evidence: Evidence) -> Iterator[ProbableCause]:
@@ -153,6 +159,8 @@ def _completed(cause: ProbableCause, symptom: Symptom, measure: Measure, severit
     edge = symptom.source, symptom.target
     if cause.problem.severity == "error":
         cause.problem = replace(cause.problem, severity=severity)
+    if habit := _IF_NORMAL.get(cause.problem.code):
+        cause.problem = replace(cause.problem, remedy=f"{cause.problem.remedy}; {habit}")
     outliers_by(evidence, edge, measure).name_in(cause)
     date_cause(evidence, cause, edge, symptom.failure)
     cause.calls[call_of(edge)] = Rates(values.rate, measure(values))

@@ -17,6 +17,7 @@ from dp.http.client import Address
 from dp.options import Options
 from dp.ports import free_ports
 from dp.reports import RUN_ID, NotRecorded, Reports, with_new_run_id
+from mesh.conditions import Condition
 from mesh.proxies.serving import has_deregistered
 from raftstore.errors import Unavailable
 from tests.support.cp.auth.endpoints import CLIENTS, MESH, started, store
@@ -144,7 +145,9 @@ async def test_a_cache_that_cannot_be_written_is_reported(make_api: ApiFactory, 
     api, options = await connected(make_api, tmp_path, "sidecar")
     errors, rounds = ["No space left on device"], asyncio.Queue[str]()
     watching = asyncio.create_task(
-        Reports(options, lambda: errors[-1]).watch(LiveEnvoy(Address()), rounds.put_nowait)
+        Reports(options, lambda: {Condition.STORAGE: errors[-1]}).watch(
+            LiveEnvoy(Address()), rounds.put_nowait
+        )
     )
 
     async def reported() -> list[str]:

@@ -41,7 +41,9 @@ def test_connections_that_pile_up(cluster: str, levels: Iterable[int], is_listed
     for level in levels:
         zone.count(5, web=report_of(still_open(cluster, level)), api=report_of(), db=report_of())
     assert problems(zone) == ([("no-response", "db")] if is_listed else [])
-    assert any(zone.collector.table.degraded(zone.now)) == is_listed
+    # A surge of connections is examined, too, because it may explain the problem of another caller.
+    has_surge = list(levels).count(max(levels)) > 6
+    assert any(zone.collector.table.degraded(zone.now)) == (is_listed or has_surge)
 
 
 @pytest.mark.parametrize(("reports_per_end", "is_listed"), [(8, True), (100, False)])

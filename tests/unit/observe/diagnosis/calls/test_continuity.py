@@ -391,3 +391,18 @@ def test_a_slowdown_keeps_its_beginning_and_its_change_when_calls_time_out(clust
     cluster.run(120, abandoned)
     assert cluster.brief() == [("error", "slow-application", began)]
     assert cluster.problems()[0].change is not None
+
+
+@pytest.mark.parametrize("pause_s", [30, 45])
+def test_an_outage_that_comes_and_goes_is_one_steady_problem(cluster: Cluster, pause_s: int) -> None:
+    cluster.run(60, answered(45))
+    expected = [("error", "application-unreachable", cluster.now)]
+    cluster.run(15, refused(30), answered(15))
+    cluster.run(pause_s, answered(45))
+    for _ in range(5):
+        cluster.run(15, refused(30), answered(15))
+        for _ in range(pause_s // INTERVAL_S):
+            cluster.run(15, answered(45))
+            assert cluster.brief() == expected
+    cluster.run(60, answered(45))
+    assert cluster.brief() == []

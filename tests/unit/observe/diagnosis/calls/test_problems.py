@@ -942,3 +942,64 @@ def test_an_application_that_is_down_is_named_after_one_retried_call() -> None:
         "warning application-unreachable b"
     ]
     assert not with_second_instance(edges, Values(0, NOW, 10, once))
+
+
+# --- hosts -----------------------------------------------------------------------------------------
+
+
+def ailing(name: str, condition: str, **stream: Any) -> Json:
+    return insight(name, conditions=[{"type": condition, "message": "details"}], **stream)
+
+
+@pytest.mark.parametrize(
+    ("condition", "reason", "code"),
+    [
+        ("RedirectionBroken", Reason.SERVER_WITHOUT_TLS, "redirection-broken"),
+        ("CrashLoop", Reason.CONNECTION_REFUSED, "proxy-offline"),
+        ("ResolverFailing", Reason.APPLICATION_ERROR, "name-not-resolved"),
+        ("LocalPortsExhausted", Reason.APPLICATION_UNREACHABLE, "instance-unreachable"),
+    ],
+)
+def test_a_host_condition_outranks_what_the_counts_suggest(condition: str, reason: str, code: str) -> None:
+    edges = call("ab") | call("bc", REFUSED._replace(reason=reason))
+    found = problems(edges, ailing("c-1", condition))
+    assert brief(found) == [f"error {code} c-1"]
+    assert {failing.caller for failing in found[0].calls} == {"a", "b"}
+
+
+def test_a_host_condition_hides_no_failure_of_another_instance_or_caller() -> None:
+    sibling = proxy("c-2", c="Ready"), ailing("c-2", "ConntrackFull")
+    assert "error application-unreachable c" in brief(problems(call("ac", REFUSED), *sibling))
+    unreachable = Failure(Reason.CONNECTION_FAILED, 503, instance="c-1")
+    caller = ailing("a-1", "ConntrackFull")
+    assert brief(problems(call("ac", unreachable), caller)) == ["error instance-unreachable a-1"]
+    of_both = call("ac", unreachable) | call("bc", unreachable)
+    assert "error instance-unreachable c" in brief(problems(of_both, caller))
+
+
+def test_a_crash_loop_stays_listed_between_two_envoys() -> None:
+    just_now = rfc3339(int(NOW - 5) * 1000)
+    killed = ailing("c-1", "CrashLoop", disconnectTime=just_now)
+    assert brief(problems({}, killed)) == ["error proxy-offline c-1"]
+    killed["subscriptions"].append({"id": "2", "connectTime": just_now})
+    assert brief(problems({}, killed)) == ["error proxy-offline c-1"]
+    killed["subscriptions"][1]["connectTime"] = NOON
+    assert problems({}, killed) == []
+
+
+def test_conditions_of_earlier_and_later_releases() -> None:
+    found = problems({}, ailing("a-1", "NotKnownYet", redirectionError="details"))
+    assert brief(found) == ["error redirection-broken a-1"]
+
+
+def test_a_service_whose_calls_go_on_is_cut_off_and_not_dead() -> None:
+    lost = insight("c-1", disconnectTime=NOON)
+    (problem,) = problems(call("ac", failed=0), lost)
+    assert (problem.severity, problem.message) == ("warning", "is cut off from the control plane")
+    (problem,) = problems({}, lost)
+    assert problem.severity == "error" and "outdated endpoints" in problem.detail
+
+
+def test_a_proxyless_client_need_not_have_dialled_anything() -> None:
+    client = proxy("d-1") | {"labels": {PROXYLESS: "true"}}
+    assert problems({}, client, insight("d-1", state="starting")) == []

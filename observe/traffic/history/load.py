@@ -1,0 +1,98 @@
+"""The usual load of an edge, and when it rose. Pure; times are Unix seconds (ADR 252).
+
+The baseline cannot tell that: it learns any rate as long as the calls succeed, even if those of other callers fail.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+# A surge is at least this many times the usual level, and at least this much more.
+SURGE_FACTOR = 2.0
+ADDED_CALLS_PER_S, ADDED_OPEN = 1.0, 10.0
+# In this time, each proxy reports at least once.
+_PERIOD_S = 30.0
+# The usual level is a mean over about this time. A surge that has not grown for as long is the new normal.
+_MEMORY_S = 3_600.0
+_GROWTH = 1.1
+
+
+class Level(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A moving average that stands still during a surge.
+
+    Attributes:
+        since: When the present surge began; 0 if there is none.
+        peak: Its highest value, which it reached at `peak_at`.
+    """
+
+    usual: float = 0.0
+    since: float = 0.0
+    peak: float = 0.0
+    peak_at: float = 0.0
+
+    def is_exceeded_by(self, value: float, added_min: float) -> bool:
+        """Return whether a value is a surge."""
+        return value >= max(SURGE_FACTOR * self.usual, self.usual + added_min)
+
+    def plus(self, other: Level) -> Level:
+        """Return the sum with what another worker knows."""
+        since = min(self.since or other.since, other.since or self.since)
+        return Level(
+            self.usual + other.usual, since, self.peak + other.peak, max(self.peak_at, other.peak_at)
+        )
+
+    def after(self, value: float, added_min: float, start: float, end: float, age_s: float) -> Level:
+        """Return the level after a period with a mean `value`. `age_s` is the time since the first period began."""
+        weight = min((end - start) / min(age_s, _MEMORY_S), 1.0)
+        if weight == 1.0 or not self.is_exceeded_by(value, added_min):
+            return Level(self.usual + weight * (value - self.usual))
+        if value > _GROWTH * self.peak:
+            return Level(self.usual, self.since or start, value, end)
+        return self if end - self.peak_at < _MEMORY_S else Level(value)
+
+
+class Load(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The calls per second of an edge, and its open requests or connections."""
+
+    rate: Level = Level()
+    active: Level = Level()
+
+    def plus(self, other: Load | None) -> Load:
+        """Return the sum with what another worker knows."""
+        return self if other is None else Load(self.rate.plus(other.rate), self.active.plus(other.active))
+
+
+class LoadMeter:
+    """Adds up the reports of an edge's proxies.
+
+    Attributes:
+        load: None until the first period has ended.
+    """
+
+    __slots__ = ("_calls", "_open_s", "_origin", "_start", "load")
+
+    def __init__(self, start: float) -> None:
+        self.load: Load | None = None
+        self._origin = self._start = start
+        self._calls = 0
+        self._open_s = 0.0
+
+    def add(self, start: float, end: float, calls: int, active: int) -> None:
+        """Count the calls that have ended between two times, and those that were open at the second."""
+        # The period ends before this report, so that a burst after a long pause is compared with that pause.
+        if start - self._start >= _PERIOD_S:
+            self._end_period(start)
+        self._calls += calls
+        self._open_s += active * (end - start)
+
+    def _end_period(self, end: float) -> None:
+        load = self.load or Load()
+        seconds = end - self._start
+        times = self._start, end, end - self._origin
+        self.load = Load(
+            load.rate.after(self._calls / seconds, ADDED_CALLS_PER_S, *times),
+            load.active.after(self._open_s / seconds, ADDED_OPEN, *times),
+        )
+        self._start = end
+        self._calls = 0
+        self._open_s = 0.0

@@ -1,0 +1,82 @@
+"""A problem says whose calls, retries or connections rose when it began."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.builders import policy
+from chaos.traffic_reports import attempted, received, report_of, sent, still_open
+from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.topology import topology_of
+from observe.diagnosis.calls.evidence import Evidence
+from observe.diagnosis.calls.problems import diagnose
+from tests.support.mesh.analysis.documents import insight
+from tests.support.observe.traffic.zone import API, DB, Zone
+from xds.server.stat_reports import Report
+
+RETRY = policy(
+    "MeshRetry", "eager", to=[{"targetRef": {"kind": "Mesh"}, "default": {"http": {"numRetries": 5}}}]
+)
+QUERIES = Report([(f"raftmesh.cx.k.out;{DB};{DB};,,default;;0;-;-;1;-".encode(), 30)])
+
+
+@pytest.fixture
+def zone() -> Zone:
+    return Zone(RETRY, *map(insight, ("web", "job", "api", "db")))
+
+
+def run(zone: Zone, minutes: int, *job: Report, status: int = 200, attempts: int = 1) -> None:
+    """Let `web` make three calls a second to `api`, which queries `db`."""
+    web = [sent(API, 30, status=status, attempts=attempts)]
+    if status != 200:
+        web.append(attempted(API, "10.0.0.3:80", 30 * attempts, status=status))
+    inbound = received(80, 30 * attempts, status=status, peer="spiffe://default/web")
+    for _ in range(6 * minutes):
+        zone.count(
+            10, web=report_of(*web), job=report_of(*job), api=report_of(inbound, QUERIES), db=report_of()
+        )
+
+
+def problem(zone: Zone) -> Diagnostic:
+    traffic = zone.summary(30, with_history=True)
+    topology = topology_of(zone.view, "default")
+    (only,) = diagnose(Evidence(zone.view, topology, "default", traffic, 30, traffic.baselines()), [])
+    assert (only.code, only.name) == ("application-errors", "api")
+    return only
+
+
+@pytest.mark.parametrize("minutes", [1, 20])
+@pytest.mark.parametrize(("usual", "words"), [([sent(API, 10)], "1"), ([], "none")])
+def test_a_surge_is_named_although_its_own_calls_succeed(
+    zone: Zone, minutes: int, usual: list[Report], words: str
+) -> None:
+    run(zone, 3, *usual)
+    run(zone, minutes, sent(API, 150), status=500)
+    assert problem(zone).detail.endswith(f"job makes 15 calls a second to api, usually {words}")
+    assert problem(zone).remedy.startswith("slow job down")
+
+
+@pytest.mark.parametrize("is_earlier", [True, False])
+def test_a_surge_at_another_time_is_not_blamed(zone: Zone, is_earlier: bool) -> None:
+    run(zone, 3, sent(API, 10))
+    run(zone, 10, sent(API, 150 if is_earlier else 10), status=200 if is_earlier else 500)
+    run(zone, 2, sent(API, 150), status=500)
+    assert "job" not in problem(zone).detail
+
+
+def test_retries_are_named_with_their_policy(zone: Zone) -> None:
+    run(zone, 2)
+    run(zone, 1, status=500, attempts=6)
+    assert problem(zone).detail.endswith("web sends each call 6 times, by MeshRetry eager")
+    assert problem(zone).remedy.startswith("lower http.numRetries (now 5)")
+
+
+@pytest.mark.parametrize(("usual", "is_named"), [(2, True), (18, False)])
+def test_connections_to_a_dependency_are_named_unless_they_are_usual(
+    zone: Zone, usual: int, is_named: bool
+) -> None:
+    run(zone, 3, still_open(DB, usual))
+    run(zone, 2, still_open(DB, 20), status=500)
+    assert ("job holds 20 connections to db" in problem(zone).detail) == is_named
+    # A large zone only examines the destinations that are degraded.
+    assert any(target.name == "db" for _, target in zone.collector.table.degraded(zone.now)) == is_named
