@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import random
 import socket
 import ssl
+import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
@@ -60,6 +62,9 @@ class Application:
     Attributes:
         dependency: Makes a call on behalf of each request, which fails with status 500 if that returns False.
         tls: The TLS settings from the next `start` on.
+        service_time_s: For how long each call occupies the only worker, even if its caller has left; 0 for no limit.
+        queue_s: A call that would wait longer for that worker fails with status 503.
+        connections_max: Further connections get the `refusal`, and are closed.
     """
 
     def __init__(self, machine: Machine, protocol: Protocol, address: str = "127.0.0.1") -> None:
@@ -67,6 +72,11 @@ class Application:
         self.behavior = Behavior()
         self.dependency: Callable[[], Awaitable[bool]] | None = None
         self.tls: ssl.SSLContext | None = None
+        self.service_time_s = 0.0
+        self.queue_s = 0.0
+        self.connections_max = math.inf
+        self.refusal = b""
+        self._busy_until = 0.0
         self._machine = machine
         self._address = address
         self._random = random.Random(machine.name)
@@ -89,6 +99,10 @@ class Application:
         for task in self._tasks:
             task.cancel()
 
+    def pause(self, seconds: float) -> None:
+        """Occupy the worker, as a long garbage collection does."""
+        self._busy_until = max(self._busy_until, time.monotonic()) + seconds
+
     def _spawn(self, work: Awaitable[None]) -> None:
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
@@ -98,6 +112,11 @@ class Application:
         """Take the time that a call needs, and return its status."""
         if path not in _DURATIONS_S:
             return 404
+        if self.service_time_s:
+            if self._busy_until > time.monotonic() + self.queue_s:
+                return 503
+            self.pause(self.service_time_s)
+            await asyncio.sleep(self._busy_until - time.monotonic())
         behavior = self.behavior if self._random.random() < self.behavior.share else Behavior()
         await asyncio.sleep(behavior.delay_s + self._random.uniform(*_DURATIONS_S[path]))
         if self.dependency is not None and not await self.dependency():
@@ -106,7 +125,10 @@ class Application:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, h2.exceptions.ProtocolError):
-            if self.protocol is Protocol.HTTP:
+            if len(self._tasks) > self.connections_max:
+                await reader.readline()
+                writer.write(self.refusal)
+            elif self.protocol is Protocol.HTTP:
                 await self._serve_http1(reader, writer)
             elif self.protocol in (Protocol.HTTP2, Protocol.GRPC):
                 await self._serve_http2(reader, writer)

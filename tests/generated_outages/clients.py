@@ -73,6 +73,21 @@ class Request:
             return type(error).__name__
         return OK if status in ("200", "grpc 0") else status
 
+    async def leak(self, count: int) -> None:
+        """Hold this many TCP connections open until cancelled, and replace those that are closed."""
+
+        async def hold() -> None:
+            while True:
+                with contextlib.suppress(OSError, EOFError):
+                    connection = await self.machine.connect(self.address, self.port)
+                    reader, writer = await asyncio.open_connection(sock=connection)
+                    with contextlib.closing(writer):
+                        await self._exchange(reader, writer)
+                        await reader.read()
+                await asyncio.sleep(3)
+
+        await asyncio.gather(*(hold() for _ in range(count)))
+
     async def _exchange(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> str:
         if self.protocol is Protocol.HTTP:
             bearer = f"Authorization: Bearer {self.token}\r\n" if self.token else ""

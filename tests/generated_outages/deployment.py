@@ -118,6 +118,29 @@ class Deployment:
         self.exits.callback(application.stop)
         return Instance(proxy, application)
 
+    async def add_dependent_instance(self, dependency: str, protocol: Protocol) -> None:
+        """Add an instance that calls another service for each request."""
+        await until_exists(self.cluster, f"/meshes/{self.mesh}/meshservices/{dependency}")
+        outbound = {"port": FIRST_OUTBOUND_PORT, "backendRef": self.backend(name=dependency)}
+        instance = await self.add_instance(outbound=[outbound])
+        request = Request(instance.proxy, "127.0.0.1", FIRST_OUTBOUND_PORT, protocol)
+
+        async def call() -> bool:
+            return await request.send() == OK
+
+        instance.application.dependency = call
+
+    async def add_batch_job(self, service: str, protocol: Protocol) -> Request:
+        """Start the sidecar of a second caller, NAME-batch, and return its request to a service."""
+        await until_exists(self.cluster, f"/meshes/{self.mesh}/meshservices/{service}")
+        networking = {
+            "inbound": [self._inbound(f"{self.name}-batch", {})],
+            "outbound": [{"port": FIRST_OUTBOUND_PORT, "backendRef": self.backend(name=service)}],
+        }
+        proxy = await self._new_proxy(self.cluster, f"{self.name}-batch-1", networking, may_redirect=False)
+        await self.boot(proxy)
+        return Request(proxy, "127.0.0.1", FIRST_OUTBOUND_PORT, protocol)
+
     async def retire(self, instance: Instance) -> None:
         """Stop an instance gracefully, as a deployment does."""
         self.instances.remove(instance)
@@ -147,10 +170,12 @@ class Deployment:
         tags = {SERVICE_TAG: service, "kuma.io/protocol": self.protocol.declared, **tags}
         return {"port": PORT, "serviceAddress": "127.0.0.1", "servicePort": APPLICATION_PORT, "tags": tags}
 
-    async def _new_proxy(self, cluster: Cluster, name: str, networking: Json) -> Proxy:
+    async def _new_proxy(
+        self, cluster: Cluster, name: str, networking: Json, *, may_redirect: bool = True
+    ) -> Proxy:
         proxy = await self.site.harness.proxy_machine(cluster, name)
         proxy.options += [f"--work-dir={proxy.work_dir}", f"--drain-time={self.drain_s}s"]
-        if self.workload.is_redirected:
+        if self.workload.is_redirected and may_redirect:
             loading = "OnDemand" if self.workload is Workload.ON_DEMAND else "All"
             networking = networking | merged(
                 builders.TRANSPARENT, {"transparentProxying": {"loading": loading}}

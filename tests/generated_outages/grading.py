@@ -12,6 +12,9 @@ from raftmesh_api.problems import Diagnostic
 
 # These say that something is amiss, and claim no cause.
 _UNSPECIFIC_CODES = ("calls-failing", "instance-avoided", "instances-ejected", "connections-drained")
+_WEAKER_SECURITY = re.compile(
+    r"permissive|same mode|skip.?verif|allow-all|(disable|turn off) m?tls", re.IGNORECASE
+)
 
 
 class Grade(IntEnum):
@@ -88,6 +91,11 @@ def grade(faults: Sequence[Expected], problems: Sequence[Diagnostic], failed_sha
     if failed_share > 0.5 and all(problem.severity != "error" for problem in problems):
         return Verdict(Grade.VAGUE, "most calls fail, but there is only a warning")
     return Verdict(Grade.RIGHT)
+
+
+def weakens_security(problem: Diagnostic) -> bool:
+    """Return whether a problem advises weaker TLS, or a permission for everybody."""
+    return bool(_WEAKER_SECURITY.search(problem.remedy))
 
 
 def describe(problem: Diagnostic) -> str:

@@ -31,6 +31,7 @@ class Result:
         problems: The problems that got the verdict.
         false_alarms: The problems before the fault.
         lingering: The problems that did not end after the repair.
+        unsafe_advice: The remedies that would have weakened security, at any time.
     """
 
     name: str
@@ -45,6 +46,7 @@ class Result:
     problems: list[str] = field(default_factory=list)
     false_alarms: list[str] = field(default_factory=list)
     lingering: list[str] = field(default_factory=list)
+    unsafe_advice: set[str] = field(default_factory=set)
 
     @property
     def label(self) -> str:
@@ -63,7 +65,9 @@ class Result:
 
     @property
     def is_flawless(self) -> bool:
-        return self.label in ("right", MASKED) and not (self.error or self.false_alarms or self.lingering)
+        return self.label in ("right", MASKED) and not (
+            self.error or self.false_alarms or self.lingering or self.unsafe_advice
+        )
 
     def __str__(self) -> str:
         head = f"{self.label:8} {self.name} {self.outage}: {self.harmed} of {self.calls} calls harmed"
@@ -80,6 +84,7 @@ class Result:
             lines.append(self.error)
         lines += [f"before the fault: {problem}" for problem in self.false_alarms]
         lines += [f"after the repair: {problem}" for problem in self.lingering]
+        lines += [f"unsafe advice: {remedy}" for remedy in self.unsafe_advice]
         return "\n    ".join(lines)
 
 
@@ -107,4 +112,6 @@ def shortcomings(results: Sequence[Result]) -> list[str]:
         found.append(f"green although most calls fail: {' '.join(blind)}")
     if lingering := [result.name for result in results if result.lingering]:
         found.append(f"problems outlast the repair: {' '.join(lingering)}")
+    if unsafe := [result.name for result in results if result.unsafe_advice]:
+        found.append(f"the advice weakens security: {' '.join(unsafe)}")
     return found

@@ -116,6 +116,9 @@ class Scene(Deployment):
 
     # --- faults, each of which registers its repair -----------------------------------------------
 
+    def until_repair(self, work: Awaitable[None]) -> None:
+        self.repairs.callback(asyncio.ensure_future(work).cancel)
+
     def misbehave(self, application: Application, behavior: Behavior) -> None:
         self.repairs.callback(setattr, application, "behavior", application.behavior)
         application.behavior = behavior
@@ -135,8 +138,10 @@ class Scene(Deployment):
 
     async def filter_packets(self, machine: Machine, action: str = "drop", port: int = PORT) -> None:
         """Apply an nftables action to the packets that arrive at a port, before they are redirected."""
-        hook = "type filter hook prerouting priority -400"
-        rule = f"iif {DEVICE} tcp dport {port} {action}"
+        await self.add_firewall_rule(machine, "prerouting", f"iif {DEVICE} tcp dport {port} {action}")
+
+    async def add_firewall_rule(self, machine: Machine, hook_name: str, rule: str) -> None:
+        hook = f"type filter hook {hook_name} priority -400"
         await machine.run("nft", f"table ip outage {{ chain inward {{ {hook}; {rule}; }}; }}")
         self.repairs.push_async_callback(machine.run, "nft", "delete table ip outage")
 

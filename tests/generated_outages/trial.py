@@ -17,7 +17,7 @@ from chaos.waiting import eventually
 from raftmesh_api.problems import Diagnostic
 from tests.generated_outages.clients import Outcome
 from tests.generated_outages.faults import FAULTS
-from tests.generated_outages.grading import Expected, Grade, Verdict, describe, grade
+from tests.generated_outages.grading import Expected, Grade, Verdict, describe, grade, weakens_security
 from tests.generated_outages.outage import Decoy, Outage
 from tests.generated_outages.results import Result
 from tests.generated_outages.scene import Scene
@@ -80,6 +80,7 @@ class Trial:
 
     async def _problems(self) -> list[Diagnostic]:
         problems = await self._scene.problems()
+        self._result.unsafe_advice.update(problem.remedy for problem in problems if weakens_security(problem))
         lines = [describe(problem) for problem in problems]
         if not self._timeline or self._timeline[-1][1] != lines:
             self._timeline.append((round(time.monotonic() - self._scene.injected_at), lines))

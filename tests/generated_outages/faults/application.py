@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from chaos.harness.proxies import FIRST_OUTBOUND_PORT
+import asyncio
+
 from chaos.workloads.dimensions import Workload
 from tests.generated_outages import causes
 from tests.generated_outages.applications import APPLICATION_PORT, RESET, Behavior
-from tests.generated_outages.clients import OK, Request
 from tests.generated_outages.deployment import Instance
 from tests.generated_outages.grading import Cause, Expected
 from tests.generated_outages.outage import (
@@ -20,7 +20,6 @@ from tests.generated_outages.outage import (
     Share,
 )
 from tests.generated_outages.scene import Scene, fault, fixed_fault
-from tests.generated_outages.site import until_exists
 from tests.support.protocols.protocol import Protocol
 
 
@@ -37,6 +36,25 @@ async def crashes(scene: Scene) -> list[Expected]:
     for instance in scene.faulty:
         scene.crash(instance.application)
     return scene.at_instances(causes.APPLICATION_DOWN)
+
+
+@fault(rates=FREQUENT)
+async def keeps_crashing(scene: Scene) -> list[Expected]:
+    await scene.run_healthy()
+    application = scene.instances[0].application
+
+    async def be_down_for_a_quarter() -> None:
+        while True:
+            application.stop()
+            await asyncio.sleep(10)
+            await application.start()
+            await asyncio.sleep(30)
+
+    scene.repairs.push_async_callback(application.start)
+    scene.until_repair(be_down_for_a_quarter())
+    # The diagnosis is judged during the second pause.
+    await asyncio.sleep(68)
+    return scene.at_instances(Cause(causes.APPLICATION_DOWN.codes, effects=("application-resets",)))
 
 
 @fault(protocols=REQUESTS, shares=ALL + SOME)
@@ -144,15 +162,7 @@ async def _run_chain(scene: Scene) -> tuple[str, Instance]:
     name = f"{scene.name}-store"
     store = await scene.new_instance(name)
     await scene.boot(store.proxy)
-    await until_exists(scene.cluster, f"/meshes/{scene.mesh}/meshservices/{name}")
-    outbound = {"port": FIRST_OUTBOUND_PORT, "backendRef": scene.backend(name=name)}
-    middle = await scene.add_instance(outbound=[outbound])
-    request = Request(middle.proxy, "127.0.0.1", FIRST_OUTBOUND_PORT, scene.protocol)
-
-    async def call_store() -> bool:
-        return await request.send() == OK
-
-    middle.application.dependency = call_store
+    await scene.add_dependent_instance(name, scene.protocol)
     await scene.run_healthy()
     return name, store
 

@@ -10,7 +10,17 @@ from tests.generated_outages.outage import ALL, PROTOCOLS, RATES, SOME, WORKLOAD
 from tests.support.protocols.protocol import Protocol
 
 SCOPES = {name: fault.scope for name, fault in FAULTS.items() if fault.scope}
-PLACES = {"application", "proxy", "network", "configuration", "certificate", "external", "zone"}
+PLACES = {
+    "application",
+    "proxy",
+    "host",
+    "load",
+    "network",
+    "configuration",
+    "certificate",
+    "external",
+    "zone",
+}
 
 
 def test_the_seed_alone_decides_the_outages() -> None:

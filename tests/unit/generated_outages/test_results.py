@@ -34,3 +34,8 @@ def test_a_false_claim_counts_even_if_no_client_was_harmed() -> None:
     wrong = replace(MASKED, verdict=Verdict(Grade.WRONG))
     totals = table([RIGHT, RIGHT, GREEN, MASKED, UNSTAGED, wrong]).splitlines()[-1]
     assert totals.split() == ["all", "2", "0", "1", "1", "1", "1"]
+
+
+def test_one_unsafe_remedy_fails_the_run() -> None:
+    unsafe = replace(RIGHT, unsafe_advice={"use Permissive mode"})
+    assert shortcomings([unsafe, *[RIGHT] * 50]) == ["the advice weakens security: o1"]
