@@ -41,7 +41,7 @@ async def api(make_api: ApiFactory) -> Api:
 async def test_a_new_control_plane_is_well(api: Api, cli: Cli) -> None:
     ran = await cli("doctor", api=api)
     assert (ran.status, ran.out.splitlines()[-1]) == (0, "0 errors, 1 warning"), ran.out + ran.err
-    assert "localhostIsAdmin is true" in ran.out.splitlines()[-2]  # of the fixture
+    assert "localhostIsAdmin is true" in ran.out.splitlines()[1]  # of the fixture
     for name in ("settings", "open access", "certificates", "disk", "replicas", "clock"):
         assert f"  {name} " in ran.out, name
 
