@@ -19,7 +19,7 @@ from dp.errors import RunnerError
 from raftmesh.cli.command import Group, LazyCommands, report_usage_error
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.kuma.arguments import Refused, translate
-from raftmesh.cli.output import filtered_output
+from raftmesh.cli.output import discard_output, filtered_output
 from raftmesh.client.errors import with_remedy
 from raftmesh_api.version import version as installed_version
 
@@ -173,7 +173,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         except KeyboardInterrupt:
             return 130
         except BrokenPipeError:  # `raftmesh get … | head`: the reader closed the pipe
-            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+            discard_output()
             return 0
 
 

@@ -17,7 +17,7 @@ import click
 
 from raftmesh.cli.command import group, name_of
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import narration, show, warn
+from raftmesh.cli.output import discard_output, narration, show, warn
 from raftmesh.cli.parameters import LIFETIME, PATH, Parsed, exclusive, flag, output_option, pass_flags
 from raftmesh.cli.tables import table
 from raftmesh.compose.application import Application, Choices, ServicePort, analyze, parse_service_port
@@ -359,11 +359,16 @@ def run_test(command: Sequence[str], selection: ProjectFlags, flags: ScenarioFla
     exclusive({"--dry-run": flags.dry_run, "--update-accepted": flags.update_accepted})
     try:
         report = _test(command, selection.name(), flags, output)
-    except (ComposeError, OSError) as error:
+    except (CommandError, ComposeError, OSError) as error:
         report = Report(error=str(error))
     for warning in report.warnings:
         warn(warning)
-    show(output, report, *(_report_lines(report, flags.report_dir) if report.results else ()))
+    try:
+        show(output, report, *(_report_lines(report, flags.report_dir) if report.results else ()))
+        sys.stdout.flush()
+    except BrokenPipeError:
+        # Other commands then exit with 0, which would pass for a successful test.
+        discard_output()
     if report.error == session.INTERRUPTED:
         return INTERRUPTED
     if report.error:

@@ -57,6 +57,11 @@ def filtered_output() -> Iterator[None]:
         yield
 
 
+def discard_output() -> None:
+    """Send standard output to /dev/null after its reader has left, so that the flush at the exit cannot fail."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+
+
 def write_raw(text: str, stream: TextIO | None = None) -> None:
     """Write our own escape sequences, by default to standard output. Foreign parts must be `printable` already."""
     target = stream or sys.stdout

@@ -191,3 +191,8 @@ def test_a_broken_worker_is_blamed_on_its_own_row_and_a_finished_job_changes_no_
         "kill:vote": "passed",
     }
     assert "another address" not in str(results())
+
+
+def test_a_test_whose_reader_has_left_is_no_success() -> None:
+    output = shell(f"set -o pipefail; {QUICK} --scenario pause:ads -- {CHECK} | head -n 1", status=2)
+    assert "Traceback" not in output and "Exception" not in output
