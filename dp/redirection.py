@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from dp.errors import BadInput, Busy
+from dp.host import status
 from dp.options import Options
 from dp.readiness import Readiness
 from dp.transparent_proxy import record
@@ -43,8 +44,9 @@ def _check_capability() -> None:
             test_socket.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, ORIGINAL_SOURCE_MARK)
     except PermissionError:
         raise BadInput(
-            "redirect.inbound.preserveClientAddress: the proxy lacks the capability CAP_NET_ADMIN; add it to "
-            "AmbientCapabilities and CapabilityBoundingSet of its systemd unit, or turn the setting off"
+            "redirect.inbound.preserveClientAddress: the proxy lacks the capability CAP_NET_RAW (before Linux 5.17, "
+            "CAP_NET_ADMIN); add it to AmbientCapabilities and CapabilityBoundingSet of its systemd unit, or turn the "
+            "setting off"
         ) from None
 
 
@@ -150,6 +152,8 @@ class Redirection:
                 if diagnosed is not None:
                     checked, current_problems, due_s = installed, diagnosed, clock() + DIAGNOSE_S
             problems = [*current_problems, *self._dns_problems(installed)]
+            if self.options.redirection is not None and (unrepaired := status.read()):
+                problems.append(unrepaired)
             if self.problem != (problem := problems[0] if problems else ""):
                 self.problem = problem
                 for message in problems:

@@ -19,7 +19,7 @@ from chaos.trials import RigFailed
 from chaos.waiting import eventually
 
 CHECKOUT = Path(__file__).parents[2]
-_DIRECTORIES = ("usr", "etc/systemd/system", "root", "var/log", "var/lib", "var/tmp", "opt")
+_DIRECTORIES = ("usr", "etc/systemd/system", "root", "var/log/journal", "var/lib", "var/tmp", "opt")
 _COPIED_FILES = ("passwd", "group", "os-release", "login.defs", "protocols", "services")
 # They would change the real machine, or only cost time.
 _MASKED_UNITS = (
@@ -40,9 +40,15 @@ _MOUNT_CGROUPS = "mount -t tmpfs tmpfs /sys/fs/cgroup; mount -t cgroup2 cgroup2 
 
 
 class SystemdMachine(Machine):
-    """A machine under systemd-nspawn. It shares /usr and this checkout read-only; the rest of its disk is in `root`."""
+    """A machine under systemd-nspawn. It shares /usr and this checkout read-only; the rest of its disk is in `root`.
 
+    Attributes:
+        packages: A directory with unpacked packages, whose `usr` is laid over the shared one from the next boot.
+    """
+
+    packages: Path | None = None
     _init_pid = 0
+    _has_networkd = False
 
     @property
     def root(self) -> Path:
@@ -86,7 +92,13 @@ class SystemdMachine(Machine):
         """Switch it on, and wait until systemd accepts commands. Raises RigFailed."""
         # In the former namespace, rules and routes would survive, and hide the faults of a boot.
         await self.network.recreate(self.number)
-        shared = dict.fromkeys(["/usr", str(CHECKOUT), sys.prefix, sys.base_prefix])
+        self._is_unplugged = False
+        if self._has_networkd:
+            await self._remove_addresses()
+        shared = sorted({str(CHECKOUT), sys.prefix, sys.base_prefix} - {"/usr"})
+        usr = "--bind -o ro /usr"
+        if self.packages is not None:
+            usr = f"-t overlay -o ro,lowerdir={self.packages}/usr:/usr overlay"
         nspawn = [
             "systemd-nspawn",
             "--boot",
@@ -96,18 +108,28 @@ class SystemdMachine(Machine):
             f"--network-namespace-path={self.network.path(self.number)}",
             *(f"--bind-ro={path}" for path in shared),
             *("--register=no", "--keep-unit", "--resolv-conf=off", "--link-journal=no", "--console=pipe"),
-            *("--capability=CAP_NET_ADMIN", "--system-call-filter=pidfd_getfd"),
+            *("--capability=CAP_NET_ADMIN", "--system-call-filter=pidfd_getfd bpf @keyring"),
         ]
         steps = [
             _MOUNT_CGROUPS,
             f"mkdir -p {self._cgroup}",
             f"echo $$ > {self._cgroup}/cgroup.procs",
-            f"mount --bind -o ro /usr {self.root}/usr",
+            f"mount {usr} {self.root}/usr",
             f"exec {shlex.join(nspawn)}",
         ]
         self.process.command = ["unshare", "--mount", "sh", "-ec", "\n".join(steps)]
         await self.process.start()
         await eventually(self._accepts_commands, f"systemd runs on {self.name}", START_S, poll_s=0.1)
+
+    async def enable_networkd(self) -> None:
+        """Let systemd-networkd configure its addresses, now and at each boot."""
+        self._has_networkd = True
+        await self._remove_addresses()
+        await self.shell("systemctl enable --now systemd-networkd; /lib/systemd/systemd-networkd-wait-online")
+
+    async def _remove_addresses(self) -> None:
+        # networkd gives up on an interface that has its address already, with other attributes.
+        await self.run("ip", "address", "flush", "dev", DEVICE, "scope", "global")
 
     async def _accepts_commands(self) -> bool:
         if not self.process.running:

@@ -30,7 +30,7 @@ from dp.dns.message import (
     response,
     truncate_for_udp,
 )
-from dp.dns.table import Table
+from dp.dns.table import PROBE_ADDRESS, PROBE_NAME, Document, Entry, Table
 from dp.dns.upstream import Upstream
 from dp.errors import Busy
 
@@ -43,6 +43,7 @@ SILENT_S: Final = 30.0
 BATCH: Final = 32
 _IP_PKTINFO: Final = 8
 _ANCILLARY_BYTES: Final = 64
+_PROBE: Final = Table(Document([Entry(PROBE_NAME, [PROBE_ADDRESS])], ttl=0))
 
 
 class DnsServer:
@@ -89,6 +90,9 @@ class DnsServer:
 
     def answer(self, query: bytes, question: Question, *, by_tcp: bool = False) -> bytes | None:
         """Return the answer from the table; None if the query must be forwarded."""
+        if question.name in _PROBE and is_lookup(query):
+            # The metrics count only the queries of applications.
+            return response(query, question, _PROBE.find(question.name, question.type) or b"", by_tcp=by_tcp)
         started_s = time.perf_counter()
         records = self.table.find(question.name, question.type)
         if records is None or not is_lookup(query):

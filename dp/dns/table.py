@@ -12,6 +12,9 @@ import msgspec
 from dp.dns.message import AAAA, A, record, text, wire
 
 TTL_S_MAX = 86_400
+# Every runner answers this name, so that a host can test its lookups. The address is reserved for examples (RFC 5737).
+PROBE_NAME = "probe.raftmesh.mesh.local"
+PROBE_ADDRESS = "192.0.2.53"
 
 
 class Entry(msgspec.Struct):

@@ -80,6 +80,18 @@ def is_loopback(address: str) -> bool:
     return address == "localhost"
 
 
+def check_own_address(address: str) -> None:
+    """Raise BadInput if this host lacks an IP address. Envoy selects an inbound by the address of a call."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
+            probe.bind((address, 0))
+    except OSError:
+        raise BadInput(
+            f"--address {address}: is not an address of this host, so no call would reach the service; specify one "
+            "that `ip address` lists"
+        ) from None
+
+
 def check_owned_by_root(program: str) -> None:
     """Raise BadInput if another user than root can change the program, which the unit runs as root at each start.
 

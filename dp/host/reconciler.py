@@ -1,4 +1,4 @@
-"""Compares a host's rules and routes with the desired ones, and repairs them (ADR 236).
+"""Compares a host's rules, routes and name lookups with the desired ones, and repairs them (ADRs 236 and 247).
 
 One process does so every second. The proxy's unit adds a single pass when the proxy has started or stopped, so that
 `systemctl` returns with the right rules in place. They share a lock, and these files in /run/raftmesh:
@@ -22,8 +22,11 @@ import msgspec
 from msgspec.structs import replace
 
 from dp.errors import BadInput, RunnerError
+from dp.host import names, status, units
 from dp.host.connections import close_bypassing
 from dp.host.desired import inbound_ports, with_protected_ports, without_proxy
+from dp.host.firewall import FirewallTable
+from dp.host.logins import release_logins
 from dp.host.notification import notify
 from dp.host.owned_table import OwnedTable
 from dp.http.client import Address, Failed, request
@@ -40,6 +43,10 @@ log = logging.getLogger("raftmesh.dp")
 
 INTERVAL_S: Final = 1.0
 ANSWER_S: Final = 1.0
+LOOKUP_S: Final = 2.0
+LOOKUP_INTERVAL_S: Final = 5.0
+# Single lookups also fail while the runner restarts, or just before a repair.
+LOOKUP_ATTEMPTS: Final = 4
 INSTALLED_RULES: Final = record.DIRECTORY / "installed-rules"
 JOINING: Final = record.DIRECTORY / "joining"
 LOCK: Final = record.DIRECTORY / "lock"
@@ -60,6 +67,7 @@ class Reconciler:
 
     Attributes:
         errors: The faults of these files that the last pass had to work around.
+        obstacles: The parts of the host that break traffic, and that the last pass could not repair.
     """
 
     def __init__(self, settings_path: Path, dataplane_path: Path, runner: Address) -> None:
@@ -70,27 +78,38 @@ class Reconciler:
         self._verified: object = None
         self._listeners: object = None
         self._ssh_ports: list[int] = []
+        self._firewall_table = FirewallTable()
+        self._lookup_due_s = 0.0
+        self._failed_lookups = 0
         self.errors: list[str] = []
+        self.obstacles: list[str] = []
 
     def run(self) -> NoReturn:
-        """Reconcile until the process is ended. Errors go to the log, and to `systemctl status`."""
+        """Reconcile until the process is ended. Errors go to the log, `systemctl status` and the runner."""
         owned_table = OwnedTable()
         reported = None
+        may_delay_logins = units.has_reconciler()
         while True:
             try:
                 self.reconcile()
+                self._check_lookup()
             except (RunnerError, OSError) as error:
-                self.errors.append(str(error))
+                self.obstacles.append(str(error))
             except Exception as error:  # noqa: BLE001 - the owned table would end with this process
-                self.errors.append(f"unexpected {type(error).__name__}: {error}")
+                self.obstacles.append(f"unexpected {type(error).__name__}: {error}")
             _update_owned_table(owned_table)
-            status = " ".join("; ".join(self.errors).split())
-            if status != reported:
-                if status:
-                    log.error("%s", status)
+            with contextlib.suppress(OSError):
+                status.write(_one_line(self.obstacles))
+            summary = _one_line(self.errors + self.obstacles)
+            if summary != reported:
+                if summary:
+                    log.error("%s", summary)
                 # It is ready after an error, too: the boot waits for this message.
-                notify(f"READY=1\nSTATUS={status}".encode())
-                reported = status
+                notify(f"READY=1\nSTATUS={summary}".encode())
+                reported = summary
+            if may_delay_logins:
+                with contextlib.suppress(CannotInstall):
+                    may_delay_logins = not release_logins()
             time.sleep(INTERVAL_S)
 
     def reconcile(self, *, reload: bool = False) -> None:
@@ -101,11 +120,13 @@ class Reconciler:
                 because Envoy and the rules must agree.
         """
         self.errors = []
+        self.obstacles = []
         with _locked():
             current = _recorded_settings()
             is_redirected = current is not None and current != without_proxy(current)
             keeps_settings = is_redirected and not reload
             settings = self._complete(current if current and keeps_settings else self._read_settings())
+            self._adapt_host(settings)
             if not self._proxy_serves(settings, is_redirected):
                 # A service that joins the mesh serves on until its proxy takes over.
                 if current is not None or not JOINING.exists():
@@ -117,6 +138,17 @@ class Reconciler:
                 if not self._are_rules_intact(settings):
                     self._converge(without_proxy(settings))
                 raise
+
+    def verify(self) -> None:
+        """Apply the settings, and raise RunnerError unless the host then takes part in the mesh."""
+        self.reconcile(reload=True)
+        if problems := self.errors + self.obstacles:
+            raise CannotInstall("; ".join(problems))
+        current = _recorded_settings()
+        if current is None or current == without_proxy(current):
+            raise CannotInstall("traffic is not redirected, because the proxy does not listen; see its log")
+        if not any(names.resolves(LOOKUP_S) for _ in range(LOOKUP_ATTEMPTS)):
+            raise CannotInstall(names.UNRESOLVED)
 
     # --- the desired state ----------------------------------------------------------------
 
@@ -159,6 +191,27 @@ class Reconciler:
         return runner_status(self._runner, "/ready") == 200 and is_proxy_listening(settings, uid)
 
     # --- the real state -------------------------------------------------------------------
+
+    def _adapt_host(self, settings: Settings) -> None:
+        """Prepare the firewall and the resolver. A failure must not keep the rules from closing the ports."""
+        try:
+            self._firewall_table.converge(settings)
+        except CannotInstall as error:
+            self.obstacles.append(str(error))
+        if settings.redirect.dns.enabled:
+            # If the files cannot be read or changed, the next lookup shows whether that matters.
+            with contextlib.suppress(BadInput, OSError):
+                names.converge(settings.redirect.dns.resolv_config_path)
+
+    def _check_lookup(self) -> None:
+        current = _recorded_settings()
+        if current is None or not current.redirect.dns.enabled:
+            self._failed_lookups = 0
+        elif self._failed_lookups or time.monotonic() >= self._lookup_due_s:
+            self._lookup_due_s = time.monotonic() + LOOKUP_INTERVAL_S
+            self._failed_lookups = 0 if names.resolves(LOOKUP_S) else self._failed_lookups + 1
+        if self._failed_lookups >= LOOKUP_ATTEMPTS:
+            self.obstacles.append(names.UNRESOLVED)
 
     def _observe(self, settings: Settings) -> object:
         """Return a value that changes with anything that the full comparison reads. It runs far fewer programs."""
@@ -219,6 +272,10 @@ def runner_status(runner: Address, path: str) -> int | None:
         return request(runner, "GET", path, timeout_s=ANSWER_S, is_total=True).status
     except Failed:
         return None
+
+
+def _one_line(messages: list[str]) -> str:
+    return " ".join("; ".join(messages).split())
 
 
 def _recorded_settings() -> Settings | None:

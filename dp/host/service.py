@@ -1,6 +1,7 @@
 """Installs a proxy on this host for one service, and removes it again.
 
 /etc/raftmesh/dp/  dataplane.yaml, token, ca.pem, transparent-proxy.yaml, cache.key
+/etc/raftmesh/dp/enrollment/  the token that a join token was exchanged for
 /var/lib/raftmesh-dp/  the cache, and the renewed token
 /etc/systemd/system/  the units of dp/host/units.py
 """
@@ -20,7 +21,7 @@ import msgspec
 import yaml
 
 from dp.errors import BadInput
-from dp.host import reconciler, units
+from dp.host import firewall, names, reconciler, status, units
 from dp.transparent_proxy import record
 from dp.transparent_proxy.installation import DEFAULT_UID, DEFAULT_USER, uninstall
 from dp.transparent_proxy.programs import CannotInstall, call, find
@@ -29,9 +30,11 @@ from mesh.formats.yaml_loader import YamlError, load
 from raftstore.private_files import private_file
 
 DIRECTORY: Final = Path("/etc/raftmesh/dp")
+ENROLLMENT: Final = DIRECTORY / "enrollment"
 CACHE: Final = Path("/var/lib") / units.PROXY
 WORK_DIR: Final = Path("/run") / units.PROXY
 _SERVICES: Final = tuple(f"{name}.service" for name in (units.PROXY, units.RULES, units.FIREWALL))
+_WANTED_SERVICES: Final = (f"{units.ONLINE}.service", f"{units.DRAIN}.service")
 # Marks a user that was created here, and may be deleted again.
 COMMENT: Final = "created by raftmesh dp install"
 LOG_LINES: Final = 12
@@ -73,6 +76,25 @@ def installed_name(service: str) -> str:
         ):
             return str(dataplane["name"])
     return ""
+
+
+def preserves_addresses_by_default() -> bool:
+    """Return whether the service sees its clients' addresses if no flag decides that (ADR 248)."""
+    with contextlib.suppress(OSError, YamlError, KeyError, TypeError, AttributeError):
+        # The application's access rules may depend on the addresses that it has seen so far.
+        installed = load((DIRECTORY / "transparent-proxy.yaml").read_text())
+        return bool(installed["redirect"]["inbound"].get("preserveClientAddress"))
+    return find("ip") is not None and not units.marks_need_net_admin()
+
+
+def create_directory(wanted: Installation) -> Path:
+    """Create the directory of the proxy's files, which its user can enter whatever the umask, and return it."""
+    directory = wanted.path(DIRECTORY)
+    for path in (directory.parent, directory):
+        if not path.exists():
+            path.mkdir(parents=True)
+            path.chmod(0o755)
+    return directory
 
 
 def check_other(wanted: Installation) -> bool:
@@ -118,8 +140,7 @@ def create_user() -> None:
 
 def write_files(wanted: Installation) -> None:
     """Everything but the user. Files with the token can only be read by the proxy's user."""
-    directory = wanted.path(DIRECTORY)
-    directory.mkdir(mode=0o755, parents=True, exist_ok=True)
+    directory = create_directory(wanted)
     settings = msgspec.structs.replace(wanted.redirection, kuma_dp_user=DEFAULT_USER)
     settings_path = f"{DIRECTORY}/transparent-proxy.yaml"
     run = ["dp", "run", "--work-dir", str(WORK_DIR), "--keep-envoy"]
@@ -147,7 +168,7 @@ def write_files(wanted: Installation) -> None:
         preserves_client_address=settings.redirect.inbound.preserve_client_address,
     )
     _write(folder / f"{units.PROXY}.service", service)
-    for name, text in units.rules(wanted.program).items():
+    for name, text in (units.rules(wanted.program) | units.ordering(wanted.program)).items():
         _write(folder / name, text)
 
 
@@ -193,7 +214,8 @@ def start(wait_until_ready: Callable[[int], None], *, is_first: bool) -> None:
     """
     systemctl = systemctl_path()
     if is_first:
-        record.DIRECTORY.mkdir(mode=0o755, exist_ok=True)
+        record.DIRECTORY.mkdir(exist_ok=True)
+        record.DIRECTORY.chmod(0o755)  # whatever the umask: the proxy's user reads it
         reconciler.JOINING.touch()
     _remove_units([units.LEGACY_PATH_UNIT])
     call([systemctl, "daemon-reload"])
@@ -210,9 +232,9 @@ def start(wait_until_ready: Callable[[int], None], *, is_first: bool) -> None:
         raise CannotInstall(f"{error}\nThe proxy's log ends with:\n{log.rstrip()}") from None
 
 
-def _remove_units(names: Sequence[str]) -> bool:
+def _remove_units(unit_names: Sequence[str]) -> bool:
     """Stop and delete those of these units that exist. False if none does."""
-    existing = [name for name in names if (units.DIRECTORY / name).exists()]
+    existing = [name for name in unit_names if (units.DIRECTORY / name).exists()]
     if existing and is_booted():
         call([systemctl_path(), "disable", "--now", *existing], timeout_s=START_S)
     for name in existing:
@@ -220,18 +242,29 @@ def _remove_units(names: Sequence[str]) -> bool:
     return bool(existing)
 
 
-def remove() -> bool:
-    """Stop and remove everything that was installed. False if there was nothing."""
-    had_unit = _remove_units([*_SERVICES, units.LEGACY_PATH_UNIT])
+def remove(*, keeps_enrollment: bool = False) -> bool:
+    """Stop and remove everything that was installed. False if there was nothing.
+
+    Args:
+        keeps_enrollment: Whether the next installation can go on with a join token that this one has used up.
+    """
+    had_unit = _remove_units([*_SERVICES, *_WANTED_SERVICES, units.LEGACY_PATH_UNIT])
     if had_unit and is_booted():
         call([systemctl_path(), "daemon-reload"])
-    for path in (reconciler.INSTALLED_RULES, reconciler.JOINING, reconciler.LOCK):
+    for path in (reconciler.INSTALLED_RULES, reconciler.JOINING, reconciler.LOCK, status.path()):
         path.unlink(missing_ok=True)
     had_rules = uninstall(merge_settings([]))
+    firewall.remove()
+    names.restore()
     is_there = DIRECTORY.is_dir()
-    for directory in (DIRECTORY, CACHE, WORK_DIR):
+    if keeps_enrollment:
+        for path in filter(Path.is_file, DIRECTORY.glob("*")):
+            path.unlink()
+    else:
+        shutil.rmtree(DIRECTORY, ignore_errors=True)
+    for directory in (CACHE, WORK_DIR):
         shutil.rmtree(directory, ignore_errors=True)
-    for directory in (DIRECTORY.parent, record.DIRECTORY):
+    for directory in (DIRECTORY, DIRECTORY.parent, record.DIRECTORY):
         with contextlib.suppress(OSError):
             directory.rmdir()
     _delete_user()

@@ -3,6 +3,8 @@
     raftmesh-dp.service           the proxy, as a user of its own, whose traffic is not redirected
     raftmesh-dp-rules.service     the reconciler, which runs from before the first application until after the last
     raftmesh-dp-firewall.service  one more pass at boot, between the start of the firewall and that of the network
+    raftmesh-dp-online.service    holds network-online.target for a proxy that had to wait for a slow network
+    raftmesh-dp-drain.service     sends callers to other instances at shutdown, before the applications stop
 
 If only the runner is killed, Envoy and the redirection go on, and the next runner takes over both. So for `systemctl
 restart` it is killed: no request fails, even if Envoy is replaced because of other settings or versions (ADR 150).
@@ -11,6 +13,8 @@ https://www.freedesktop.org/software/systemd/man/latest/systemd.service.html
 
 from __future__ import annotations
 
+import os
+import re
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
@@ -20,13 +24,23 @@ DIRECTORY: Final = Path("/etc/systemd/system")
 PROXY: Final = "raftmesh-dp"
 RULES: Final = f"{PROXY}-rules"
 FIREWALL: Final = f"{PROXY}-firewall"
+ONLINE: Final = f"{PROXY}-online"
+DRAIN: Final = f"{PROXY}-drain"
 # In 0.3.0, this unit and a link in docker.service.wants started RULES, which ran once.
 LEGACY_PATH_UNIT: Final = f"{RULES}.path"
 # The longest time for which one of these units delays a boot.
 BOOT_S: Final = 30
+ONLINE_S: Final = 10
+# The time in which callers learn that this host shuts down.
+DEREGISTRATION_S: Final = 3
 # Envoy, and the runner's last reports, after the drain time.
 STOP_S: Final = 10
 SOCKETS_MAX: Final = 16
+# The units for which network.target usually waits.
+NETWORK_MANAGERS: Final = (
+    "network-pre.target systemd-networkd.service systemd-resolved.service NetworkManager.service networking.service "
+    "network.service wicked.service"
+)
 # The units for which network-online.target usually waits.
 NETWORK_WAITERS: Final = (
     "systemd-networkd-wait-online.service NetworkManager-wait-online.service ifupdown-wait-online.service"
@@ -41,6 +55,11 @@ _STOP: Final = (
     f"+/bin/sh -c 'if systemctl list-jobs --no-legend {PROXY}.service | grep -qw restart; "
     "then kill -KILL ${MAINPID}; fi'"
 )
+# A drained proxy takes no calls until it is restarted, so this must only happen at shutdown.
+_DRAIN: Final = (
+    "-/bin/sh -c 'systemctl is-system-running | grep -qx stopping && "
+    f"systemctl kill --kill-who=main --signal=USR2 {PROXY}.service && sleep {DEREGISTRATION_S}'"
+)
 
 
 def proxy(
@@ -54,16 +73,17 @@ def proxy(
     """Return the service. program: its absolute path. run: its arguments that run the proxy."""
     capabilities = "CAP_NET_BIND_SERVICE"
     if preserves_client_address:
-        capabilities += " CAP_NET_ADMIN"
+        capabilities += " CAP_NET_ADMIN" if marks_need_net_admin() else " CAP_NET_RAW"
     wait = [program, "dp", "wait", "--timeout", f"{BOOT_S}s", "--pid"]
     return _text(
         [
             "[Unit]",
             "Description=Proxy of the service mesh (raftmesh dp run)",
-            f"Wants=network-online.target nss-lookup.target {RULES}.service",
-            f"After=network.target {RULES}.service {NETWORK_WAITERS}",
+            "Wants=network.target network-online.target nss-lookup.target",
+            f"Wants={RULES}.service {ONLINE}.service {DRAIN}.service",
+            f"After={RULES}.service {NETWORK_MANAGERS}",
             # Applications that wait for the network or for names start after the proxy, and stop before it.
-            "Before=network-online.target nss-lookup.target",
+            "Before=network.target network-online.target nss-lookup.target",
             "StartLimitIntervalSec=0",
             "",
             "[Service]",
@@ -92,6 +112,8 @@ def proxy(
             "LimitNOFILE=1048576",
             f"AmbientCapabilities={capabilities}",
             f"CapabilityBoundingSet={capabilities}",
+            # With CAP_NET_RAW, such sockets would capture and forge frames.
+            "RestrictAddressFamilies=~AF_PACKET",
             "NoNewPrivileges=yes",
             "ProtectSystem=strict",
             "ProtectHome=yes",
@@ -139,6 +161,35 @@ def rules(program: str) -> dict[str, str]:
         *install,
     ]
     return {f"{RULES}.service": _text(reconciler), f"{FIREWALL}.service": _text(after_firewall)}
+
+
+def ordering(program: str) -> dict[str, str]:
+    """Return the units that fit the proxy into the boot and the shutdown, by file name. The proxy's unit wants them."""
+    oneshot = ["", "[Service]", "Type=oneshot", "RemainAfterExit=yes"]
+    # The proxy itself must not wait for NETWORK_WAITERS: they can take minutes, and would then hold up network.target.
+    online = [
+        "[Unit]",
+        "Description=Wait for the proxy of the service mesh once the network is online",
+        f"After={PROXY}.service {NETWORK_WAITERS}",
+        "Before=network-online.target",
+        *oneshot,
+        f"ExecStart=-{quote_command([program, 'dp', 'wait', '--timeout', f'{ONLINE_S}s'])}",
+    ]
+    drain = [
+        "[Unit]",
+        "Description=Send the callers in the service mesh to other instances at shutdown",
+        # Units stop in the reverse order, so this one stops before all applications.
+        f"After={PROXY}.service multi-user.target",
+        *oneshot,
+        f"ExecStop={_DRAIN}",
+    ]
+    return {f"{ONLINE}.service": _text(online), f"{DRAIN}.service": _text(drain)}
+
+
+def marks_need_net_admin() -> bool:
+    """Return whether this kernel is older than 5.17, since which CAP_NET_RAW suffices to mark a socket's packets."""
+    major, minor = re.findall(r"\d+", os.uname().release)[:2]
+    return (int(major), int(minor)) < (5, 17)
 
 
 def are_legacy() -> bool:

@@ -31,6 +31,7 @@ from dp.transparent_proxy.programs import (
     Filter,
     Iptables,
     choose_filter,
+    find,
     find_filters,
     install_with_retries,
 )
@@ -201,7 +202,7 @@ def install_for_pod(settings: Settings) -> record.Installed:
 def _replace_rules(
     settings: Settings, host: Host, tests: Sequence[Callable[[], None]], *, in_pod: bool
 ) -> dict[Family, _Applied]:
-    _check_firewalld(settings)
+    _check_firewalld(settings, has_reconciler=host.protection is not None)
     fails_closed = in_pod or host.protection is not None
     applied: dict[Family, _Applied] = {}
     try:
@@ -273,10 +274,12 @@ def _asked(settings: Settings) -> list[str] | None:
     return name_servers(dns.resolv_config_path) if dns.enabled and not dns.capture_all else None
 
 
-def _check_firewalld(settings: Settings) -> None:
+def _check_firewalld(settings: Settings, *, has_reconciler: bool) -> None:
     rules = firewalld.active_rules(filters(settings, "ipv6"))
     leads_to_loopback = settings.redirect.outbound.enabled or settings.redirect.dns.enabled
-    if leads_to_loopback and _has_global_ipv6() and "ipv6" in FAMILIES[settings.ip_family_mode]:
+    # With nft, the reconciler shows the firewall the original destination (dp/host/firewall.py).
+    sees_loopback = leads_to_loopback and not (has_reconciler and find("nft"))
+    if sees_loopback and _has_global_ipv6() and "ipv6" in FAMILIES[settings.ip_family_mode]:
         firewalld.check_ipv6(rules)
     if rules and settings.redirect.inbound.enabled:
         log.warning("firewalld leaves redirected ports to the proxy; exclude those that it must keep closed")

@@ -13,4 +13,7 @@ docs/reference/differences.md is generated from these declarations.
     call.py          the client's side of one scenario
     scenarios/       the scenarios, by subject
     envoy_limits.py  Envoy's default limits and timeouts, each with its scenario or a reason
+    debian_hosts.py  hosts under systemd with Debian's own units, which test_hosts.py boots and reconfigures
+
+test_hosts.py and test_clusters.py are long tests, because they need more time and packages.
 """

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Installs the missing software of the differential suite from Debian, without starting any of it as a service.
+# The arguments are more packages, which only long tests need.
 set -euo pipefail
 
 packages=(
     postgresql mariadb-server redis-server etcd-server etcd-client mosquitto mosquitto-clients nats-server
     nginx libnginx-mod-http-echo haproxy gunicorn uvicorn python3-websockets python3-redis python3-psycopg2 node-ws
-    libhttpclient5-java libokhttp-java curl apache2-utils nghttp2-client nftables
+    libhttpclient5-java libokhttp-java curl apache2-utils nghttp2-client nftables "$@"
 )
 command -v node >/dev/null || packages+=(nodejs)
 command -v javac >/dev/null || packages+=(default-jdk-headless)

@@ -31,11 +31,13 @@ async def install_host(
     service, *options = arguments.split()
     options += [f"--address={proxy.address}", "--cp-address=https://127.0.0.1:5678"]
     flags = parse_flags(InstallFlags, "dp", "install", service, *options)
-    networking = installation_from(service, flags).dataplane["networking"]
+    installation = installation_from(service, flags)
+    is_preserved = installation.redirection.redirect.inbound.preserve_client_address
+    networking = installation.dataplane["networking"]
     networking["transparentProxying"]["loading"] = "OnDemand" if deployment.path is Path.ON_DEMAND else "All"
     for inbound in networking["inbound"]:
         inbound.update(inbound_fields)
-    await proxy.redirect(default_route=default_route, preserve_client_address=flags.preserve_client_address)
+    await proxy.redirect(default_route=default_route, preserve_client_address=is_preserved)
     await deployment.start_proxy(proxy, deployment.cluster, networking)
     return proxy
 

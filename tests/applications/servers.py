@@ -64,9 +64,9 @@ class Server:
         await eventually(listens, f"{self.name} listens on {machine.name}", START_S, poll_s=0.2)
 
 
-def install() -> None:
+def install(*more_packages: str) -> None:
     """Install the software that is missing. Needs root. Raises CalledProcessError."""
-    subprocess.run([Path(__file__).with_name("install.sh")], check=True)
+    subprocess.run([Path(__file__).with_name("install.sh"), *more_packages], check=True)
 
 
 def command(*words: str, config: str = "") -> Prepare:

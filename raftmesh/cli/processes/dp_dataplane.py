@@ -21,6 +21,24 @@ _OUTBOUND = re.compile(
     r"(?P<local_port>[0-9]{1,5})=(?:(?P<kind>\w+)/)?(?P<name>[\w.-]+)(?:@(?P<zone>[\w.-]+))?:(?P<port>[0-9]{1,5})"
 )
 _KINDS = {kind.lower(): kind for kind in ("MeshService", "MeshMultiZoneService", "MeshExternalService")}
+# As HTTP, these fail. If the server speaks first, its clients hang without an error.
+_NOT_HTTP = {
+    21: "FTP",
+    25: "SMTP",
+    110: "POP3",
+    143: "IMAP",
+    587: "SMTP",
+    1883: "MQTT",
+    2181: "ZooKeeper",
+    3306: "MySQL",
+    4222: "NATS",
+    5432: "PostgreSQL",
+    5672: "AMQP",
+    6222: "NATS",
+    6379: "Redis",
+    11211: "Memcached",
+    27017: "MongoDB",
+}
 
 
 class ServicePort(NamedTuple):
@@ -61,6 +79,16 @@ def parse_ports(service: str, texts: Sequence[str], protocol: str) -> list[Servi
     if ports and ports[0].service != service:
         raise BadInput(f"--port {texts[0]}: the first port must belong to {service}; specify that one first")
     return ports
+
+
+def protocol_warnings(ports: Sequence[ServicePort]) -> list[str]:
+    """Return a warning for each well-known port of another protocol that is declared as HTTP."""
+    return [
+        f"--port {port.port}: is declared as HTTP, but usually serves {_NOT_HTTP[port.port]}, whose clients would hang "
+        f"or fail; if it does, specify --port {port.port}/tcp"
+        for port in ports
+        if port.protocol == "http" and port.port in _NOT_HTTP
+    ]
 
 
 def inbounds_beside(ports: Sequence[ServicePort], listen_ports: Sequence[int]) -> list[dict[str, Any]]:

@@ -27,7 +27,13 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import Progress, show
 from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
 from raftmesh.cli.processes.dp_access import read_join_token
-from raftmesh.cli.processes.dp_dataplane import PORT_SYNTAX, name_on_host, parse_labels, parse_ports
+from raftmesh.cli.processes.dp_dataplane import (
+    PORT_SYNTAX,
+    name_on_host,
+    parse_labels,
+    parse_ports,
+    protocol_warnings,
+)
 from raftmesh.cli.processes.dp_flags import SECONDS
 
 if TYPE_CHECKING:
@@ -42,6 +48,10 @@ _AFTER_FAILED_HANDOVER = (
 _LEGACY_UNITS = (
     "warning: this host has the systemd units of raftmesh 0.3.0, which leave its service open to everybody at each "
     "boot and after a reload of the firewall; run `raftmesh dp install` again to replace them"
+)
+_ADDRESSES_HIDDEN = (
+    "warning: the service sees all clients as 127.0.0.6, which misleads clustered software such as NATS and Redis; "
+    "choose with --preserve-client-address or --no-preserve-client-address"
 )
 ANSWER_S = 5.0
 SETTINGS_PATH = "/etc/raftmesh/dp/transparent-proxy.yaml"
@@ -118,10 +128,10 @@ class InstallFlags:
         is_flag=True,
         help="this host does not call instances of its own service by their addresses",
     )
-    preserve_client_address: bool = flag(
-        "--preserve-client-address",
-        is_flag=True,
-        help="let the service see the client's address instead of 127.0.0.6; gives the proxy CAP_NET_ADMIN",
+    preserve_client_address: bool | None = flag(
+        "--preserve-client-address/--no-preserve-client-address",
+        default=None,
+        help="let the service see the client's address, not 127.0.0.6 (default: as installed, or on since Linux 5.17)",
     )
     no_cache: bool = flag("--no-cache", is_flag=True, help="keep no configuration or certificate on disk")
 
@@ -132,7 +142,7 @@ class InstallFlags:
 @output_option()
 def install(service: str, flags: InstallFlags, output: str) -> None:
     """Install a proxy for a service of this host (systemd)."""
-    from dp.host.checks import check_control_plane, check_owned_by_root, check_program
+    from dp.host.checks import check_control_plane, check_own_address, check_owned_by_root, check_program
     from dp.host.service import check_other, create_user, remove, start, systemctl_path, write_files
     from dp.transparent_proxy.installation import DEFAULT_USER, user_id
     from dp.transparent_proxy.ssh import ssh_ports, with_open_ssh
@@ -151,6 +161,8 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
             flags, join_token=token_in_file(flags.join_token_file, "--join-token-file", may_be_pipe=True)
         )
     installation = installation_from(service, flags)
+    _warn_of_defaults(service, flags, installation)
+    check_own_address(installation.dataplane["networking"]["address"])
     check_owned_by_root(installation.program)
     is_there = check_other(installation)
     installation = replace(
@@ -166,7 +178,7 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
         start(_wait_until_redirected, is_first=not is_there)
     except BaseException:
         if not is_there:
-            remove()
+            remove(keeps_enrollment=True)
         raise
     if failure := _wait_until_ready(Address(port=READINESS_PORT), "/ready", ANSWER_S):
         raise CommandError(f"{failure}. {_AFTER_FAILED_HANDOVER}")
@@ -178,8 +190,16 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
     )
 
 
+def _warn_of_defaults(service: str, flags: InstallFlags, installation: Installation) -> None:
+    for warning in protocol_warnings(parse_ports(service, flags.ports, flags.protocol)):
+        print(f"warning: {warning}", file=sys.stderr)
+    is_preserved = installation.redirection.redirect.inbound.preserve_client_address
+    if flags.preserve_client_address is None and not is_preserved:
+        print(_ADDRESSES_HIDDEN, file=sys.stderr)
+
+
 def _wait_until_redirected(pid: int) -> None:
-    """Wait for a proxy that needs longer than its unit waits, and for its rules. Raises CannotInstall."""
+    """Wait for a proxy that needs longer than its unit waits, and test the host. Raises CannotInstall."""
     from dp.host.reconciler import Reconciler
     from dp.host.service import START_S
     from dp.host.units import BOOT_S
@@ -190,14 +210,14 @@ def _wait_until_redirected(pid: int) -> None:
         _wait_until_ready(runner, "/ready", START_S - BOOT_S, pid=pid)
     except CommandError as error:
         raise CannotInstall(str(error)) from None
-    Reconciler(Path(SETTINGS_PATH), Path(DATAPLANE_PATH), runner).reconcile(reload=True)
+    Reconciler(Path(SETTINGS_PATH), Path(DATAPLANE_PATH), runner).verify()
 
 
 def installation_from(service: str, flags: InstallFlags) -> Installation:
     """Return what is to be installed. Raises BadInput."""
     from dp.host.checks import is_loopback, own_address, route_to, routes_to
     from dp.host.desired import inbound_ports
-    from dp.host.service import Installation, installed_name
+    from dp.host.service import Installation, installed_name, preserves_addresses_by_default
     from dp.transparent_proxy.settings import merge_settings
     from mesh.documents.codec import decode, to_document
 
@@ -229,12 +249,15 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         raise BadInput("; ".join(f"{error.field}: {error.reason}" for error in invalid.errors)) from None
     # A control plane on this host must be reached when the proxy is not there yet.
     own = CONTROL_PLANE_PORTS if any(route.is_here for route in routes) else ()
+    is_preserved = flags.preserve_client_address
+    if is_preserved is None:
+        is_preserved = preserves_addresses_by_default()
     redirect = {
         "dns": {"enabled": True, "tcp": True},
         "inbound": {
             "excludePorts": _ports(flags.exclude_inbound_ports, own),
             "protectPorts": inbound_ports(networking),
-            "preserveClientAddress": flags.preserve_client_address,
+            "preserveClientAddress": is_preserved,
         },
         "outbound": {"excludePorts": _ports(flags.exclude_outbound_ports, own)},
     }
@@ -290,15 +313,19 @@ def token_to_install(installation: Installation, join_token_file: str, join_toke
     """
     from dp.credentials.credential import Credential
     from dp.credentials.state import Place, StateFile, file_name
-    from dp.host.service import DIRECTORY, WORK_DIR
+    from dp.host.service import ENROLLMENT, WORK_DIR, create_directory
     from raftmesh_api.transport.join_token import unverified_claims
 
     options = replace(options_of(installation), work_dir=installation.path(WORK_DIR))
     token, renewed = installation.token, options.current_token()
     if join_token_file or join_token:
-        directory = installation.path(DIRECTORY)
-        directory.mkdir(mode=0o755, parents=True, exist_ok=True)
-        file = StateFile([Place(directory / file_name(options))])
+        # Version 0.3.0 kept this file of root beside the token, where the runner looks for a file of its own.
+        former = create_directory(installation) / file_name(options)
+        path = installation.path(ENROLLMENT) / former.name
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        if former.exists():
+            former.replace(path)
+        file = StateFile([Place(path)])
         options = replace(options, join_token_file=join_token_file, join_token=join_token)
         token = asyncio.run(Credential(options, file).obtain())
     token_id = unverified_claims(token).get("jti")

@@ -63,7 +63,7 @@ For more replicas and for proxies, see `raftmesh docs start/installation`."""
 def systemd(directory: str, given_program: str, overwrite: bool, output: str) -> None:
     """Write units for a replica, for proxies, and for daily backups."""
     from dp.host.checks import HIDDEN
-    from dp.host.units import NETWORK_WAITERS, quote_command
+    from dp.host.units import NETWORK_MANAGERS, NETWORK_WAITERS, quote_command
 
     program = Path(given_program or sys.argv[0]).absolute()  # links stay: an upgrade changes where they lead
     is_hidden = any(path.is_relative_to(each) for each in HIDDEN for path in (program, program.resolve()))
@@ -73,6 +73,7 @@ def systemd(directory: str, given_program: str, overwrite: bool, output: str) ->
     values = {
         "program": quote_command([str(program)]),
         "sandbox": _SANDBOX,
+        "network_managers": NETWORK_MANAGERS,
         "network_waiters": NETWORK_WAITERS,
     }
     units = sorted(Path(__file__).with_name("units").iterdir())

@@ -82,7 +82,7 @@ FLAGS: Final = (
     _Flag(
         "--preserve-client-address",
         "redirect.inbound.preserveClientAddress",
-        "let the application see the client's address; the proxy needs CAP_NET_ADMIN",
+        "let the application see the client's address; the proxy needs CAP_NET_RAW",
         is_switch=True,
     ),
     _Flag("--exclude-outbound-ports", "redirect.outbound.excludePorts", "ports, such as 5432", is_list=True),

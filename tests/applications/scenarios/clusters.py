@@ -52,9 +52,7 @@ async def etcd_cluster(call: Call) -> str:
 @scenario(saw="a b c", paths={Path.ON_DEMAND})
 async def redis_cluster(call: Call) -> str:
     """Three Redis servers form a cluster, and a client follows their redirections."""
-    members = await _install_members(
-        call, 3, "shard --protocol tcp --port 6379 --port 16379 --preserve-client-address"
-    )
+    members = await _install_members(call, 3, "shard --protocol tcp --port 6379 --port 16379")
     client = await install_host(
         call.deployment, "shard-client", "shard-client --port 80 --direct-access shard"
     )
@@ -75,7 +73,7 @@ async def redis_cluster(call: Call) -> str:
 @scenario(saw="before, after", paths={Path.TRANSPARENT})
 async def redis_sentinel_failover(call: Call) -> str:
     """The Redis primary dies, Sentinel promotes the replica, and a client writes to it."""
-    arguments = "cache --protocol tcp --port 6379 --port sentinel=26379 --preserve-client-address"
+    arguments = "cache --protocol tcp --port 6379 --port sentinel=26379"
     primary, replica = await _install_members(call, 2, arguments)
     client = await install_host(
         call.deployment, "cache-client", "cache-client --port 80 --direct-access cache"

@@ -5,23 +5,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-import socket
 from collections import Counter
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
 from chaos.commands import CommandFailed, missing
-from chaos.harness.clusters import PROXY_PORT, START_S, Cluster
-from chaos.harness.machines import Machine
 from chaos.harness.mesh import MeshHarness
 from chaos.harness.namespaces import DEVICE, Network
 from chaos.harness.systemd import SystemdMachine
 from chaos.waiting import eventually
 from tests.support.packet_filters import needs_redirection
 from tests.support.paths import ROOT
+from tests.support.runners.systemd_site import (
+    PORT,
+    REPAIR_S,
+    UNITS,
+    Site,
+    add_outsider,
+    finish_boot,
+    is_answered,
+)
 
 MISSING = missing(["systemd-nspawn", "sshd", "nginx", "nft", "redis-server", "curl"])
 pytestmark = [
@@ -32,10 +37,7 @@ pytestmark = [
     pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}"),
 ]
 
-PORT = 6379
 SSH_PORTS = (22, 2222)
-REPAIR_S = 5.0
-UNITS = "/etc/systemd/system"
 # It is ordered against nothing, so it starts before the network, and stops after the firewall.
 DATABASE_UNIT = """[Service]
 ExecStart=/usr/bin/redis-server --protected-mode no --save ""
@@ -49,107 +51,6 @@ http { server { listen 8080; location / { proxy_pass http://web.svc.mesh.local:6
 """
 
 
-async def is_answered(connection: socket.socket, timeout_s: float = 2.0) -> bool:
-    """Return whether Redis answers a command on this connection."""
-    loop = asyncio.get_running_loop()
-    with contextlib.suppress(OSError):
-        await loop.sock_sendall(connection, b"PING\r\n")
-        return await asyncio.wait_for(loop.sock_recv(connection, 100), timeout_s) == b"+PONG\r\n"
-    return False
-
-
-async def serves(client: Machine, address: str) -> bool:
-    """Return whether Redis answers a command on a new connection."""
-    with contextlib.suppress(OSError), await client.connect(address, PORT, 0.5) as connection:
-        return await is_answered(connection, 0.5)
-    return False
-
-
-@dataclass
-class Site:
-    """The README's mesh with a database, its client `web`, and a machine outside the mesh."""
-
-    cluster: Cluster
-    database: SystemdMachine
-    web: SystemdMachine
-    outsider: Machine
-
-    @property
-    def addresses(self) -> tuple[str, str]:
-        return self.database.address, self.database.address_v6
-
-    async def install(self, machine: SystemdMachine, flags: str = "") -> None:
-        name = machine.name
-        token = await self.cluster.raftmesh(
-            "generate",
-            "dataplane-token",
-            f"--name={name}-1",
-            f"--tag=kuma.io/service={name}",
-            "--valid-for=9h",
-        )
-        machine.write("/root/token", token)
-        machine.write("/root/ca.pem", self.cluster.ca_path.read_text())
-        await machine.shell(
-            f"chmod 600 /root/token; raftmesh dp install {name} --name {name}-1 --port {PORT}/tcp {flags} "
-            f"--cp-address https://{self.cluster.replicas[0].address}:{PROXY_PORT} "
-            "--token-file /root/token --ca-cert-file /root/ca.pem"
-        )
-
-    async def served_in_mesh(self, within_s: float = START_S) -> str:
-        """Wait until `web` reaches the database by its name, and return the virtual IP."""
-
-        async def virtual_ip() -> str:
-            entry = await self.web.shell("timeout 1 getent hosts db.svc.mesh.local", check=False)
-            address = entry.partition(" ")[0]
-            return address if address and await serves(self.web, address) else ""
-
-        return await eventually(virtual_ip, "web reaches the database", within_s, poll_s=0.1)
-
-    async def open_addresses(self) -> list[str]:
-        """Return the addresses at which the database answers the outsider."""
-        return [address for address in self.addresses if await serves(self.outsider, address)]
-
-    @contextlib.asynccontextmanager
-    async def never_open(self) -> AsyncIterator[None]:
-        """Call the database from outside throughout the block, and assert that it never answered."""
-        calls: list[tuple[str, asyncio.Task[bool]]] = []
-
-        async def call() -> None:
-            while True:
-                for address in self.addresses:
-                    calls.append((address, asyncio.create_task(serves(self.outsider, address))))
-                await asyncio.sleep(0.05)
-
-        calling = asyncio.create_task(call())
-        try:
-            yield
-        finally:
-            calling.cancel()
-        served = Counter([address for address, result in calls if await result])
-        assert calls and not served, f"of {len(calls)} calls from outside, these were served: {served}"
-
-    async def connect_by_ssh(self, port: int = 22) -> socket.socket:
-        """Return a connection on which the database's SSH daemon has greeted the outsider."""
-
-        async def greeted() -> socket.socket | None:
-            with (
-                contextlib.suppress(OSError),
-                await self.outsider.connect(self.database.address, port) as wire,
-            ):
-                greeting = await asyncio.wait_for(asyncio.get_running_loop().sock_recv(wire, 100), 5)
-                return wire.dup() if greeting.startswith(b"SSH-") else None
-            return None
-
-        return await eventually(greeted, f"SSH answers at port {port}", 20, poll_s=0.1)
-
-    async def rules_return(self) -> None:
-        async def are_back() -> bool:
-            rules = await self.database.shell("iptables-save -t nat; ip6tables-save -t nat")
-            return rules.count("--to-ports 15006") == 2
-
-        await eventually(are_back, "the rules are back", REPAIR_S, poll_s=0.1)
-
-
 async def start_host(harness: MeshHarness, name: str) -> SystemdMachine:
     machine = await harness.machine(SystemdMachine, name)
     machine.create_disk()
@@ -158,9 +59,10 @@ async def start_host(harness: MeshHarness, name: str) -> SystemdMachine:
     machine.write("/etc/nftables.conf", "flush ruleset\ntable inet filter {\n}\n")
     machine.write("/etc/nginx/nginx.conf", NGINX)
     await machine.boot()
+    await machine.enable_networkd()
     await machine.shell(
         "mkdir -p /var/log/nginx /var/lib/nginx; ssh-keygen -q -N '' -t ed25519 -f /etc/ssh/ssh_host_ed25519_key; "
-        "systemctl enable --now systemd-networkd ssh nftables database"
+        "systemctl enable --now ssh nftables database"
     )
     return machine
 
@@ -173,19 +75,13 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
         stack.push_async_callback(harness.close)
         cluster = await harness.cluster(size=1)
         await cluster.raftmesh("mesh", "init", "--allow-all")
-        outsider = await harness.machine(Machine, "outsider")
-        await outsider.run("ip", "address", "add", "fd77::99/64", "dev", DEVICE, "nodad")
+        outsider = await add_outsider(harness)
         site = Site(cluster, await start_host(harness, "db"), await start_host(harness, "web"), outsider)
         await site.install(site.web)
         assert await site.open_addresses() == list(site.addresses)
         yield site
         for machine in (site.database, site.web):
             (machine.directory / "journal").write_text(await machine.shell("journalctl", check=False))
-
-
-async def finish_boot(machine: SystemdMachine) -> None:
-    await machine.shell("timeout 90 systemctl start multi-user.target")
-    assert "ordering cycle" not in await machine.shell("journalctl --boot")
 
 
 async def test_a_reboot_opens_no_port_and_nginx_finds_mesh_names(site: Site) -> None:
@@ -229,6 +125,9 @@ async def test_a_host_without_control_plane_and_cache_boots_and_joins_later(site
         await site.database.boot()
         for port in SSH_PORTS:
             (await site.connect_by_ssh(port)).close()
+        await site.database.shell("while [ -e /run/nologin ]; do sleep 0.1; done")
+        # Logins did not wait for the proxy, as the applications still do.
+        assert "network.target" in await site.database.shell("systemctl list-jobs")
         await finish_boot(site.database)
         await site.cluster.start()
         await site.served_in_mesh()
@@ -349,7 +248,7 @@ async def test_a_busy_connection_survives_a_reload_of_the_firewall(site: Site) -
 
 async def test_installing_again_protects_a_host_of_0_3_0(site: Site) -> None:
     database = site.database
-    await site.install(database)
+    await site.install(database, "--no-preserve-client-address")
     unit = await database.shell(f"cat {UNITS}/raftmesh-dp.service")
     ((program, arguments),) = re.findall(r"ExecStart=(\S+) (.*)", unit)
     await database.shell(f"cd {UNITS}; systemctl disable --now raftmesh-*; rm -r raftmesh-* /run/raftmesh")
@@ -369,7 +268,75 @@ async def test_installing_again_protects_a_host_of_0_3_0(site: Site) -> None:
         for connection in intruders:
             with pytest.raises(ConnectionResetError):
                 connection.recv(1)
+    assert "addr=127.0.0.6:" in await site.web.shell("redis-cli -h db.svc.mesh.local client info")
     assert not await database.shell(f"find {UNITS} -name '*.path' -o -path '*docker*/*'")
     assert "raftmesh" not in await database.shell("systemctl list-units --all --type=path")
     await database.shell("systemctl reload nftables")
     await site.rules_return()
+
+
+async def test_callers_leave_a_host_before_its_application_stops(site: Site) -> None:
+    await site.web.shell("raftmesh dp uninstall")
+    # Redis ends at once, while its unit takes some more time, during which the proxy runs on.
+    order = "[Unit]\nAfter=network.target\n[Service]\nExecStop=\nExecStopPost=/bin/sleep 3\n"
+    site.database.write(f"{UNITS}/database.service.d/order.conf", order)
+    for machine in (site.database, site.web):
+        await site.install(machine, service="db")
+    virtual_ip = await site.served_in_mesh()
+    await site.database.shell("redis-cli set instance leaving")
+    await site.web.shell(f"until redis-cli -h {virtual_ip} get instance | grep leaving; do sleep 0.1; done")
+    shutdown = asyncio.create_task(site.database.shut_down())
+    answers: Counter[bool] = Counter()
+    while not shutdown.done():
+        with await site.web.connect(virtual_ip, PORT) as connection:
+            answers[await is_answered(connection, REPAIR_S)] += 1
+        await asyncio.sleep(0.05)
+    await shutdown
+    assert answers[True] and not answers[False], answers
+
+
+async def test_an_installation_that_failed_can_be_repeated_with_its_join_token(site: Site) -> None:
+    database = site.database
+    token = await site.cluster.raftmesh("generate", "join-token", "--service=db", "--uses=1")
+    database.write("/root/join", token)
+    await database.shell("chmod 600 /root/join")
+    install = f"raftmesh dp install db --join-token-file /root/join --port {PORT}/tcp"
+    with pytest.raises(CommandFailed, match=r"(?s)--port 25/tcp.*not an address of this host"):
+        await database.shell(f"{install} --port 25 --address 192.0.2.1")
+
+    database.write("/etc/nsswitch.conf", "hosts: files\n")
+    with pytest.raises(CommandFailed, match="mesh DNS names do not resolve"):
+        await database.shell(install)
+    database.write("/etc/nsswitch.conf", "hosts: files dns\n")
+
+    await database.shell(
+        "iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -m state ! --state NEW -j ACCEPT"
+    )
+    await database.shell(f"iptables -A INPUT -p tcp --dport {PORT} -j ACCEPT; iptables -P INPUT DROP")
+    await database.shell("mount --bind /dev/null /usr/sbin/nft")
+    with pytest.raises(CommandFailed, match="install the package nftables"):
+        await database.shell(install)
+    await database.shell("umount /usr/sbin/nft")
+    assert await site.open_addresses() == list(site.addresses)
+
+    has_unit = f"[ -e {UNITS}/raftmesh-dp.service ]"
+    await database.shell(f"umask 077; {install} & until {has_unit}; do sleep 0.01; done; kill -KILL $!")
+    assert "is in the mesh" in await database.shell(f"umask 077; {install}")
+    await site.served_in_mesh()
+    assert not await site.open_addresses()
+    assert "is ignored" not in await database.shell("journalctl --unit raftmesh-dp")
+
+
+async def test_doctor_names_the_faults_that_the_host_cannot_repair(site: Site) -> None:
+    async def until_doctor(text: str, *, is_shown: bool = True) -> None:
+        async def agrees() -> bool:
+            return (text in await site.cluster.raftmesh("doctor", "--output=json", check=False)) == is_shown
+
+        await eventually(agrees, f"{text!r} is shown by doctor: {is_shown}", poll_s=2)
+
+    site.web.write("/etc/nsswitch.conf", "hosts: files\n")
+    await until_doctor("nsswitch.conf")
+    site.web.write("/etc/nsswitch.conf", "hosts: files dns\n")
+    await until_doctor("nsswitch.conf", is_shown=False)
+    await site.web.shell("systemctl stop raftmesh-dp-rules")
+    await until_doctor("systemctl restart raftmesh-dp-rules")

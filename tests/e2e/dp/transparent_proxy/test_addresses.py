@@ -113,4 +113,4 @@ def test_a_proxy_without_the_capability_is_told_which_it_needs() -> None:
     script = "from dp.redirection import _check_capability; _check_capability()"
     command = [*as_user(PROXY_UID), sys.executable, "-c", script]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert "lacks the capability CAP_NET_ADMIN" in result.stderr
+    assert "lacks the capability CAP_NET_RAW" in result.stderr

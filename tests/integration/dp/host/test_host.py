@@ -79,7 +79,9 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     program.chmod(0o755)
     units = sorted((tmp_path / "etc/systemd/system").iterdir())
     assert [unit.name for unit in units] == [
+        "raftmesh-dp-drain.service",
         "raftmesh-dp-firewall.service",
+        "raftmesh-dp-online.service",
         "raftmesh-dp-rules.service",
         "raftmesh-dp.service",
     ]
@@ -135,9 +137,22 @@ def test_invalid_ports_are_refused(flags: str) -> None:
         from_flags(flags)
 
 
-@pytest.mark.parametrize("flag", ["", "--preserve-client-address"])
-def test_only_a_proxy_that_preserves_addresses_gets_the_capability(tmp_path: Path, flag: str) -> None:
+@pytest.mark.parametrize(
+    ("kernel", "flag", "capability"),
+    [
+        ("6.1.0-18-amd64", "", "CAP_NET_RAW"),
+        ("6.1.0-18-amd64", "--no-preserve-client-address", ""),
+        ("5.15.0", "", ""),
+        ("5.15.0", "--preserve-client-address", "CAP_NET_ADMIN"),
+    ],
+)
+@pytest.mark.skipif(find("ip") is None, reason="needs iproute2")
+def test_only_a_proxy_that_preserves_addresses_gets_the_capability(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kernel: str, flag: str, capability: str
+) -> None:
+    monkeypatch.setattr(os, "uname", lambda: os.uname_result(("Linux", "host", kernel, "", "")))
     write_files(replace(from_flags(f"--port 80 {flag}"), root=tmp_path))
     unit = (tmp_path / "etc/systemd/system/raftmesh-dp.service").read_text()
     settings = (tmp_path / "etc/raftmesh/dp/transparent-proxy.yaml").read_text()
-    assert ("CAP_NET_ADMIN" in unit) == ("preserveClientAddress" in settings) == bool(flag)
+    assert f"AmbientCapabilities=CAP_NET_BIND_SERVICE {capability}".strip() in unit.splitlines()
+    assert ("preserveClientAddress" in settings) == bool(capability)

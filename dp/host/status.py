@@ -1,0 +1,35 @@
+"""The result of the reconciler's last pass, which the runner reports to the control plane."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Final
+
+from dp.transparent_proxy import record
+from raftstore.private_files import write_private
+
+STALE_S: Final = 30.0
+STOPPED: Final = (
+    "nothing keeps this host's rules in place, because `raftmesh dp reconcile` has stopped; run `systemctl restart "
+    "raftmesh-dp-rules`"
+)
+
+
+def path() -> Path:
+    """Return the file for this network namespace. It has the monotonic time of the pass, and the problem."""
+    return record.path().with_suffix(".status")
+
+
+def write(problem: str) -> None:
+    """Publish the problem that a pass could not repair, or "". Raises OSError."""
+    write_private(path(), f"{time.monotonic()} {problem}".encode(), mode=0o644, durable=False)
+
+
+def read() -> str:
+    """Return the host's problem with its remedy; "" if it has none, or has never had a reconciler."""
+    try:
+        written_s, _, problem = path().read_text().partition(" ")
+        return STOPPED if time.monotonic() - float(written_s) > STALE_S else problem
+    except (OSError, ValueError):
+        return ""
