@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, Final
@@ -19,7 +19,7 @@ _SEARCH = re.compile(r"^\s*(?:search|domain)\s+([^\n#;]+)", re.MULTILINE)
 class NameServers:
     """The name servers of resolv.conf, which is read again when it has changed.
 
-    search: the domains that clients append to names, as of the last call of `current`.
+    search: the domains that clients append to names, as of the last call of `listed`.
     """
 
     PATH: Final = "/etc/resolv.conf"
@@ -31,14 +31,34 @@ class NameServers:
         self._checked_s = -CHECK_S
         self._seen = (0, 0)
         self._servers: list[str] = []
+        self._redirected: Sequence[str] = ()
 
-    def use(self, path: str) -> None:
-        """Read this file from now on."""
-        if Path(path) != self._path:
-            self._path, self._checked_s = Path(path), -CHECK_S
+    def use(self, path: str, redirected: Sequence[str] = ()) -> None:
+        """Read this file from now on.
+
+        Args:
+            redirected: The servers that the file listed when the rules were installed; empty if the rules name none.
+        """
+        if (Path(path), redirected) != (self._path, self._redirected):
+            self._path = Path(path)
+            self._redirected = redirected
+            self._checked_s = -CHECK_S
 
     def current(self) -> list[str]:
-        """Addresses in their order, as many as clients use."""
+        """Return the servers to which queries are forwarded, in their order."""
+        listed = self.listed()
+        if (
+            self._redirected
+            and listed
+            and listed[0] not in self._redirected
+            and ip_address(listed[0]).is_loopback
+        ):
+            # A new resolver of this host asks the former servers. Until the rules follow, its queries arrive here.
+            return list(self._redirected[:SERVERS_MAX])
+        return listed
+
+    def listed(self) -> list[str]:
+        """Return the addresses in the file, as many as clients use."""
         if self._clock() - self._checked_s >= CHECK_S:
             self._checked_s = self._clock()
             try:

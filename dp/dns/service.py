@@ -67,7 +67,7 @@ class NameService:
             ports.add(rules["dns"]["port"])
             networks, ipv6 = rules["vnet"]["networks"], ipv6 or installed.has_ipv6
             path = rules["dns"]["resolvConfigPath"] if path == NameServers.PATH else path
-        self._name_servers.use(path)
+        self._name_servers.use(path, (installed.name_servers or ()) if installed else ())
         addresses = ["0.0.0.0", "::"] if networks else ["127.0.0.1", "::1"]
         wanted = {(each, port) for each in addresses[: 1 + (ipv6 and self._has_ipv6)] for port in ports}
         if wanted == self._listening:
@@ -105,7 +105,7 @@ class NameService:
         """Return the message if resolv.conf names a server whose queries the rules do not redirect; else ""."""
         if installed.name_servers is None:
             return ""
-        for server in self._name_servers.current():
+        for server in self._name_servers.listed():
             if str(ip_address(server.partition("%")[0])) not in installed.name_servers:
                 return (
                     f"mesh DNS names do not resolve through {server}, which resolv.conf now lists; run {INSTALL} "

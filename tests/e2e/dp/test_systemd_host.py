@@ -300,7 +300,10 @@ async def test_an_installation_that_failed_can_be_repeated_with_its_join_token(s
     token = await site.cluster.raftmesh("generate", "join-token", "--service=db", "--uses=1")
     database.write("/root/join", token)
     await database.shell("chmod 600 /root/join")
-    install = f"raftmesh dp install db --join-token-file /root/join --port {PORT}/tcp"
+    database.write("/root/ca.pem", site.cluster.ca_path.read_text())
+    install = (
+        f"raftmesh dp install db --ca-cert-file /root/ca.pem --join-token-file /root/join --port {PORT}/tcp"
+    )
     with pytest.raises(CommandFailed, match=r"(?s)--port 25/tcp.*not an address of this host"):
         await database.shell(f"{install} --port 25 --address 192.0.2.1")
 

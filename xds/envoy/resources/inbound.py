@@ -10,7 +10,7 @@ from mesh.resource import SERVICE_TAG, ZONE_TAG
 from xds.ecds.split import as_listener_variant, encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, copy_draft, named_extension, seconds, serialized, wrap_value
+from xds.envoy.draft import Draft, copy_draft, duration, named_extension, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
 from xds.envoy.policies import callers, hooks, meshtls
@@ -24,6 +24,9 @@ ORIGINAL_SRC_FILTER = "envoy.filters.listener.original_src"
 ORIGINAL_SRC = "envoy.extensions.filters.listener.original_src.v3.OriginalSrc"
 CHECK_STATS = "system_liveness_check"
 CHECK_S = 30
+# Envoy pauses for a random part of the interval, so all attempts take about a second.
+CONNECT_ATTEMPTS = 11
+CONNECT_INTERVAL = "200ms"
 
 # The defaults of an inbound without a MeshTimeout.
 STREAM_IDLE_S = 3600
@@ -165,10 +168,22 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
     return [plain, foreign, secured]
 
 
+def _tcp_filter(inbound: Inbound) -> Draft:
+    proxy = hcm.tcp_proxy(inbound.cluster_name, inbound.cluster_name, TCP_IDLE_S)
+    if inbound.original_source and not inbound.in_container_network:
+        # A cluster member would repeat a refused connection, but its own has succeeded already (ADR 248).
+        interval = duration(CONNECT_INTERVAL)
+        proxy["typed_config"] |= {
+            "max_connect_attempts": wrap_value(CONNECT_ATTEMPTS),
+            "backoff_options": {"base_interval": interval, "max_interval": interval},
+        }
+    return proxy
+
+
 def _filter(inbound: Inbound) -> Draft:
     facts = inbound.facts
     if not is_http(facts.protocol):
-        return hcm.tcp_proxy(inbound.cluster_name, inbound.cluster_name, TCP_IDLE_S)
+        return _tcp_filter(inbound)
     route: Draft = {
         "match": {"prefix": "/"},
         "route": {
