@@ -34,12 +34,16 @@ JAVA = ("java", "-Xmx64m", "-XX:TieredStopAtLevel=1", "-cp", "/usr/share/java/zo
 ZOOKEEPER = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nclientPort=2181\nadmin.enableServer=false\n"
 
 
+@pytest_asyncio.fixture(scope="module", loop_scope="module", autouse=True)
+async def absent_resolver(shared_harness: MeshHarness) -> None:
+    await use_absent_resolver(shared_harness.directory, shared_harness.network)
+
+
 @pytest_asyncio.fixture(scope="module", loop_scope="module", params=[Path.DIRECT, Path.TRANSPARENT])
 async def members(
     request: pytest.FixtureRequest, shared_harness: MeshHarness
 ) -> AsyncIterator[list[Machine]]:
     """Three instances of one service."""
-    await use_absent_resolver(shared_harness.directory, shared_harness.network)
     deployment = Deployment(shared_harness, request.param, [])
     deployment.follows_readme = True
     await deployment.start()
