@@ -93,7 +93,12 @@ class Rules:
         # Linux only translates packets while a NAT chain exists, and a rule uses connection tracking.
         nat = Table("nat")
         nat.add("OUTPUT", Rule("RETURN", "keeps redirected connections alive", state="NEW"))
-        return [nat, mangle]
+        raw = Table("raw")
+        if self._redirect.inbound.preserve_client_address:
+            # Otherwise, the application's replies would leave for the client itself, which resets the connection.
+            raw.add("OUTPUT", self._from_client_address(ORIGINAL_SOURCE_ZONE))
+            mangle.add("OUTPUT", *self._replies_to_envoy())
+        return [raw, nat, mangle]
 
     @property
     def redirects_dns(self) -> bool:

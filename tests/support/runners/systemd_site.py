@@ -127,6 +127,8 @@ class Site:
 
 async def finish_boot(machine: SystemdMachine) -> None:
     await machine.shell("timeout 90 systemctl start multi-user.target")
+    # An IPv6 address is only usable after duplicate address detection, for which the boot does not wait.
+    await machine.shell("/lib/systemd/systemd-networkd-wait-online")
     assert "ordering cycle" not in await machine.shell("journalctl --boot")
 
 
