@@ -268,6 +268,8 @@ ALPN_CHECK = "raftmesh-check"
 """The protocol that a liveness check offers in its TLS handshake."""
 RETRIABLE_HEADER = "x-raftmesh-retriable"
 """A proxy adds it to its own error response if the request can be sent again without harm."""
+FAILING_HEADER = "x-raftmesh-failing"
+"""A sidecar adds it to the 4xx responses of an application that sends nothing but errors."""
 NO_DESTINATION_INBOUND = "self_transparentproxy_no_destination_inbound"
 # How the names of a proxy's own certificates begin, and those of the CAs that it trusts.
 MESH_IDENTITY_SECRET = "kri_mid_"

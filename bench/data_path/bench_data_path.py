@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from functools import partial
 from pathlib import Path
 
-from bench.data_path import load
+from bench.data_path import balancing, load
 from bench.data_path.ablation import ABLATIONS, ablation_patch
 from bench.data_path.meshes import ECHO_MODULE, BenchMesh, System
 from bench.harness import Figure, Report, digits, percentile
@@ -33,7 +33,7 @@ KUMA = "Kuma"
 FORMER = "d1564a98"
 # The cases in one zone, with their numbers of instances. Memory comes first, because Envoy reuses what it has freed.
 INSTANCES = {"memory": 1, "cpu": 1, "large": 1, "slow": 5, "failing": 5, "dropped": 2}
-DEFAULT_CASES = (*INSTANCES, "zones")
+DEFAULT_CASES = (*INSTANCES, "balancing", "zones")
 ROUND_TRIP_S = 0.05
 REQUESTS_PER_TURN = 1000
 
@@ -72,6 +72,8 @@ class Benchmark:
         systems = await self._systems()
         if services := {case: count for case, count in INSTANCES.items() if case in cases}:
             await self._in_one_zone(systems, services)
+        if "balancing" in cases:
+            await self._balancing(systems[0])
         if "zones" in cases:
             await self._across_zones(systems)
         if "profile" in cases or self._has_missed_cpu_target:
@@ -157,6 +159,14 @@ class Benchmark:
             for name, responses in outcomes.items()
         }
         self._compare("one of two gets no packets, served after more than 1 s", delayed, "%", FORMER)
+
+    async def _balancing(self, system: System) -> None:
+        if self._report.quick:
+            self._report.note("balancing is left out: its ejections need a full run")
+            return
+        async with self._mesh(system, "balancing", balancing.services()) as mesh:
+            await mesh.start(balancing.policies())
+            await balancing.measure(mesh, self._report)
 
     async def _across_zones(self, systems: Sequence[System]) -> None:
         throughputs = {}

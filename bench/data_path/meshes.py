@@ -31,17 +31,36 @@ http {{
     access_log off;
     sendfile on;
     keepalive_requests 1000000;
+{draws}
     server {{
-        listen 127.0.0.1:{port};
+        listen 127.0.0.1:{first_port}-{last_port};
         root {home};
+        set $instance {name};
         location = / {{ return 200 {name}; }}
         location /healthy {{ {healthy} }}
         location /slow {{ {slow} }}
         location /failing {{ {failing} }}
+{behaviours}
     }}
 }}
 """
 _HEALTHY = "echo_sleep 0.01; echo ok;"
+_WORKS = "echo_sleep 0.1; echo $instance;"
+_PERCENTAGES = (30, 50, 70, 90, 98)
+BEHAVIOURS = {
+    "slower": "echo_sleep 1; echo late;",
+    "silent": "echo_sleep 10;",
+    "500": "return 500;",
+    "closes": "return 444;",
+    "404": "return 404;",
+    "half-500": f"if ($draw50) {{ return 500; }} {_WORKS}",
+    "half-404": f"if ($draw50) {{ return 404; }} {_WORKS}",
+    **{
+        f"all-{share}-404": f"if ($draw{share}) {{ return 404 $instance; }} {_WORKS}"
+        for share in _PERCENTAGES
+    },
+}
+"""The bad instance's directives by path. All instances follow those that begin with `all-`."""
 
 
 class System(NamedTuple):
@@ -58,7 +77,7 @@ class System(NamedTuple):
 
 
 class BenchMesh:
-    """One caller, and servers with nginx. The first server is the bad instance for the paths /slow and /failing.
+    """One caller, and servers with nginx. The first server is the bad instance.
 
     Args:
         services: The number of instances of each service. Each case has its own, so that no ejection outlasts it.
@@ -164,14 +183,15 @@ class BenchMesh:
             {
                 "port": self.inbound_port(service),
                 "serviceAddress": "127.0.0.1",
-                "servicePort": NGINX_PORT,
+                # Inbounds with one application port would share their run of errors.
+                "servicePort": NGINX_PORT + list(self._services).index(service),
                 "tags": {"kuma.io/service": service, "kuma.io/protocol": "http"},
             }
             for service, instances in self._services.items()
             if number < instances
         ]
         server.token = await self.harness.token_for(cluster, server.document)
-        await _start_nginx(server, is_bad=number == 0)
+        await _start_nginx(server, ports=len(self._services), is_bad=number == 0)
         await server.start()
         return server
 
@@ -187,17 +207,25 @@ class BenchMesh:
         )
 
 
-async def _start_nginx(server: Proxy, *, is_bad: bool) -> None:
+async def _start_nginx(server: Proxy, *, ports: int, is_bad: bool) -> None:
     for name, size in FILES.items():
         with (server.directory / name).open("wb") as file:
             file.truncate(size)
+    draws = [f"split_clients $request_id $draw{share} {{ {share}% 1; * 0; }}" for share in _PERCENTAGES]
+    locations = [
+        f"location = /{path} {{ {directives if is_bad or path.startswith('all-') else _WORKS} }}"
+        for path, directives in BEHAVIOURS.items()
+    ]
     config = server.directory / "nginx.conf"
     config.write_text(
         _NGINX.format(
             module=ECHO_MODULE,
             home=server.directory,
-            port=NGINX_PORT,
+            first_port=NGINX_PORT,
+            last_port=NGINX_PORT + ports - 1,
             name=server.name,
+            draws="\n".join(draws),
+            behaviours="\n".join(locations),
             healthy=_HEALTHY,
             slow="echo_sleep 0.5; echo ok;" if is_bad else _HEALTHY,
             failing="return 500;" if is_bad else _HEALTHY,

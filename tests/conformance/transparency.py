@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from mesh.naming import RETRIABLE_HEADER
+from mesh.naming import FAILING_HEADER, RETRIABLE_HEADER
 from tests.conformance.score import differences
 from xds.envoy.messages.cluster import UNLIMITED
 from xds.envoy.messages.transparency import UPGRADE_POOL_FILTER
@@ -51,8 +51,10 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     rf"{_POOL}/commonHttpProtocolOptions/idleTimeout": ("0s", "0.500s", "3600s"),
     rf"Cluster/(localhost:|self_inbound)[^/]*{_POOL}/commonHttpProtocolOptions/idleTimeout": _ANY,
     rf"{_FILTER}/(localReplyConfig|earlyHeaderMutationExtensions)(/.*)?": _ANY,
-    r"/responseHeadersToRemove/\d+": (RETRIABLE_HEADER,),
+    r"/responseHeadersToRemove/\d+": (RETRIABLE_HEADER, FAILING_HEADER),
     r"/route/retryPolicy": ({"retryOn": "refused-stream", "numRetries": 3},),
+    # The mark of an instance that sends nothing but errors (ADR 249).
+    rf"Cluster/(localhost:|self_inbound)[^/]*{_POOL}/httpFilters(/.*)?": _ANY,
     # A health check does not keep an instance that is no longer ready.
     r"/ignoreHealthOnHostRemoval": (True,),
     r"/commonLbConfig/updateMergeWindow": ("0s",),

@@ -28,6 +28,9 @@ LEFT_S = 15.0
 NO_FALLBACKS: Patches = {
     "xds.envoy.resources.backends:activate_fallbacks": lambda original: lambda configs, _: Activated(configs)
 }
+NO_MARKS: Patches = {
+    "xds.envoy.messages.failing_instances:mark_responses": lambda original: lambda draft: None
+}
 EJECTS_INGRESSES: Patches = {
     "xds.envoy.resources.backends:_with_fallbacks": lambda original: (
         lambda *arguments, is_local: original(*arguments, is_local=True)
@@ -104,6 +107,27 @@ async def instances_respond_with_errors(rig: Rig) -> str:
             responders += await _responders(web, 1)
         _check_even(rig, responders, backends, f"with the statuses {statuses} everywhere")
     return f"{failed} failed at the bad instance"
+
+
+@scenario(BadInstancesAreAvoided, broken={"no-marks": NO_MARKS})
+async def instance_responds_with_404(rig: Rig) -> None:
+    """One of two instances responds to everything with 404, and is ejected. Mere bursts of 404 do not eject it."""
+    _, web, backends = await _start(rig, 2)
+    bad = backends[0]
+    bad.status = 404
+    deadline = time.monotonic() + LEFT_S
+    while bad.name in await _responders(web, 20):
+        rig.check(time.monotonic() < deadline, "the instance that responds with 404 still gets requests")
+    bad.status = 200
+    await _until_all_respond(web, backends)
+
+    # That spans two intervals of the outlier detection.
+    deadline = time.monotonic() + LEFT_S
+    while time.monotonic() < deadline:
+        bad.status = 404
+        _check_even(rig, await _responders(web), backends, "during a burst of bad requests")
+        bad.status = 200
+        await _responders(web, 20)
 
 
 async def _until_named(cluster: Cluster, instance: Proxy, code: str = "") -> None:

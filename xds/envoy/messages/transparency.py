@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from mesh.naming import RETRIABLE_HEADER
+from mesh.naming import FAILING_HEADER, RETRIABLE_HEADER
 from xds.envoy.draft import Draft, duration_ns, named_extension, seconds, wrap_value
 from xds.envoy.messages import cluster, hcm, sockets
 
@@ -134,7 +134,7 @@ def complete_outbound(draft: Draft) -> None:
     complete_listener(draft, FROM_APPLICATION)
     for manager in hcm.managers(draft):
         manager["http2_protocol_options"] |= _CANCELLATIONS
-        remove_retriable_mark(manager["route_config"])
+        remove_marks(manager["route_config"])
 
 
 def pool_upgrades_apart(manager: Draft) -> None:
@@ -190,15 +190,15 @@ def _mark_retriable_failures(manager: Draft) -> None:
         "headers_to_add": [{"header": {"key": RETRIABLE_HEADER, "value": "true"}}],
     }
     manager["local_reply_config"] = {"mappers": [mapper]}
-    remove_retriable_mark(manager["route_config"])
+    manager["route_config"]["response_headers_to_remove"] = [RETRIABLE_HEADER]
 
 
-def remove_retriable_mark(route_config: Draft) -> None:
-    """Remove the mark from responses that a proxy forwards, after it has decided on a retry.
+def remove_marks(route_config: Draft) -> None:
+    """Let a calling proxy remove the marks of the server's sidecar, after it has decided on retries and ejections.
 
     Otherwise an application that has executed its own request could relay the mark of a service that it called.
     """
-    route_config["response_headers_to_remove"] = [RETRIABLE_HEADER]
+    route_config["response_headers_to_remove"] = [RETRIABLE_HEADER, FAILING_HEADER]
 
 
 def retry_refused_streams(action: Draft) -> None:

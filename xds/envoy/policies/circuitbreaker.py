@@ -17,10 +17,11 @@ from mesh.kinds.traffic.meshcircuitbreaker import (
     SuccessRate,
 )
 from xds.envoy.draft import Draft, duration, seconds, wrap_value
-from xds.envoy.messages import cluster
+from xds.envoy.messages import cluster, failing_instances
 from xds.envoy.policies import hooks
 from xds.model.external_service import External
 from xds.model.inbound import Inbound
+from xds.model.inputs.facts import is_http
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.model.outbound import Backend
 
@@ -30,6 +31,9 @@ _ENVOY_BASE_EJECTION_S = 30
 # Each ejection lasts longer than the one before. With Envoy's limit, a recovered instance would wait for five minutes.
 # This one also keeps a failure within the 30 s that `doctor` looks back.
 FALLBACK_EJECTION_MAX_S = 20
+# The success-rate detector has no lower limit: a single error ejects an instance whose siblings have none. With two
+# instances, an error that both share would halve the capacity whenever one of them is just above the threshold.
+_FALLBACK_PERCENTAGE = FailurePercentage(minimum_hosts=3, request_volume=20, threshold=40)
 
 
 @hooks.CLUSTER.register(KIND)
@@ -40,6 +44,26 @@ def edit_backend(draft: Draft, backend: Backend | External) -> None:
         _limit_ejection_time(draft["outlier_detection"])
         # By default, an instance that returns and still fails would get requests for a second after its ejection.
         draft.setdefault("common_lb_config", {})["update_merge_window"] = seconds(0)
+        if is_http(backend.protocol):
+            _detect_fast_failures(draft, backend.protocol)
+
+
+def _detect_fast_failures(draft: Draft, protocol: str) -> None:
+    """Also eject the instances that least request prefers, although they never send many 5xx in a row (ADR 249).
+
+    The stored policy does not have these settings, because a Kuma zone would also apply them to zone proxies.
+    """
+    detection = draft["outlier_detection"]
+    enforced = wrap_value(_ENFORCED)
+    # A user may have added either detector to the fallback policy.
+    if detection.get("enforcing_failure_percentage") != enforced:
+        _failure_percentage(detection, _FALLBACK_PERCENTAGE)
+        # Failed connections have their own detector.
+        detection["enforcing_failure_percentage_local_origin"] = wrap_value(0)
+    # A matcher only tells errors from successes, but this detector needs the status.
+    needs_status = detection["enforcing_consecutive_gateway_failure"] == enforced
+    if protocol in failing_instances.PROTOCOLS and not needs_status:
+        failing_instances.count_marked_responses(draft)
 
 
 def _limit_ejection_time(detection: Draft) -> None:

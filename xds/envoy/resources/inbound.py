@@ -11,7 +11,7 @@ from xds.ecds.split import as_listener_variant, encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, copy_draft, named_extension, seconds, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
+from xds.envoy.messages import cluster, failing_instances, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
 from xds.envoy.policies import callers, hooks, meshtls
 from xds.model.inbound import Inbound
@@ -61,6 +61,8 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
     transparency.complete_cluster(draft)
     if is_http(facts.protocol):
         transparency.complete_application_pool(draft)
+    if facts.protocol in failing_instances.PROTOCOLS:
+        failing_instances.mark_responses(draft)
     if inbound.in_container_network:
         cluster.use_original_destination(draft)
         if facts.protocol == "http":

@@ -91,3 +91,28 @@ def test_an_ejection_moves_no_traffic_to_an_unreachable_instance() -> None:
 def test_both_policies_yield_to_the_checks_of_an_unreachable_majority() -> None:
     documents = [*INSTANCES, unreachable("api-2"), unreachable("api-3")]
     assert config(*documents, *FALLBACKS)[CLUSTER]["api"] == config(*documents)[CLUSTER]["api"]
+
+
+def _counts_marks(cluster: Json) -> bool:
+    (options,) = cluster["typedExtensionProtocolOptions"].values()
+    return "outlierDetection" in options
+
+
+def test_only_the_fallback_for_http_counts_marks_and_percentages() -> None:
+    http = Sidecar(*FALLBACKS).cluster(HTTP_CLUSTER)
+    assert _counts_marks(http)
+    assert http["outlierDetection"]["enforcingFailurePercentage"] == 100
+
+    own = to("MeshCircuitBreaker", {"outlierDetection": {"detectors": {"totalFailures": {"consecutive": 3}}}})
+    for other in (Sidecar(*FALLBACKS).cluster(TCP_CLUSTER), Sidecar(own, *FALLBACKS).cluster(HTTP_CLUSTER)):
+        assert not _counts_marks(other)
+        assert other["outlierDetection"]["enforcingFailurePercentage"] == 0
+
+
+def test_detectors_that_a_user_adds_to_the_fallback_keep_their_meaning() -> None:
+    edited = copy.deepcopy(FALLBACKS[0])
+    detectors = edited["spec"]["to"][0]["default"]["outlierDetection"]["detectors"]
+    detectors |= {"failurePercentage": {"threshold": 90}, "gatewayFailures": {"consecutive": 2}}
+    cluster = Sidecar(edited).cluster(HTTP_CLUSTER)
+    assert cluster["outlierDetection"]["failurePercentageThreshold"] == 90
+    assert not _counts_marks(cluster)

@@ -95,7 +95,7 @@ def gateway_routes(ctx: Context, value: Routes) -> Encoded:
     # The filters of all host names are turned off here, and each virtual host turns its own on again. Envoy updates
     # routes and filters separately, so this also names those that no policy has added. An unknown one runs for all.
     draft["typed_per_filter_config"] = _switch_filters(value.listeners, {"disabled": True})
-    transparency.remove_retriable_mark(draft)
+    transparency.remove_marks(draft)
     if value.sends_tags:  # Envoy applies the removal above after the headers of routes
         draft["request_headers_to_add"] = [{"header": {"key": TAGS_HEADER, "value": tags_header(value.tags)}}]
     return encode(ROUTE, value.name, serialized(hcm.ROUTES, draft))

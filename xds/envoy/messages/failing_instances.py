@@ -1,0 +1,68 @@
+"""Lets callers eject an instance that responds to everything with 4xx (ADR 249).
+
+A caller cannot tell such an instance from its own bad requests. The instance's sidecar can, because it sees the
+responses to all callers. So it marks the 4xx of an application that serves nobody, and callers count those as errors.
+"""
+
+from __future__ import annotations
+
+from mesh.naming import FAILING_HEADER
+from xds.envoy.draft import Draft, named_extension
+from xds.envoy.messages import cluster
+
+PROTOCOLS = ("http", "http2")
+"""The protocols with marks. A gRPC server always responds with 200."""
+ERRORS_MIN = 10
+ERRORS_MAX = 300
+"""The range of the number of consecutive errors before the first mark.
+
+Within it, the number is four times the longest recent run of errors that ended with a success. So an application that
+usually sends many 4xx needs a longer run than one that never does.
+"""
+DURATION_MIN_S = 2
+"""For how long these errors must last. A flood of bad requests would otherwise fit between two good ones."""
+
+_LUA = "envoy.extensions.filters.http.lua.v3.Lua"
+_CODEC = "envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec"
+# Each worker thread has its own variables. The clock has whole seconds, and may be set back.
+_SCRIPT = f"""\
+local errors = 0
+local tolerated = 0
+local first_error_at = 0
+
+function envoy_on_response(response)
+  local headers = response:headers()
+  local status = tonumber(headers:get(":status"))
+  if status < 400 then
+    tolerated = math.min(math.max(0.99 * tolerated, 4 * errors), {ERRORS_MAX})
+    errors = 0
+    return
+  end
+  if errors == 0 then
+    first_error_at = os.time()
+  end
+  errors = errors + 1
+  local is_unusual = errors >= math.max(tolerated, {ERRORS_MIN})
+  if status < 500 and is_unusual and math.abs(os.time() - first_error_at) > {DURATION_MIN_S} then
+    headers:replace("{FAILING_HEADER}", "true")
+  end
+end
+"""
+
+
+def mark_responses(draft: Draft) -> None:
+    """Let the cluster of an application mark its 4xx responses while it sends nothing but errors."""
+    # In the listener, the filter would also see the proxy's own denials and rate limits.
+    cluster.http_options(draft)["http_filters"] = [
+        named_extension("envoy.filters.http.lua", _LUA, {"default_source_code": {"inline_string": _SCRIPT}}),
+        named_extension("envoy.filters.http.upstream_codec", _CODEC, {}),
+    ]
+
+
+def count_marked_responses(draft: Draft) -> None:
+    """Let the outlier detection of a destination's cluster count marked responses as errors."""
+    # The matcher replaces Envoy's own rule for 5xx.
+    server_error = {"name": ":status", "range_match": {"start": 500, "end": 600}}
+    marked = {"name": FAILING_HEADER, "present_match": True}
+    rules = [{"http_response_headers_match": {"headers": [header]}} for header in (server_error, marked)]
+    cluster.http_options(draft)["outlier_detection"] = {"error_matcher": {"or_match": {"rules": rules}}}
