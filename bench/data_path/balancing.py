@@ -40,7 +40,13 @@ class Row(NamedTuple):
 _KINDS = ("slower", "silent", "500", "closes", "404", "half-500")
 WITH_TARGET = (*map(Row, _KINDS), Row("404", rate=150))
 LIMITS = (*(Row(kind, instances=2) for kind in _KINDS), Row("half-404"), Row("404", rate=3))
-HEALTHY = (Row("all-30-404"), Row("all-70-404"), Row("all-90-404"), Row("all-98-404", rate=150))
+HEALTHY = (
+    Row("all-30-404"),
+    Row("all-70-404"),
+    Row("all-90-404"),
+    Row("all-98-404", rate=150),
+    Row("all-30-500"),
+)
 
 
 def services() -> dict[str, int]:

@@ -54,6 +54,7 @@ BEHAVIOURS = {
     "closes": "return 444;",
     "404": "return 404;",
     "half-500": f"if ($draw50) {{ return 500; }} {_WORKS}",
+    "all-30-500": f"if ($draw30) {{ return 500 $instance; }} {_WORKS}",
     "half-404": f"if ($draw50) {{ return 404; }} {_WORKS}",
     **{
         f"all-{share}-404": f"if ($draw{share}) {{ return 404 $instance; }} {_WORKS}"
