@@ -1,6 +1,6 @@
 """All resources at one log index, as an immutable value.
 
-Built on hash-array-mapped tries (`immutables.Map`), so the view after a change shares almost all of
+Built on hash-array-mapped tries (raftstore/persistent_map.py), so the view after a change shares almost all of
 its memory with the previous one: keeping an old view costs a pointer, and readers block nothing.
 An API page, a KDS resume and `?at=<index>` read whichever view they hold.
 
@@ -19,10 +19,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
-import immutables
-
 from mesh.indexes import INDEXES, entries
 from mesh.resource import Resource, ResourceKey
+from raftstore.persistent_map import Map
 
 __all__ = ["INDEXES", "Change", "Changes", "View"]
 
@@ -69,7 +68,7 @@ class _Bucket:
 
     def __init__(
         self,
-        members: immutables.Map[Any, Any],
+        members: Map[Any, Any],
         base: tuple[Any, ...] | None = None,
         pending: tuple[Any, ...] = (),
     ) -> None:
@@ -152,7 +151,7 @@ class _Resources(Sequence[Resource]):
     __hash__ = None  # type: ignore[assignment]
 
 
-_EMPTY_BUCKET = _Bucket(immutables.Map())
+_EMPTY_BUCKET = _Bucket(Map())
 _Listed = _Bucket | tuple[ResourceKey, ...]
 
 
@@ -164,9 +163,9 @@ class View:
     def __init__(
         self,
         index: int,
-        records: immutables.Map[ResourceKey, Resource],
-        kinds: immutables.Map[tuple[str, str | None], _Bucket],
-        entries_by_key: immutables.Map[IndexKey, _Listed],
+        records: Map[ResourceKey, Resource],
+        kinds: Map[tuple[str, str | None], _Bucket],
+        entries_by_key: Map[IndexKey, _Listed],
     ) -> None:
         self.index = index
         self._records = records
@@ -175,7 +174,7 @@ class View:
 
     @staticmethod
     def empty() -> View:
-        return View(0, immutables.Map(), immutables.Map(), immutables.Map())
+        return View(0, Map(), Map(), Map())
 
     @staticmethod
     def of(resources: Iterable[Resource], index: int = 0) -> View:
@@ -326,10 +325,10 @@ def _index_changes(
 
 
 def _apply(
-    groups: immutables.Map[Any, _T],
+    groups: Map[Any, _T],
     changed: Mapping[Any, Mapping[Any, Any]],
     following: Callable[[_T | None, Mapping[Any, Any]], _T | None],
-) -> immutables.Map[Any, _T]:
+) -> Map[Any, _T]:
     """following: a group after changes of its members. None is a group without members."""
     if not changed:
         return groups
@@ -358,5 +357,5 @@ def _next_listed(listed: _Listed | None, changed: Mapping[ResourceKey, bool | No
     else:
         keys = [key for key, is_listed in {**dict.fromkeys(listed, True), **changed}.items() if is_listed]
     if len(keys) > _FEW:
-        return _Bucket(immutables.Map(dict.fromkeys(keys, True)))
+        return _Bucket(Map(dict.fromkeys(keys, True)))
     return tuple(sorted(keys)) or None

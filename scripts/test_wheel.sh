@@ -3,10 +3,11 @@
 #
 # It is installed with the locked dependencies into a fresh environment of the oldest and of the newest supported Python.
 # Both import every module and run one of the demos. A Python that is not on the PATH is installed by micromamba; without
-# that it is skipped with a message, unless ALL_PYTHONS is set. ONLY_NEWEST omits the oldest one.
+# that it is skipped with a message, unless ALL_PYTHONS is set. That also adds the versions between them.
+# ONLY_NEWEST omits the oldest one. The installation has no compiler, and no cache of compiled wheels.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-OLDEST=3.11 NEWEST=3.14
+OLDEST=3.11 BETWEEN="3.12 3.13" NEWEST=3.14
 wheel=$(realpath "$1") requirements=$PWD/requirements/run.txt
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -24,7 +25,7 @@ check() {  # VERSION [OPTION OF THE DEMO...]
         fi
     fi
     "$python" -m venv "$venv"
-    "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r "$requirements"
+    CC=false CXX=false "$venv/bin/pip" install --no-cache-dir --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r "$requirements"
     "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile --no-index "$wheel"
     "$venv/bin/python" -P - <<'END'
 import importlib, importlib.metadata
@@ -40,4 +41,7 @@ END
 }
 
 [[ -n ${ONLY_NEWEST:-} ]] || check "$OLDEST" --zones 2
+for version in ${ALL_PYTHONS:+$BETWEEN}; do
+    check "$version"
+done
 check "$NEWEST"

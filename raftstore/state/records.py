@@ -15,10 +15,10 @@ from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from typing import Any, TypeAlias
 
-from immutables import Map, MapMutation
 from msgspec import Struct
 
 from raftstore.codec import outcome_to_wire, pack, record_to_wire
+from raftstore.persistent_map import Map, MapMutation
 from raftstore.state.digest import Digest, hash_of
 from raftstore.types import Key, Outcome, Record, Scope
 

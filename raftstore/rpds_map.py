@@ -1,0 +1,69 @@
+"""The part of the interface of `immutables` that raftmesh uses, on top of `rpds-py`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, MutableMapping
+from typing import Any, Self, TypeVar
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class Map(Mapping[K, V]):
+    """An immutable mapping whose changed copies share most of its memory."""
+
+    __slots__ = ("_trie",)
+
+    def __init__(self, items: Mapping[K, V] | None = None) -> None:
+        from rpds import HashTrieMap  # not installed where `immutables` is
+
+        self._trie: HashTrieMap[K, V] = HashTrieMap.convert(items or {})
+
+    def __getitem__(self, key: K) -> V:
+        return self._trie[key]
+
+    def __iter__(self) -> Iterator[K]:
+        return iter(self._trie)
+
+    def __len__(self) -> int:
+        return len(self._trie)
+
+    def __hash__(self) -> int:
+        return hash(self._trie)
+
+    def get(self, key: K, default: Any = None) -> Any:
+        return self._trie.get(key, default)
+
+    def set(self, key: K, value: V) -> Map[K, V]:
+        """Return a copy with this item."""
+        return Map(self._trie.insert(key, value))
+
+    def delete(self, key: K) -> Map[K, V]:
+        """Return a copy without this key. Raises KeyError."""
+        return Map(self._trie.remove(key))
+
+    def mutate(self) -> MapMutation[K, V]:
+        """Return a mutable copy."""
+        return MapMutation(self._trie)
+
+
+class MapMutation(Map[K, V], MutableMapping[K, V]):
+    """A mutable copy of a Map."""
+
+    __slots__ = ()
+
+    def __setitem__(self, key: K, value: V) -> None:
+        self._trie = self._trie.insert(key, value)
+
+    def __delitem__(self, key: K) -> None:
+        self._trie = self._trie.remove(key)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        pass
+
+    def finish(self) -> Map[K, V]:
+        """Return the result."""
+        return Map(self._trie)

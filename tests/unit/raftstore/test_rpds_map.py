@@ -1,0 +1,31 @@
+"""The map for Python 3.14 behaves like a dict that is copied for each change."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from raftstore.rpds_map import Map
+
+
+def test_changes_leave_all_earlier_versions_as_they_were() -> None:
+    draws = random.Random(1)
+    versions: list[tuple[Map[int, int], dict[int, int]]] = [(Map(), {})]
+    for step in range(200):
+        before, model = versions[-1]
+        added, removed = draws.sample(range(30), 2)
+        expected = model | {added: step}
+        with before.mutate() as draft:
+            draft[added] = step
+            assert draft.pop(removed, None) == expected.pop(removed, None)
+            versions.append((draft.finish(), expected))
+        assert before.set(added, step).set(removed, 0).delete(removed) == Map(expected)
+    for version, model in versions:
+        assert dict(version.items()) == model
+        assert (len(version), version.get(7), 7 in version) == (len(model), model.get(7), 7 in model)
+
+
+def test_a_missing_key_cannot_be_deleted() -> None:
+    with pytest.raises(KeyError):
+        Map({1: 1}).delete(2)
