@@ -73,6 +73,7 @@ class SplitOptions(NamedTuple):
         closed_clusters: The clusters that the listener names, and that the proxy must not reach.
         bundle_prefixes: The ID prefixes of the trust domains in an inbound's trust bundle, which enforces them itself.
         denies_early: TCP connections are authorized at the end of the TLS handshake (xds/ecds/early_denial.py).
+        discovers_inspectors: The listener filters of a MeshPassthrough can come and go without a drain.
     """
 
     http: HttpDiscovery = HttpDiscovery.MANAGER
@@ -81,6 +82,7 @@ class SplitOptions(NamedTuple):
     closed_clusters: tuple[str, ...] = ()
     bundle_prefixes: tuple[str, ...] = ()
     denies_early: bool = False
+    discovers_inspectors: bool = False
 
 
 class Access(NamedTuple):

@@ -12,6 +12,7 @@ from itertools import chain, islice
 from typing import Any
 
 from mesh import signing_secrets
+from mesh.admission import collectors
 from mesh.documents.codec import unknown_fields
 from mesh.errors import FieldError
 from mesh.formats.dns_names import is_1123_subdomain, label_1035_errors
@@ -42,6 +43,7 @@ def validate(resource: Resource, reader: Reader | None = None) -> list[FieldErro
     errors = chain(
         _meta(resource, before),
         kind.validate(resource, before),
+        collectors.address_errors(resource, before),
         signing_secrets.reference_errors(resource, before),
     )
     reported = list(islice(errors, ERRORS_MAX))

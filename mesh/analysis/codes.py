@@ -452,6 +452,9 @@ CODES: dict[str, Code] = {
     "identity-change": Code("warning", "use raftmesh mesh migrate-identity"),
     "binding-side-effect": Code("warning", "review the selector, and the policies that the warning names"),
     "not-for-kuma-zones": Code("warning", "use a form that Kuma supports, or move these zones to raftmesh"),
+    "rate-limit-share-small": Code(
+        "warning", "state the same rate for a longer interval, or use a rate limit service"
+    ),
     "rate-limits-outdated": Code("warning", "run raftmesh install rate-limits"),
     # The checks of a replica. Each code names a topic, and each message includes its own remedy.
     "settings": Code("error", ""),

@@ -43,9 +43,6 @@ FIELDS: Mapping[str, Mapping[str, str]] = MappingProxyType(
             "conf.listeners[].tls.options": "there are no options",
         },
         "MeshIdentity": {"provider.extension": _EXTENSION},
-        "MeshOpenTelemetryBackend": {
-            "env": "only runners of Kuma use the environment of their host, and only for collectors with gRPC"
-        },
         "MeshTrust": {"origin": "the control plane writes status.origin"},
         "ZoneIngress": {
             "availableServices[].externalService": _LEGACY.format("ExternalService", "MeshExternalService")

@@ -45,6 +45,12 @@ TCP_PROXY = _NETWORK + "tcp_proxy.v3.TcpProxy"
 _CONNECTION_LIMIT = _NETWORK + "local_ratelimit.v3.LocalRateLimit"
 _NO_OP = _NETWORK + "set_filter_state.v3.Config"
 HTTP_FILTERS = _HTTP + "filter_chain.v3.FilterChainConfig"
+_LISTENER = TYPE_PREFIX + "envoy.extensions.filters.listener."
+_ORIGINAL_DST = _LISTENER + "original_dst.v3.OriginalDst"
+_INSPECTORS = {
+    "tls-inspector": _LISTENER + "tls_inspector.v3.TlsInspector",
+    "http-inspector": _LISTENER + "http_inspector.v3.HttpInspector",
+}
 _SERVER_TLS = TYPE_PREFIX + "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext"
 _PERMISSION_FILTERS = ("envoy.filters.http.rbac", "raftmesh.rbac.second")
 _ROUTE_FILTERS = "raftmesh.filters"
@@ -118,6 +124,8 @@ class _Splitter:
         self._authorizers: list[str] = []
 
     def split(self) -> SplitListener:
+        if self._options.discovers_inspectors:
+            self._move_inspectors()
         chains = self._listener.filter_chains
         authorizers = [self._split_chain(chain) for chain in chains]
         if self._route_suffixes:
@@ -161,7 +169,7 @@ class _Splitter:
         return tuple(self._authorizers)
 
     def _move(self, inline: Any, part: str, admitted: Condition | None = None) -> None:
-        """Replace the configuration of a network or HTTP filter by a reference to a new resource."""
+        """Replace the configuration of a filter by a reference to a new resource."""
         name = self._prefix + part
         type_url = inline.typed_config.type_url
         self._filters[name] = encode(
@@ -175,6 +183,26 @@ class _Splitter:
         if admitted is not None:
             self._access[name] = access_of(admitted)
             self._authorizers.append(name)
+
+    def _move_inspectors(self) -> None:
+        """Give the listener the same listener filters with and without protocol detection.
+
+        A change of that list drains all chains, including those with the first connections of an on-demand proxy.
+        """
+        filters = self._listener.listener_filters
+        types = [listener_filter.typed_config.type_url for listener_filter in filters]
+        if not types:
+            # Restoring the original destination once more has no effect, so that filter holds the inspectors' places.
+            for _ in range(1 + len(_INSPECTORS)):
+                filters.add(
+                    name="envoy.filters.listener.original_dst", typed_config={"type_url": _ORIGINAL_DST}
+                )
+        elif types != [_ORIGINAL_DST, *_INSPECTORS.values()]:
+            return  # a MeshProxyPatch has changed them
+        self._prefix = f"{self._name}/"
+        for inspector, (part, type_url) in zip(filters[1:], _INSPECTORS.items(), strict=True):
+            self._move(inspector, part)
+            inspector.config_discovery.type_urls[:] = [type_url, _ORIGINAL_DST]
 
     # --- network filters -------------------------------------------------------------------------
 

@@ -78,6 +78,7 @@ class Passthrough:
     caps_rto: bool = False  # see Client
     listener_keepalive: bool = False  # see Client
     allows_all: bool = True
+    discovers_inspectors: bool = False  # see Client
 
     @property
     def name(self) -> str:

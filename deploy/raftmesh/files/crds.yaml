@@ -6489,7 +6489,8 @@ spec:
                 description: 'The OTLP transport. By default, `grpc`. One of: grpc, http.'
                 type: string
               env:
-                description: The use of the `OTEL_EXPORTER_OTLP_*` environment variables on a proxy's host.
+                description: The use of the `OTEL_EXPORTER_OTLP_*` environment variables on a proxy's host. It only applies
+                  to gRPC.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 properties:

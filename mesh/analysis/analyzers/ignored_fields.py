@@ -64,6 +64,20 @@ def check_metrics_tls(policy: Resource, context: AnalysisContext) -> Iterator[Di
 
 
 @analyzer(
+    "ignored-field",
+    inputs=["MeshOpenTelemetryBackend"],
+    needs=Needs.DOCUMENT,
+    category=Category.ADVICE,
+    wording=verbatim,
+)
+def check_collector_env(backend: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report `env` for a collector with OTLP over HTTP, which Envoy calls without the runner."""
+    if backend.spec.env is not None and backend.spec.protocol == "http":
+        warning = "spec.env: has no effect with the protocol http; use grpc, or remove it"
+        yield about(backend, "ignored-field", _IGNORED, warning)
+
+
+@analyzer(
     "ignored-field", inputs=["Dataplane"], needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim
 )
 def check_inbound_states(dataplane: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:

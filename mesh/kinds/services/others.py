@@ -68,7 +68,7 @@ class OtelEndpoint(Model):
 
 
 class OtelEnv(Model):
-    """The use of the `OTEL_EXPORTER_OTLP_*` environment variables on a proxy's host.
+    """The use of the `OTEL_EXPORTER_OTLP_*` environment variables on a proxy's host. It only applies to gRPC.
 
     Attributes:
         mode: Whether the variables are ignored (`Disabled`), used if they are set (`Optional`), or `Required`.

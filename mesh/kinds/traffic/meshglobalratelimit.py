@@ -222,12 +222,17 @@ def _is_service_url(url: str) -> bool:
     return parts.scheme in ("http", "grpc", *TLS_SCHEMES) and bool(parts.port) and not has_more
 
 
+def uses_service(reader: Reader, mesh: str) -> bool:
+    """Return whether any policy of a mesh names a rate limit service."""
+    configs = (
+        config for policy in KIND.list(reader, mesh) for config in policy_checks.defaults_of(policy.spec)
+    )
+    return any(config.service.url for config in configs)
+
+
 def service_advice(policy: Resource[MeshGlobalRateLimit], reader: Reader) -> Iterator[str]:
     """Yield a reminder to update the rate limit service's configuration, if any policy of the mesh uses one."""
-    configs = (
-        each for other in KIND.list(reader, policy.mesh) for each in policy_checks.defaults_of(other.spec)
-    )
-    if any(config.service.url for config in configs):
+    if uses_service(reader, policy.mesh):
         yield (
             "the rate limit service only enforces the rates in its configuration; "
             f"update it with `raftmesh install rate-limits --mesh {policy.mesh}`"

@@ -205,6 +205,31 @@ async def test_meshpassthrough_neither_takes_nor_blocks_a_first_call(lazy: Lazy)
     await eventually(lambda: outside_says("outside"), "outside is open again")
 
 
+@pytest.mark.long
+async def test_a_first_connection_outlasts_the_first_and_the_last_meshpassthrough(lazy: Lazy) -> None:
+    match = {"type": "Domain", "value": "shop.example", "port": 443, "protocol": "tls"}
+
+    async def check_after_drain(outside: str) -> None:
+        async def has_drained() -> bool:
+            is_applied = await lazy.fetch(OUTSIDE, lazy.outside.port) == outside
+            return (
+                is_applied
+                and await lazy.proxies["web"].stat("listener_manager.total_.*(draining|warming)$") == 0
+            )
+
+        await eventually(has_drained, "what was replaced is drained")
+        writer.write(b"ping\n")
+        assert await reader.readline() == b"lines: ping\n"
+
+    async with lazy.connection((await lazy.service())[1], LINES) as (reader, writer):
+        await check_after_drain("outside")
+        async with lazy.policy(
+            "MeshPassthrough", {"default": {"passthroughMode": "Matched", "appendMatch": [match]}}
+        ):
+            await check_after_drain("closed")
+        await check_after_drain("outside")
+
+
 async def test_a_new_instance_has_what_its_workload_has_called(lazy: Lazy) -> None:
     (name, called), (_, other) = await lazy.service(), await lazy.service()
     assert await lazy.fetch(called) == "backend"

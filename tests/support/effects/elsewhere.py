@@ -37,6 +37,11 @@ _SHOWN: dict[str, dict[str, str]] = {
     "AccessRoleBinding": {
         f"{_ROLES}test_roles_are_given_by_name_and_by_group": "subjects[].type subjects[].name roles[]"
     },
+    "MeshOpenTelemetryBackend": {
+        "tests/unit/xds/envoy/observability/test_otel_pipes.py::test_the_runner_gets_the_env_of_the_backend": (
+            "env.mode env.precedence env.allowSignalOverrides"
+        )
+    },
     "MeshServiceProfile": {
         f"{_PROFILES}test_only_statuses_of_the_application_are_expected": "expectedStatuses[] expectedGrpcStatuses[]",
         f"{_PROFILES}test_a_guard_accepts_only_what_is_declared": "errorPercentage latencyP95",

@@ -24,7 +24,7 @@ from xds.envoy.draft import (
 from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, plain_socket, upstream_socket
 from xds.model.identity.tls import UpstreamTls
 from xds.model.inputs.facts import Pairs
-from xds.proto import msg, parse
+from xds.proto import msg, parse, serialize, unpack_any
 from xds.types import CHECKED, VARIANT_MARK, Encoded
 
 CLUSTER = "envoy.config.cluster.v3.Cluster"
@@ -80,12 +80,22 @@ def with_checks(plain: Encoded, fallbacks: tuple[str, ...] = ()) -> Encoded:
     set_checks(message)
     if CIRCUIT_BREAKER in fallbacks:
         message.ClearField("outlier_detection")
+        _clear_error_matcher(message)
         message.common_lb_config.ClearField("update_merge_window")
         if LOAD_BALANCING in fallbacks and message.lb_policy == message.LEAST_REQUEST:
             message.ClearField("lb_policy")
             message.ClearField("least_request_lb_config")
     checked = encode(types.CLUSTER, plain.name, message)
     return with_version(types.CLUSTER, checked, plain.version + VARIANT_MARK + checked.version)
+
+
+def _clear_error_matcher(message: Any) -> None:
+    packed = message.typed_extension_protocol_options.get(HTTP_OPTIONS)
+    # A MeshProxyPatch may have put anything there.
+    if packed is not None and packed.TypeName() == HTTP_OPTIONS:
+        options = unpack_any(packed)
+        options.ClearField("outlier_detection")
+        packed.value = serialize(options)
 
 
 def set_checks(message: Any) -> None:

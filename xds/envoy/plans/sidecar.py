@@ -266,6 +266,7 @@ def _transparent(
             holding=holding,
             caps_rto=client.caps_rto,
             allows_all=allowed.everything,
+            discovers_inspectors=client.discovers_inspectors,
         )
         yield from _passthrough(value)
         if proxying.inbound_port and not (has_catch_all and ip_version == 4):

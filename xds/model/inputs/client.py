@@ -19,6 +19,7 @@ CLIENT_STATS_FEATURE = "feature-traffic-stats-clients"
 LEAN_FEATURE = "feature-lean-stats"
 KEEPALIVE_FEATURE = "feature-listener-keepalive"
 DIRECT_IDENTITY_FEATURE = "feature-direct-access-identities"
+INSPECTOR_DISCOVERY_FEATURE = "feature-listener-filter-discovery"
 
 
 class Counting(IntFlag):
@@ -204,6 +205,11 @@ class Client:
     def verifies_instances(self) -> bool:
         """Whether its direct-access listeners name the server's identity. Adding that later would drain them."""
         return DIRECT_IDENTITY_FEATURE in self.features
+
+    @property
+    def discovers_inspectors(self) -> bool:
+        """Whether its outbound passthrough listeners get their inspectors by ECDS. Adding that would drain them."""
+        return INSPECTOR_DISCOVERY_FEATURE in self.features
 
     @property
     def lean_stats(self) -> bool:

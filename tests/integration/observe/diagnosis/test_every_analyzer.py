@@ -316,6 +316,29 @@ EXAMPLES = {
         "install rate-limits",
         policy("MeshGlobalRateLimit", "p", rules=[{"default": RATE_LIMIT}]),
     ),
+    "check_rate_limit_shares": Example(
+        "rate-limit-share-small",
+        "6 requests per 1s among 4 instances",
+        policy(
+            "MeshGlobalRateLimit",
+            "p",
+            rules=[{"default": {"http": {"requestRate": {"num": 6, "interval": "1s"}}}}],
+        ),
+        [
+            dataplane(f"api-{n}", service="api", address=f"10.0.0.{n}", tags={"kuma.io/protocol": "http"})
+            for n in range(1, 5)
+        ],
+    ),
+    "check_collector_env": Example(
+        "ignored-field",
+        "use grpc",
+        {
+            "type": "MeshOpenTelemetryBackend",
+            "mesh": "default",
+            "name": "p",
+            "spec": {"protocol": "http", "env": {"mode": "Required"}},
+        },
+    ),
     "check_opa_secrets": Example("opa-secret-missing", "denied until it does", opa(secret="rego")),
     "check_selected_opa_agents": Example("opa-absent", "selects proxies without OPA", OPA, CONNECTED_WEB),
     "check_opa_ports": Example("opa-without-http", "db:80", OPA, [DATABASE]),

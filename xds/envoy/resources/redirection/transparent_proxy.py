@@ -34,6 +34,8 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
             transparency.detect_dead_clients(draft, caps_rto=passthrough.caps_rto)
     draft["filter_chains"] = _chains(passthrough)
     hooks.PASSTHROUGH.apply(draft, passthrough)
+    if passthrough.discovers_inspectors:
+        hcm.serve_silent_clients(draft)  # also without inspectors, so that adding them changes nothing else
     transparency.complete_listener(draft, transparency.FROM_APPLICATION)
     if (held := passthrough.holding) is not None:
         is_ipv6 = passthrough.ip_version == 6
@@ -46,7 +48,12 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
     if inbound:  # its chains only change when a port is opened or closed
         return encode(LISTENER, name, body)
     closed = () if passthrough.allows_all else (name,)
-    options = SplitOptions(HttpDiscovery.FILTERS, restricts_destinations=True, closed_clusters=closed)
+    options = SplitOptions(
+        HttpDiscovery.FILTERS,
+        restricts_destinations=True,
+        closed_clusters=closed,
+        discovers_inspectors=passthrough.discovers_inspectors,
+    )
     return encode_listener(name, body, options)
 
 

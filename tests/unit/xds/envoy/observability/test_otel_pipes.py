@@ -74,3 +74,9 @@ def test_otherwise_envoy_needs_no_runner(inventory: dict[str, Any], features: tu
     found = sidecar(inventory, *features)
     assert "socketAddress" in address(found, "meshtrace:opentelemetry")
     assert not [route for route in found.routes(DYNAMIC) if route["match"]["path"] == "/otel"]
+
+
+def test_the_runner_gets_the_env_of_the_backend() -> None:
+    env = {"mode": "Required", "precedence": "ExplicitFirst", "allowSignalOverrides": False}
+    proxy = sidecar({"shared": HEADERS}, "feature-otel-via-kuma-dp", env=env)
+    assert document(proxy, "/otel")[0]["backends"][0]["envPolicy"] == env

@@ -1,0 +1,64 @@
+"""Refuses a telemetry collector with a mesh hostname, at which nothing would arrive.
+
+A proxy's own lookups and connections are not redirected. If they were, the collector's sidecar would trace and log each
+upload, and send that to the collector in turn.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from mesh.errors import FieldError
+from mesh.reader import Reader
+from mesh.resource import Resource
+
+# The field of each kind below which its collectors are.
+_SECTIONS = {
+    "MeshAccessLog": ".backends[",
+    "MeshMetric": ".backends[",
+    "MeshTrace": ".backends[",
+    "MeshOpenTelemetryBackend": ".endpoint.",
+}
+_ADDRESS_FIELDS = (".url", ".endpoint", ".address")
+# The domains of the default hostname generators, and of services by tags.
+_MESH_HOST = re.compile(r"(\w+://)?[\w.-]+\.mesh(\.local)?\.?([:/]|$)", re.IGNORECASE)
+_UNREACHABLE = (
+    "is a hostname of the mesh, which proxies cannot use for their own telemetry; use an address that their hosts "
+    "reach directly, at a port that the collector's proxy does not intercept"
+)
+
+
+def address_errors(resource: Resource, reader: Reader) -> Iterator[FieldError]:
+    """Yield an error for each collector with a mesh hostname, unless the stored resource already has it."""
+    if resource.kind not in _SECTIONS:
+        return
+    stored = reader.get(*resource.key)
+    known = set(_addresses(stored).values()) if stored is not None else set()
+    for path, address in _addresses(resource).items():
+        if address not in known and _MESH_HOST.match(address):
+            yield FieldError(path, _UNREACHABLE)
+
+
+def _addresses(resource: Resource) -> dict[str, str]:
+    return {
+        path: text
+        for path, text in _strings(msgspec.to_builtins(resource.spec), "spec")
+        if _SECTIONS[resource.kind] in path and path.endswith(_ADDRESS_FIELDS)
+    }
+
+
+def _strings(value: Any, path: str) -> Iterator[tuple[str, str]]:
+    if isinstance(value, str):
+        yield path, value
+    elif isinstance(value, dict):
+        for name, inner in value.items():
+            # The body of a log record is free-form.
+            if name != "body":
+                yield from _strings(inner, f"{path}.{name}")
+    elif isinstance(value, list | tuple):
+        for index, inner in enumerate(value):
+            yield from _strings(inner, f"{path}[{index}]")
