@@ -45,8 +45,9 @@ upgrade: setup ## lock the newest versions that pyproject.toml allows, then run 
 	VENV=$(VENV) scripts/lock.sh --upgrade
 	$(MAKE) test-all
 
+# Run `make test` with the versions that `pip install` installs today
 .PHONY: test-newest
-test-newest: ## run `make test` with the versions that `pip install` installs today
+test-newest:
 	@PYTHON=$(PYTHON) scripts/install.sh $(VENV)-newest newest
 	@touch $(VENV)-newest/.run $(VENV)-newest/.ready
 	$(MAKE) VENV=$(VENV)-newest test
@@ -171,6 +172,12 @@ test-wheel-newest:
 test-wheel: setup
 	@dist=$$(mktemp -d); trap 'rm -rf $$dist' EXIT; \
 	PYTHON=$(BIN)/python scripts/wheel.sh $$dist && scripts/test_wheel.sh $$dist/*.whl
+
+.PHONY: packages
+packages: setup ## build the wheel, the .deb, the .rpm and the tarball in dist/; needs micromamba, dpkg-deb and rpmbuild
+	@work=$$(mktemp -d); trap 'rm -rf $$work' EXIT; export PYTHON=$(BIN)/python SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct); \
+	scripts/wheel.sh $$work && scripts/package/tree.sh $$work/*.whl $$work/tree && \
+	scripts/package/pack.sh $$work/tree dist && cp $$work/*.whl dist && ls dist
 
 .PHONY: release
 release: setup ## as root, make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/development/releasing.md)

@@ -12,6 +12,9 @@ printf '%s\n' "$current" "$version" | sort --version-sort --check=quiet || fail 
 ! git rev-parse --quiet --verify "refs/tags/v$version" >/dev/null || fail "VERSION: the tag v$version exists; use a newer version"
 [[ -z $(git status --porcelain) ]] || fail "the checkout has uncommitted changes; commit or stash them"
 helm=$(PATH=${KUBE_TOOLS:-}/bin:$PATH command -v helm) || fail "helm is missing; put it on the PATH, or into \$KUBE_TOOLS/bin"
+for tool in micromamba dpkg-deb rpmbuild debootstrap systemd-nspawn; do
+    command -v $tool >/dev/null || fail "$tool is missing; install it, to build and test the host packages"
+done
 [[ $EUID == 0 ]] || fail "the journey test needs root, to create network namespaces"
 "$venv/bin/python" -m pytest -m long --ledger-check || fail "run \`make test-long\` until all have passed, and commit the ledger"
 
@@ -37,6 +40,9 @@ SOURCE_DATE_EPOCH=$(git log -1 --format=%ct) PYTHON=$venv/bin/python compose/whe
 cp compose/wheels/raftmesh-*.whl dist
 ALL_PYTHONS=yes scripts/test_wheel.sh dist/*.whl
 
+PYTHON=$venv/bin/python scripts/package/tree.sh dist/*.whl "$tools/tree"
+scripts/package/pack.sh "$tools/tree" dist
+
 docker build --quiet ${RAFTMESH_BASE:+--build-arg BASE="$RAFTMESH_BASE"} --tag "raftmesh:$version" \
     --label "org.opencontainers.image.version=$version" .
 docker run --rm "raftmesh:$version" version | grep --fixed-strings "$version"
@@ -50,9 +56,9 @@ tar -czf "dist/raftmesh-$version-site.tar.gz" -C build site
 
 "$tools/bin/cyclonedx-py" requirements requirements/run.txt --pyproject pyproject.toml --output-reproducible \
     --output-file "dist/raftmesh-$version.cdx.json"
-(cd dist && sha256sum raftmesh-* >SHA256SUMS)
+(cd dist && sha256sum raftmesh* >SHA256SUMS)
 
-WHEEL=$(realpath dist/*.whl) "$venv/bin/python" -m pytest tests/e2e/howto/test_journey.py -s -rs
+WHEEL=$(realpath dist/*.whl) "$venv/bin/python" -m pytest tests/e2e/howto/test_{journey,packages}.py -s -rs
 "$venv/bin/python" -m tests.support.kubernetes.guides --release dist
 
 git commit --quiet --all --message "Release $version"

@@ -42,6 +42,7 @@ _MOUNT_CGROUPS = "mount -t tmpfs tmpfs /sys/fs/cgroup; mount -t cgroup2 cgroup2 
 class SystemdMachine(Machine):
     """A machine under systemd-nspawn. It shares /usr and this checkout read-only; the rest of its disk is in `root`."""
 
+    shared_paths: tuple[str, ...] = ("/usr", str(CHECKOUT), sys.prefix, sys.base_prefix)
     _init_pid = 0
 
     @property
@@ -86,7 +87,7 @@ class SystemdMachine(Machine):
         """Switch it on, and wait until systemd accepts commands. Raises RigFailed."""
         # In the former namespace, rules and routes would survive, and hide the faults of a boot.
         await self.network.recreate(self.number)
-        shared = dict.fromkeys(["/usr", str(CHECKOUT), sys.prefix, sys.base_prefix])
+        shared = dict.fromkeys(self.shared_paths)
         nspawn = [
             "systemd-nspawn",
             "--boot",
@@ -102,7 +103,7 @@ class SystemdMachine(Machine):
             _MOUNT_CGROUPS,
             f"mkdir -p {self._cgroup}",
             f"echo $$ > {self._cgroup}/cgroup.procs",
-            f"mount --bind -o ro /usr {self.root}/usr",
+            f"mount --bind -o ro /usr {self.root}/usr" if "/usr" in shared else "",
             f"exec {shlex.join(nspawn)}",
         ]
         self.process.command = ["unshare", "--mount", "sh", "-ec", "\n".join(steps)]
