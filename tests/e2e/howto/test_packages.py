@@ -152,13 +152,14 @@ async def test_install_upgrade_and_remove(built: Path, tmp_path: Path, extension
             await host.shell("systemctl enable --now application")
             token = await cp.shell(f"raftmesh generate join-token --service {host.name}")
             await host.shell(
-                f"raftmesh dp install {host.name} --port {PORT} --drain-time 3s --join-token {token}"
+                f"raftmesh dp install {host.name} --port {PORT} --join-token {token}"
             )
 
         traffic = await keep_calling(web)
         for host in hosts:
             await host.install(built / "next", extension)
-            await until_only_current_runs(host)
+            await cp.shell("raftmesh doctor replicas --wait 1m")
+        await asyncio.gather(*map(until_only_current_runs, hosts))
         assert version_of(next(built.glob("next/*.whl"))) in await cp.shell("raftmesh cluster status")
         assert "no proxy is older" in await cp.shell("raftmesh inspect outdated-proxies 2>&1")
 
