@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from dp.control_plane import Bootstrap
+from dp.envoy import pidfd
 from raftstore.private_files import write_private
 
 FILE = "envoy.json"
@@ -79,7 +80,7 @@ class Adopted:
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
-        self._descriptor = os.pidfd_open(pid)
+        self._descriptor = pidfd.open_process(pid)
         self._exited = asyncio.Event()
         asyncio.get_running_loop().add_reader(self._descriptor, self._ended)
 
@@ -102,6 +103,6 @@ class Adopted:
         for number in (signal.SIGTERM, signal.SIGKILL):
             if self._exited.is_set():
                 return
-            signal.pidfd_send_signal(self._descriptor, number)
+            pidfd.send_signal(self._descriptor, number)
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._exited.wait(), STOP_GRACE_S)

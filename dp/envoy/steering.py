@@ -17,8 +17,9 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
+from dp.envoy import pidfd
+
 _SO_ATTACH_REUSEPORT_CBPF: Final = 51
-_SYS_PIDFD_GETFD: Final = 438  # on both x86-64 and ARM64
 # From linux/filter.h.
 _LOAD: Final = 0x20
 _MODULO: Final = 0x94
@@ -48,17 +49,17 @@ def steer(pid: int, numbers: range) -> None:
 
 def _sockets_of(pid: int) -> Iterator[socket.socket]:
     """Yield a copy of each socket of a process. It is closed at once, or it would keep a dead Envoy's port open."""
-    syscall = ctypes.CDLL(None, use_errno=True).syscall
     with contextlib.ExitStack() as stack:
-        process = os.pidfd_open(pid)
+        process = pidfd.open_process(pid)
         stack.callback(os.close, process)
         for name in os.listdir(f"/proc/{pid}/fd"):
-            descriptor = syscall(_SYS_PIDFD_GETFD, process, int(name), 0)
-            if descriptor < 0:
-                number = ctypes.get_errno()
-                if number != errno.EBADF:  # which means that it has been closed meanwhile
-                    raise OSError(number, f"pidfd_getfd: {os.strerror(number)}")
-            elif stat.S_ISSOCK(os.fstat(descriptor).st_mode):
+            try:
+                descriptor = pidfd.copy_descriptor(process, int(name))
+            except OSError as error:
+                if error.errno == errno.EBADF:
+                    continue  # it has been closed meanwhile
+                raise
+            if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
                 with socket.socket(fileno=descriptor) as sock:
                     yield sock
             else:

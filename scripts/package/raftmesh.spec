@@ -10,7 +10,7 @@ Summary: Service-mesh control plane for Envoy that needs no database
 License: Apache-2.0
 AutoReqProv: no
 Requires: glibc >= 2.31, libstdc++.so.6()(64bit), coreutils, grep
-Recommends: ca-certificates, iproute, iptables
+Recommends: ca-certificates, iproute, iptables, nftables
 
 %description
 The control plane, the proxy runner, Envoy and the command line, with their own Python.

@@ -151,9 +151,7 @@ async def test_install_upgrade_and_remove(built: Path, tmp_path: Path, extension
             host.write("/etc/systemd/system/application.service", APPLICATION)
             await host.shell("systemctl enable --now application")
             token = await cp.shell(f"raftmesh generate join-token --service {host.name}")
-            await host.shell(
-                f"raftmesh dp install {host.name} --port {PORT} --join-token {token}"
-            )
+            await host.shell(f"raftmesh dp install {host.name} --port {PORT} --join-token {token}")
 
         traffic = await keep_calling(web)
         for host in hosts:
