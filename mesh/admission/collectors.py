@@ -14,13 +14,12 @@ import msgspec
 
 from mesh.errors import FieldError
 from mesh.reader import Reader
+from mesh.registry import policies_with
 from mesh.resource import Resource
 
 # The field of each kind below which its collectors are.
 _SECTIONS = {
-    "MeshAccessLog": ".backends[",
-    "MeshMetric": ".backends[",
-    "MeshTrace": ".backends[",
+    **dict.fromkeys(policies_with(lambda kind: kind.has_otel_backends), ".backends["),
     "MeshOpenTelemetryBackend": ".endpoint.",
 }
 _ADDRESS_FIELDS = (".url", ".endpoint", ".address")
