@@ -23,7 +23,9 @@ from tests.support.paths import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str)
 # Quoted text that begins so is a command, or part of one; other tests read these.
-COMMANDS = r"(raftmesh|make|docker|curl|pip|apt|compose|python|pytest|kubectl|helm|server:|cluster|etcdutl|-)"
+COMMANDS = (
+    r"(raftmesh|make|docker|curl|pip|apt|tar |compose|python|pytest|kubectl|helm|server:|cluster|etcdutl|-)"
+)
 # What has brackets, or words in capitals that stand for others, is no message.
 PATTERN = r"[{}\[\]|=$]|\b[A-Z]{4,}\b"
 SECTIONS = {name for name, value in redact_settings(Config()).items() if isinstance(value, dict)}
