@@ -47,6 +47,7 @@ class SystemdMachine(Machine):
     """
 
     packages: Path | None = None
+    shared_paths: tuple[str, ...] = ("/usr", str(CHECKOUT), sys.prefix, sys.base_prefix)
     _init_pid = 0
     _has_networkd = False
 
@@ -95,7 +96,7 @@ class SystemdMachine(Machine):
         self._is_unplugged = False
         if self._has_networkd:
             await self._remove_addresses()
-        shared = sorted({str(CHECKOUT), sys.prefix, sys.base_prefix} - {"/usr"})
+        shared = sorted(set(self.shared_paths) - {"/usr"})
         usr = "--bind -o ro /usr"
         if self.packages is not None:
             usr = f"-t overlay -o ro,lowerdir={self.packages}/usr:/usr overlay"
@@ -114,7 +115,7 @@ class SystemdMachine(Machine):
             _MOUNT_CGROUPS,
             f"mkdir -p {self._cgroup}",
             f"echo $$ > {self._cgroup}/cgroup.procs",
-            f"mount {usr} {self.root}/usr",
+            f"mount {usr} {self.root}/usr" if "/usr" in self.shared_paths else "",
             f"exec {shlex.join(nspawn)}",
         ]
         self.process.command = ["unshare", "--mount", "sh", "-ec", "\n".join(steps)]
