@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from dp.conditions import HostMonitor
 from dp.control_plane import Bootstrap, with_admin_port
@@ -46,6 +46,9 @@ from dp.workdir import work_dir
 from mesh.conditions import Condition
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import race
+
+if TYPE_CHECKING:
+    from dp.cache.store import Cache
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -163,25 +166,31 @@ async def _serve(options: Options, signals: Signals) -> None:
             )
             host = HostMonitor()
             stack.callback(asyncio.ensure_future(host.run()).cancel)
-
-            def conditions() -> dict[Condition, str]:
-                known = {
-                    Condition.STORAGE: credential.storage_problem or (cache.error if cache else ""),
-                    Condition.REDIRECTION: redirection.problem,
-                    Condition.UNKNOWN_NAME: redirection.unknown_name(),
-                    Condition.RESOLVER: redirection.names.resolver_error() if redirection.names else "",
-                    Condition.OPA: opa_problem(),
-                }
-                return host.conditions(time.monotonic()) | {
-                    name: text for name, text in known.items() if text
-                }
-
-            reports = Reports(options, conditions)
+            reports = Reports(
+                options, partial(_conditions, host, credential, cache, redirection, opa_problem)
+            )
             watching = asyncio.ensure_future(reports.watch(admin, partial(setattr, readiness, "problem")))
             stack.callback(watching.cancel)
             start = partial(launcher.start, config)
             await _run_envoy(options, start, admin, refusal, signals, reports.deregister, host)
             await launcher.handovers.wait(stopping.result())
+
+
+def _conditions(
+    host: HostMonitor,
+    credential: Credential,
+    cache: Cache | None,
+    redirection: Redirection,
+    opa_problem: Callable[[], str],
+) -> dict[Condition, str]:
+    known = {
+        Condition.STORAGE: credential.storage_problem or (cache.error if cache else ""),
+        Condition.REDIRECTION: redirection.problem,
+        Condition.UNKNOWN_NAME: redirection.unknown_name(),
+        Condition.RESOLVER: redirection.names.resolver_error() if redirection.names else "",
+        Condition.OPA: opa_problem(),
+    }
+    return host.conditions(time.monotonic()) | {name: text for name, text in known.items() if text}
 
 
 async def _follow_replicas(

@@ -228,7 +228,7 @@ def _if_cut_off(evidence: Evidence, problem: Diagnostic, proxies: Sequence[Proxy
         return problem
     if problem.type == "Service" and _has_traffic(evidence, problem, proxies):
         problem = replace(problem, severity="warning", message=_CUT_OFF, remedy=_RECONNECT)
-        return with_detail(problem, "its calls go on, with the endpoints and policies of that moment")
+        return with_detail(problem, "its calls continue, with the endpoints and policies of that moment")
     problem = with_detail(
         problem, "a proxy that has only lost the control plane runs on with outdated endpoints"
     )
