@@ -13,22 +13,19 @@ import logging
 import os
 import resource
 import signal
-import socket
 import time
 from collections import Counter, deque
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from dp.transparent_proxy import record
+from dp.transparent_proxy import probe, record
 from dp.transparent_proxy.resolution import INSTALL
 from mesh.conditions import Condition
-from mesh.proxies.types import PROBE_TTL
 
 log = logging.getLogger("raftmesh.dp")
 
 CHECK_S: Final = 5.0
-PROBE_S: Final = 1.0
 # A resource is used up from this share on: some of it is always being released.
 EXHAUSTED_SHARE: Final = 0.97
 # Exits are counted for EXITS_S. A crash loop is over after two of its longest pauses, but not before CALM_S.
@@ -112,24 +109,12 @@ class HostMonitor:
         installed = record.read()
         if installed is None:
             return ""
-        if _is_probe_translated():
+        if probe.is_translated():
             self._working_rules = installed
             return ""
         # Not every kernel supports the rule for probes, so only its loss is evidence.
-        return _RULES_LOST if installed == self._working_rules else ""
-
-
-def _is_probe_translated() -> bool:
-    """Return whether the kernel has our NAT rules. The runner may not list them, but one changes a probe's address."""
-    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as client:
-        server.settimeout(PROBE_S)
-        client.settimeout(PROBE_S)
-        client.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, PROBE_TTL)
-        client.bind(("127.0.0.6", 0))
-        client.connect(server.getsockname())
-        accepted, (address, _) = server.accept()
-        accepted.close()
-        return bool(address != client.getsockname()[0])
+        has_worked = installed == self._working_rules or record.translates_probes()
+        return _RULES_LOST if has_worked else ""
 
 
 def check_local_ports(proc: Path = _PROC) -> str:

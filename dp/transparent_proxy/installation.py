@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from dp.errors import BadInput
-from dp.transparent_proxy import firewalld, record, routes
+from dp.transparent_proxy import firewalld, probe, record, routes
 from dp.transparent_proxy.checks import dns_lacks_tcp, has_own_resolver
 from dp.transparent_proxy.iptables import restore_text
 from dp.transparent_proxy.model import Family, Table
@@ -184,7 +184,11 @@ def install(
     host = Host(uid, _redirected_servers(settings), hardened=True, protection=protection)
     applied = _replace_rules(settings, host, tests, in_pod=in_pod)
     installed = _record(settings, uid, has_ipv6="ipv6" in _served_families(applied))
-    record.write(installed._replace(name_servers=asked))
+    # A runner that starts after the loss of the rules cannot find out whether this kernel supports the probe.
+    translates_probes = False
+    with contextlib.suppress(OSError):
+        translates_probes = probe.is_translated()
+    record.write(installed._replace(name_servers=asked), translates_probes=translates_probes)
     _warn_of_forwarding(settings)
     return [rule for result in applied.values() for rule in result.rules]
 

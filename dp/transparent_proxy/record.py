@@ -48,9 +48,13 @@ def path(namespace: str = "/proc/thread-self/ns/net") -> Path:
     return DIRECTORY / f"transparent-proxy-{os.stat(namespace).st_ino}.json"
 
 
-def write(installed: Installed) -> None:
-    """Record what was installed."""
-    host: dict[str, Any] = {**installed._asdict(), "cookie": _cookie()}
+def write(installed: Installed, *, translates_probes: bool = False) -> None:
+    """Record what was installed, and whether the rules were seen to change the address of a probe."""
+    host: dict[str, Any] = {
+        **installed._asdict(),
+        "cookie": _cookie(),
+        "translates_probes": translates_probes,
+    }
     document = {**host.pop("settings"), "host": host}
     DIRECTORY.mkdir(mode=0o755, parents=True, exist_ok=True)
     if DIRECTORY.stat().st_uid == os.geteuid():  # in a pod without root, it is a volume of the kubelet
@@ -68,6 +72,12 @@ def read() -> Installed | None:
     if "cookie" in host and host["cookie"] != _cookie():
         return None  # of a deleted namespace that had the same inode
     return Installed(settings, **{name: host[name] for name in Installed._fields if name in host})
+
+
+def translates_probes() -> bool:
+    """Return whether the recorded rules were seen to change the address of a probe. Raises OSError and ValueError."""
+    # It is no field of Installed, because node agents send that as an array to the sidecars of other releases.
+    return bool(json.loads(path().read_bytes()).get("host", {}).get("translates_probes"))
 
 
 def remove() -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from dp.conditions import CALM_S, HostMonitor, check_conntrack, check_local_ports
 from dp.dns.counts import RESOLVER_FORGOTTEN_S, ResolverHealth
+from dp.transparent_proxy import probe, record
 from mesh.conditions import Condition
 
 NAME = b"\2db\4test\0"
@@ -66,3 +67,14 @@ def test_a_resolver_fails_if_no_lookup_succeeds_for_a_while() -> None:
     resolver.add(NAME, "", 121)
     resolver.add(NAME, "no response", 122)
     assert not resolver.error(122)
+
+
+@pytest.mark.parametrize("has_worked", [True, False])
+def test_a_new_runner_misses_the_rules_that_worked_at_their_installation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_worked: bool
+) -> None:
+    monkeypatch.setattr(record, "DIRECTORY", tmp_path)
+    monkeypatch.setattr(probe, "is_translated", lambda: False)
+    record.write(record.Installed({"ipFamilyMode": "ipv4"}), translates_probes=has_worked)
+    found, _ = HostMonitor()._check()
+    assert (Condition.REDIRECTION in found) == has_worked
