@@ -146,10 +146,13 @@ class Reports:
         log.warning("control plane: failed to deregister this proxy: %s", reason)
         return False
 
-    async def watch(self, admin: Admin, on_problem: Callable[[str], None]) -> None:
+    async def watch(
+        self, admin: Admin, on_problem: Callable[[str], None], *, is_adopted: bool = False
+    ) -> None:
         """Report the host's problems, and ask what Envoy's rejections mean for its traffic, until cancelled.
 
         on_problem: called with the reason why the proxy is not ready, or with "", once that is known.
+        is_adopted: whether an earlier runner started this Envoy, and so may have reported conditions for it.
         """
         await self._explain_start(admin)
         told: object = ("", [], "")
@@ -179,6 +182,9 @@ class Reports:
                 if failures < FAILURES_MAX and getattr(error, "may_succeed", True):
                     continue
             on_problem(problem)
+            if is_adopted:
+                # Only now, so that readiness does not wait for a control plane.
+                told, is_adopted = None, False
 
     async def watch_proxyless(self) -> None:
         """Report storage errors and omitted server names, until cancelled. This is `watch` without an Envoy."""

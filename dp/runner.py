@@ -169,7 +169,10 @@ async def _serve(options: Options, signals: Signals) -> None:
             reports = Reports(
                 options, partial(_conditions, host, credential, cache, redirection, opa_problem)
             )
-            watching = asyncio.ensure_future(reports.watch(admin, partial(setattr, readiness, "problem")))
+            on_problem = partial(setattr, readiness, "problem")
+            watching = asyncio.ensure_future(
+                reports.watch(admin, on_problem, is_adopted=launcher.has_adopted)
+            )
             stack.callback(watching.cancel)
             start = partial(launcher.start, config)
             await _run_envoy(options, start, admin, refusal, signals, reports.deregister, host)

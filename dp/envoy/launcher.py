@@ -144,6 +144,11 @@ class Launcher:
             write_bootstrap(self._directory, self._bootstrap.config)
         return self._bootstrap
 
+    @property
+    def has_adopted(self) -> bool:
+        """Whether the next `start` returns the Envoy of an earlier runner."""
+        return isinstance(self._serving, Adopted)
+
     def _adopt(self, running: Running) -> Bootstrap:
         log.info("envoy: adopting process %d, which a previous runner started", running.pid)
         self._serving = Adopted(running.pid)

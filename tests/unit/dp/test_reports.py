@@ -41,3 +41,22 @@ def test_a_fault_is_withdrawn_although_the_response_to_its_report_was_lost() -> 
 
     run(watch())
     assert recorded == ["api.mesh", ""]
+
+
+def test_the_conditions_of_an_earlier_runner_are_withdrawn_without_delaying_readiness() -> None:
+    events: list[object] = []
+
+    class RecordedReports(Reports):
+        async def _report(self, *, deregisters: bool) -> Recorded:
+            events.append(self._listed_conditions())
+            return Recorded("", [])
+
+    async def watch() -> None:
+        reports = RecordedReports(Options(("https://cp.test:5678",), "web", "default", skip_verify=True))
+        envoy: Any = _HealthyEnvoy()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(reports.watch(envoy, events.append, is_adopted=True), 120)
+
+    run(watch())
+    assert events[:2] == ["", []]
+    assert events.count([]) == 1
