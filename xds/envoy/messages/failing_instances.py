@@ -25,6 +25,7 @@ DURATION_MIN_S = 2
 _LUA = "envoy.extensions.filters.http.lua.v3.Lua"
 _CODEC = "envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec"
 # Each worker thread has its own variables. The clock has whole seconds, and may be set back.
+# An application may echo a mark from its client, or relay one that it got over a TCP route, so that is removed.
 _SCRIPT = f"""\
 local errors = 0
 local tolerated = 0
@@ -32,6 +33,7 @@ local first_error_at = 0
 
 function envoy_on_response(response)
   local headers = response:headers()
+  headers:remove("{FAILING_HEADER}")
   local status = tonumber(headers:get(":status"))
   if status < 400 then
     tolerated = math.min(math.max(0.99 * tolerated, 4 * errors), {ERRORS_MAX})
