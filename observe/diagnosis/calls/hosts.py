@@ -175,6 +175,8 @@ def _at_servers(evidence: Evidence, effect: ProbableCause, hosts: Sequence[_Host
 
 def _at_callers(effect: ProbableCause, callers: Mapping[tuple[str, str], Sequence[_Host]]) -> list[_Host]:
     """Return the hosts that explain the failures of their calls; none if those of another service fail, too."""
+    if effect.problem.code == "name-not-resolved" and not effect.is_counted:
+        return []  # a name of the mesh, for which the runner asks no resolver
     guilty = []
     for caller in {(call.caller_mesh, call.caller) for call in effect.calls}:
         hosts = [host for host in callers.get(caller, ()) if effect.problem.code in host.meaning.at_caller]

@@ -240,18 +240,23 @@ def _has_traffic(evidence: Evidence, problem: Diagnostic, proxies: Sequence[Prox
     if evidence.traffic.now - max(map(since_s, proxies)) < evidence.window_s + evidence.lag_s:
         return False
 
-    def succeeding() -> set[tuple[str, str]]:
+    def succeeding() -> set[tuple[str, str, str]]:
         names = set()
         for (_, target), values in evidence.traffic.calls():
             if _mostly_succeeds(values):
-                names.add((target.mesh, service_name(target)))
+                names.add((target.mesh, service_name(target), target.zone))
         for (_, target), values in evidence.traffic.inbounds():
             for identity, share in () if values.duration_s else values.callers.items():
                 if _mostly_succeeds(share):
-                    names.add((target.mesh, identity.rpartition("/")[2]))
+                    names.add((target.mesh, identity.rpartition("/")[2], ""))
         return names
 
-    return (problem.mesh, problem.name) in evidence.once("succeeding", succeeding)
+    names = evidence.once("succeeding", succeeding)
+    if (problem.mesh, problem.name, problem.zone) in names:
+        return True
+    # Calls without a zone may be those of a namesake that has taken over.
+    zones = {service.zone for service in evidence.services(problem.mesh, problem.name)}
+    return zones <= {"", problem.zone} and (problem.mesh, problem.name, "") in names
 
 
 def _mostly_succeeds(values: Values) -> bool:

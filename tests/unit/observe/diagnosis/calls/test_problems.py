@@ -1000,6 +1000,17 @@ def test_a_service_whose_calls_go_on_is_cut_off_and_not_dead() -> None:
     assert problem.severity == "error" and "outdated endpoints" in problem.detail
 
 
+def test_calls_that_another_zone_answers_do_not_show_that_a_service_runs() -> None:
+    (((source, target), values),) = call("ac", failed=0).items()
+    found = problems({(source, target._replace(zone="west")): values}, insight("c-1", disconnectTime=NOON))
+    assert brief(found) == ["error no-healthy-endpoint c"]
+
+
+def test_a_failing_resolver_does_not_explain_an_unknown_name_of_the_mesh() -> None:
+    both = ailing("a-1", "ResolverFailing", unknownName="typo.mesh")
+    assert any("typo.mesh" in problem.detail for problem in problems({}, both))
+
+
 def test_a_proxyless_client_need_not_have_dialled_anything() -> None:
     client = proxy("d-1") | {"labels": {PROXYLESS: "true"}}
     assert problems({}, client, insight("d-1", state="starting")) == []
