@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from functools import lru_cache
 from typing import Annotated
 
 import msgspec
@@ -43,6 +44,9 @@ from xds.server.addresses import plain_address
 TIMEOUT_S = 5.0
 # Writes of errors per second and worker. A deregistration needs no limit: an Envoy has only one.
 CONDITION_WRITES_PER_S = 10
+# The same for each proxy, so that one runner cannot use up the writes of all.
+PROXY_WRITES_PER_S, PROXY_WRITES_AT_ONCE = 0.5, 5
+_PROXY_BUDGETS_MAX = 1024
 CONDITIONS_MAX = 16
 
 _Name = Annotated[str, msgspec.Meta(max_length=253, pattern=r"\A[!-~]*\Z")]
@@ -76,6 +80,20 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     omitted_sni: Annotated[dict[_Name, _Name], msgspec.Meta(max_length=OMITTED_SNI_MAX)] = {}
 
 
+class WriteBudget:
+    """Limits the writes of conditions, for each proxy and for all together."""
+
+    def __init__(self) -> None:
+        self._of_all = TokenBucket(CONDITION_WRITES_PER_S, CONDITION_WRITES_PER_S)
+        self._of_proxy = lru_cache(_PROXY_BUDGETS_MAX)(
+            lambda key: TokenBucket(PROXY_WRITES_PER_S, PROXY_WRITES_AT_ONCE)
+        )
+
+    def take(self, key: ResourceKey, now: float) -> bool:
+        """Count a write to an insight at a monotonic time. Returns False if it exceeds a limit."""
+        return self._of_proxy(key).take(now) and self._of_all.take(now)
+
+
 class RunnerReports:
     """Handles the requests of one worker. authentication: checks the token; has no side effects."""
 
@@ -83,7 +101,7 @@ class RunnerReports:
         self._store = store
         self._live = live
         self._authentication = authentication
-        self._condition_writes = TokenBucket(CONDITION_WRITES_PER_S, CONDITION_WRITES_PER_S)
+        self._condition_writes = WriteBudget()
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post(PATH, self.handle)]
@@ -132,8 +150,8 @@ class RunnerReports:
             )
             if wanted == last:
                 return last
-            if state == last.state and not self._condition_writes.take(time.monotonic()):
-                raise BootstrapError(503, "too many runners are reporting errors; retry")
+            if state == last.state and not self._condition_writes.take(key, time.monotonic()):
+                raise BootstrapError(503, "too many errors are being reported; retry")
             cause = "proxy reported on its host" if state == last.state else "proxy deregistered"
             write, precondition = newest_replaced(insight, wanted)
             index = (
