@@ -83,7 +83,7 @@ class HostMonitor:
             # A condition must be seen twice to begin, and be absent twice to end: rules may just be under repair.
             for condition in (found.keys() & suspected.keys()) - self._confirmed.keys():
                 self._confirmed[condition] = found[condition]
-                log.error("host: %s", found[condition])
+                log.error("host: %s: %s", condition, found[condition])
             for condition in self._confirmed.keys() - found.keys() - suspected.keys():
                 del self._confirmed[condition]
             suspected = found

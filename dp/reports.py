@@ -157,11 +157,16 @@ class Reports:
         await self._explain_start(admin)
         told: object = ("", [], "")
         problem, failures, pause_s = "", 0, 0.0
+        rejected: str | None = None
         while True:
             await asyncio.sleep(pause_s)
             pause_s = max(pause_s, CHECK_S)
-            try:
+            # An Envoy without file descriptors does not respond, and just then its conditions matter.
+            with contextlib.suppress(Failed):
                 _, rejected = await admin.request("GET", REJECTED)
+            if rejected is None:
+                continue
+            try:
                 conditions = self._listed_conditions()
                 # The log keeps conditions for one Envoy, so its successor needs them again.
                 run_id = current_run_id(self._options.work_dir) if conditions else ""
@@ -175,8 +180,6 @@ class Reports:
                         log.error("envoy: %s; `raftmesh doctor dataplane` shows why", problem)
                     pause_s = min(2 * pause_s, PROBLEM_PAUSE_S_MAX) if problem else CHECK_S
                     told, failures = news, 0
-            except Failed:
-                continue
             except (NotRecorded, TimeoutError) as error:
                 failures, pause_s = failures + 1, min(2 * pause_s, ASK_PAUSE_S_MAX)
                 if failures < FAILURES_MAX and getattr(error, "may_succeed", True):

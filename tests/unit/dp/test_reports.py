@@ -7,6 +7,7 @@ import contextlib
 from typing import Any
 
 from chaos.virtual_time import run
+from dp.http.client import Failed
 from dp.options import Options
 from dp.reports import Recorded, Reports
 from mesh.conditions import Condition
@@ -60,3 +61,33 @@ def test_the_conditions_of_an_earlier_runner_are_withdrawn_without_delaying_read
     run(watch())
     assert events[:2] == ["", []]
     assert events.count([]) == 1
+
+
+def test_a_condition_is_reported_although_envoy_no_longer_responds() -> None:
+    conditions: dict[Condition, str] = {}
+    recorded = []
+
+    class ExhaustedEnvoy(_HealthyEnvoy):
+        has_responded = False
+
+        async def request(self, method: str, path: str) -> tuple[int, str]:
+            if self.has_responded:
+                conditions[Condition.OPEN_FILES] = "its limit is 70 open files"
+                raise Failed("timed out")
+            self.has_responded = True
+            return 200, ""
+
+    class RecordedReports(Reports):
+        async def _report(self, *, deregisters: bool) -> Recorded:
+            recorded.append(list(self._conditions()))
+            return Recorded("", [])
+
+    async def watch() -> None:
+        options = Options(("https://cp.test:5678",), "web", "default", skip_verify=True)
+        reports = RecordedReports(options, conditions.copy)
+        envoy: Any = ExhaustedEnvoy()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(reports.watch(envoy, lambda problem: None), 120)
+
+    run(watch())
+    assert recorded == [[Condition.OPEN_FILES]]
