@@ -146,19 +146,27 @@ class Reports:
         log.warning("control plane: failed to deregister this proxy: %s", reason)
         return False
 
-    async def watch(self, admin: Admin, on_problem: Callable[[str], None]) -> None:
+    async def watch(
+        self, admin: Admin, on_problem: Callable[[str], None], *, is_adopted: bool = False
+    ) -> None:
         """Report the host's problems, and ask what Envoy's rejections mean for its traffic, until cancelled.
 
         on_problem: called with the reason why the proxy is not ready, or with "", once that is known.
+        is_adopted: whether an earlier runner started this Envoy, and so may have reported conditions for it.
         """
         await self._explain_start(admin)
         told: object = ("", [], "")
         problem, failures, pause_s = "", 0, 0.0
+        rejected: str | None = None
         while True:
             await asyncio.sleep(pause_s)
             pause_s = max(pause_s, CHECK_S)
-            try:
+            # An Envoy without file descriptors does not respond, and just then its conditions matter.
+            with contextlib.suppress(Failed):
                 _, rejected = await admin.request("GET", REJECTED)
+            if rejected is None:
+                continue
+            try:
                 conditions = self._listed_conditions()
                 # The log keeps conditions for one Envoy, so its successor needs them again.
                 run_id = current_run_id(self._options.work_dir) if conditions else ""
@@ -172,13 +180,14 @@ class Reports:
                         log.error("envoy: %s; `raftmesh doctor dataplane` shows why", problem)
                     pause_s = min(2 * pause_s, PROBLEM_PAUSE_S_MAX) if problem else CHECK_S
                     told, failures = news, 0
-            except Failed:
-                continue
             except (NotRecorded, TimeoutError) as error:
                 failures, pause_s = failures + 1, min(2 * pause_s, ASK_PAUSE_S_MAX)
                 if failures < FAILURES_MAX and getattr(error, "may_succeed", True):
                     continue
             on_problem(problem)
+            if is_adopted:
+                # Only now, so that readiness does not wait for a control plane.
+                told, is_adopted = None, False
 
     async def watch_proxyless(self) -> None:
         """Report storage errors and omitted server names, until cancelled. This is `watch` without an Envoy."""
