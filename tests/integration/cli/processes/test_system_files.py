@@ -44,6 +44,18 @@ def test_systemd_accepts_all_units(tmp_path: Path) -> None:
         assert fault(f"raftmesh{arguments}") == ""
 
 
+def test_a_replica_can_start_before_the_proxy_of_a_host_with_chrony(tmp_path: Path) -> None:
+    assert install(tmp_path) == 0
+    folder = tmp_path / "systemd/system"
+    chrony_order = "Wants=time-sync.target\nBefore=time-sync.target\nAfter=network.target"
+    (folder / "chrony.service").write_text(f"[Unit]\n{chrony_order}\n[Service]\nExecStart={PROGRAM}\n")
+    # A proxy without a cache waits for the replica. If its unit says so, systemd reports a mutual wait as a cycle.
+    waiting = "[Unit]\nWants=chrony.service raftmesh-cp.service\nAfter=raftmesh-cp.service\n"
+    proxy = folder / "raftmesh-dp.service"
+    proxy.write_text(units.proxy(PROGRAM, ["dp", "run"], "kuma-dp", 30) + waiting)
+    output_of("systemd-analyze", "verify", "--man=no", proxy)
+
+
 def test_an_edited_unit_is_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert install(tmp_path) == install(tmp_path) == 0
     unit = tmp_path / "systemd/system/raftmesh-cp.service"
