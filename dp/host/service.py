@@ -84,7 +84,7 @@ def preserves_addresses_by_default() -> bool:
         # The application's access rules may depend on the addresses that it has seen so far.
         installed = load((DIRECTORY / "transparent-proxy.yaml").read_text())
         return bool(installed["redirect"]["inbound"].get("preserveClientAddress"))
-    return find("ip") is not None and not units.marks_need_net_admin()
+    return not units.marks_need_net_admin()
 
 
 def create_directory(wanted: Installation) -> Path:

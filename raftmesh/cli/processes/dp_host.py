@@ -142,7 +142,13 @@ class InstallFlags:
 @output_option()
 def install(service: str, flags: InstallFlags, output: str) -> None:
     """Install a proxy for a service of this host (systemd)."""
-    from dp.host.checks import check_control_plane, check_own_address, check_owned_by_root, check_program
+    from dp.host.checks import (
+        check_control_plane,
+        check_own_address,
+        check_owned_by_root,
+        check_packages,
+        check_program,
+    )
     from dp.host.service import check_other, create_user, remove, start, systemctl_path, write_files
     from dp.transparent_proxy.installation import DEFAULT_USER, user_id
     from dp.transparent_proxy.ssh import ssh_ports, with_open_ssh
@@ -155,6 +161,7 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
     exclusive(tokens, required=True)
     require_root()
     systemctl_path()
+    check_packages()
     # The file may have been deleted after the first installation.
     if os.path.exists(flags.join_token_file) or (flags.join_token_file and not flags.cp_addresses):
         flags = replace(

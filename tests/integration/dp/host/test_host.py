@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from dp.errors import BadInput
-from dp.host.checks import check_owned_by_root, is_loopback, route_to, writable_by_others
+from dp.host.checks import check_owned_by_root, check_packages, is_loopback, route_to, writable_by_others
 from dp.host.service import Installation, check_other, write_files
-from dp.transparent_proxy.programs import find
+from dp.transparent_proxy.programs import CannotInstall, find
 from dp.transparent_proxy.settings import merge_settings, read_file
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from
 from tests.support.cli.arguments import parse_flags
@@ -52,6 +52,18 @@ def test_the_key_of_the_cache_stays_until_the_cache_is_turned_off(tmp_path: Path
     assert "--cache-dir /var/lib/raftmesh-dp" in unit.read_text()
     write_files(replace(installation(tmp_path), has_cache=False))
     assert not key.exists() and "--cache" not in unit.read_text()
+
+
+def test_all_missing_packages_are_named_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr("dp.transparent_proxy.programs.PLACES", [str(tmp_path)])
+    with pytest.raises(CannotInstall, match=r": iptables nftables iproute2$"):
+        check_packages()
+    (tmp_path / "nft").touch(0o755)
+    with pytest.raises(CannotInstall, match=r": iproute2$"):
+        check_packages()
+    (tmp_path / "ip").touch(0o755)
+    check_packages()
 
 
 def test_a_host_has_one_proxy(tmp_path: Path) -> None:
