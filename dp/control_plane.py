@@ -25,6 +25,7 @@ from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
 from mesh.proxies.types import PROBE_FEATURE
 from mesh.tasks.backoff import Backoff
+from raftmesh_api.transport.tls import verifying_context
 from raftmesh_api.version import installed_version
 
 log = logging.getLogger("raftmesh.dp")
@@ -210,7 +211,7 @@ def tls_context(options: Options) -> ssl.SSLContext:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     elif (ca_cert := options.current_ca()) is not None:
-        context = ssl.create_default_context(cadata=ca_cert.decode())
+        context = verifying_context(ca_pem=ca_cert.decode())
     else:
         context = ssl.create_default_context()
     context.minimum_version = ssl.TLSVersion.TLSv1_2

@@ -16,6 +16,8 @@ import grpc
 import grpc.aio
 from cryptography import x509
 
+from raftmesh_api.transport.tls import verifying_context
+
 PORT = 5685
 CONNECT_TIMEOUT_S = 10.0
 # Kuma disconnects clients that ping more often than every 15 s. A Global that vanishes is noticed after both.
@@ -133,9 +135,7 @@ async def _presented_certificate(host: str, port: int, address: GlobalAddress) -
 
 
 def _tls(address: GlobalAddress) -> ssl.SSLContext:
-    context = ssl.create_default_context(cadata=address.ca.decode() or None)
-    # A join token may pin a chain without its root. gRPC accepts that, so this probe must, too.
-    context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
+    context = verifying_context(ca_pem=address.ca.decode() or None)
     context.set_alpn_protocols(["h2"])
     if address.skip_verify:
         context.check_hostname = False

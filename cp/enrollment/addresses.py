@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from cp.pki.certificates.own_names import default_address
 from cp.pki.certificates.server_tls import existing_files, server_files, trust_anchors
-from cp.pki.certificates.x509 import host_names
+from cp.pki.certificates.x509 import host_names, is_ca
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.runtime.settings.api_server import Https
@@ -95,6 +95,9 @@ def server_ca(config: Config, server: Server) -> str:
     certificate, _ = server_files(config, settings.tls_cert_file, settings.tls_key_file)
     # An operator's file may contain the private key, too.
     anchors = x509.load_pem_x509_certificates(trust_anchors(config, certificate))
+    if server == "proxies":
+        # The bootstrap refuses a bundle that also has the server's own certificate, as a full chain does.
+        anchors = list(filter(is_ca, anchors)) or anchors
     return "".join(anchor.public_bytes(Encoding.PEM).decode() for anchor in anchors)
 
 

@@ -34,6 +34,7 @@ from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.reader import Reader
 from mesh.records import REPLICA_PORT
 from mesh.resource import Resource, ResourceKey
+from raftmesh_api.transport.tls import verifying_context
 from raftstore.errors import StoreError
 from raftstore.port import Store
 
@@ -128,9 +129,8 @@ def _context(config: Config) -> ssl.SSLContext | bool:
     if not kds.tls_enabled:
         return False
     certificate, _ = server_files(config, kds.tls_cert_file, kds.tls_key_file)
-    context = ssl.create_default_context(cadata=trust_anchors(config, certificate).decode())
+    context = verifying_context(ca_pem=trust_anchors(config, certificate).decode())
     context.check_hostname = False
-    context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     return context
 
 

@@ -49,6 +49,7 @@ from raftmesh_api.headers import (
 )
 from raftmesh_api.transport.limits import PAGE_SIZE_MAX
 from raftmesh_api.transport.responses import ApiResponse, ResponseTooLarge
+from raftmesh_api.transport.tls import verifying_context
 from raftmesh_api.transport.urls import is_confidential
 
 log = logging.getLogger("raftmesh.client")
@@ -504,7 +505,7 @@ def tls_context(control_plane: ControlPlane) -> ssl.SSLContext | None:
     if not any(address.startswith("https:") for address in control_plane.addresses):
         return None  # reading the system's CA certificates takes a while
     try:
-        context = ssl.create_default_context(cafile=control_plane.ca_cert_file or None)
+        context = verifying_context(ca_file=control_plane.ca_cert_file or None)
         if control_plane.skip_verify:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE

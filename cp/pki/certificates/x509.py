@@ -195,6 +195,14 @@ def self_signed(
     return Pair(certificate.public_bytes(_PEM), private_pem(key))
 
 
+def is_ca(certificate: x509.Certificate) -> bool:
+    """Return whether its basic constraints allow it to sign certificates."""
+    try:
+        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+    except x509.ExtensionNotFound:
+        return False
+
+
 def host_names(certificate: x509.Certificate) -> list[str]:
     """Return the DNS names and IP addresses for which a certificate is valid."""
     try:

@@ -28,7 +28,7 @@ from cryptography import x509
 from cp.http_errors import Problem
 from cp.limits import BODY_BYTES_MAX, BODY_TIMEOUT_S, YAML_INLINE_BYTES_MAX
 from cp.net.request_body import check_document, parse_yaml_inline
-from cp.pki.certificates.x509 import host_names
+from cp.pki.certificates.x509 import host_names, is_ca
 from cp.proxies.server.bootstrap_config import (
     ADMIN_SOCKET,
     SOCKET_PATH_MAX,
@@ -90,7 +90,8 @@ TOKEN_REQUIRED = (
 )
 NOT_A_CA = (
     "caCert: is not a CA certificate (its basic constraints have CA: false); set --ca-cert-file of the proxy to the "
-    "CA that signed the control plane's certificate"
+    "CA that signed the control plane's certificate, or save that CA as ca.crt beside the control plane's "
+    "tlsCertFile and generate a new join token"
 )
 
 # Finds a stored resource by kind, mesh and name.
@@ -335,7 +336,7 @@ class Bootstrap:
             raise BootstrapError(
                 400, "caCert: is not a PEM certificate; check --ca-cert-file of the proxy"
             ) from None
-        if not all(map(_is_ca, certificates)):
+        if not all(map(is_ca, certificates)):
             raise BootstrapError(400, NOT_A_CA)
         return pem
 
@@ -506,13 +507,6 @@ def _host(authority: str) -> str | None:
         return urlsplit(f"//{authority}").hostname
     except ValueError:
         return None
-
-
-def _is_ca(certificate: x509.Certificate) -> bool:
-    try:
-        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    except x509.ExtensionNotFound:
-        return False
 
 
 def _matches(name: str, host: str) -> bool:

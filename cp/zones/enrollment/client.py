@@ -10,6 +10,7 @@ from cp.enrollment.join_tokens import CannotEnroll
 from cp.net.fetch import FetchError, fetch, open_session
 from cp.zones.enrollment.messages import BODY_BYTES_MAX, PATH, Request, Response
 from raftmesh_api.transport.join_token import JoinToken
+from raftmesh_api.transport.tls import verifying_context
 
 CONNECT_TIMEOUT_S = 5.0
 TIMEOUT_S = 15.0
@@ -22,11 +23,9 @@ async def request_enrollment(token: JoinToken, request: Request) -> tuple[Respon
         CannotEnroll: Global refuses the zone or is unreachable. Each line of the message is one reason.
     """
     try:
-        tls = ssl.create_default_context(cadata=token.ca_cert)
+        tls = verifying_context(ca_pem=token.ca_cert)
     except (ssl.SSLError, TypeError):
         raise CannotEnroll("the CA certificate in the join token is corrupt; copy the token again") from None
-    # With an operator's own certificate, the token may pin an intermediate CA.
-    tls.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     headers = {"Authorization": f"Bearer {token.credential}"}
     data = msgspec.json.encode(request)
     failures = []

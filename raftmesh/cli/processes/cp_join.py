@@ -38,6 +38,7 @@ from raftmesh.client.errors import decode_response
 from raftmesh.client.transport import Request, RequestFailed, Timeout, send
 from raftmesh_api.cluster import JOIN_CLUSTER, JoinRequest, JoinResponse
 from raftmesh_api.transport.join_token import InvalidJoinToken, JoinToken, parse_join_token, unverified_claims
+from raftmesh_api.transport.tls import verifying_context
 from raftstore import build
 from raftstore.log.data_directory import DataDir, read_meta
 from raftstore.net.certificate_parts import new_ec_key, private_pem
@@ -243,9 +244,7 @@ def _unusable_settings(reload: Reload, settings: Mapping[str, Any]) -> list[str]
 
 async def _ask(token: JoinToken, request: JoinRequest) -> JoinResponse:
     """Return the response of the first replica that can decide. Raises CannotJoin."""
-    tls = ssl.create_default_context(cadata=token.ca_cert)
-    # With an operator's own PKI, the token may have the server's chain without its root.
-    tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    tls = verifying_context(ca_pem=token.ca_cert)
     deadline = time.monotonic() + PATIENCE_S
     while True:
         unreachable = []

@@ -24,6 +24,7 @@ from raftmesh.cli.processes.dp_flags import RunFlags
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from, token_to_install
 from raftmesh.cli.processes.dp_service import ServiceFlags
 from raftmesh_api.transport.join_token import JoinToken, parse_join_token, unverified_claims
+from tests.generated_outages.certificates import Authority
 from tests.support.cli.arguments import parse_flags
 from tests.support.cp.worker import Api, ApiFactory
 
@@ -226,3 +227,25 @@ async def test_the_join_token_of_an_ingress_admits_one_ingress(api: Api) -> None
     assert unverified_claims(ingress.token)["Scope"] == ["ingress"]
     with pytest.raises(BootstrapRefused, match="limit of uses"):
         await start_ingress("--join-token", text, "--name", "second")
+
+
+async def test_a_join_token_verifies_an_operators_certificate_without_its_root(
+    make_api: ApiFactory, tmp_path: Path
+) -> None:
+    chain = tmp_path / "chain.pem"
+    chain.write_bytes(Authority().issue("localhost"))
+    port = free_port()
+    api = await make_api(
+        RAFTMESH_GENERAL_WORK_DIR=str(tmp_path),
+        RAFTMESH_DP_SERVER_INTERFACE="127.0.0.1",
+        RAFTMESH_DP_SERVER_PORT=str(port),
+        RAFTMESH_DP_SERVER_TLS_CERT_FILE=str(chain),
+        RAFTMESH_DP_SERVER_TLS_KEY_FILE=str(chain),
+        RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER="true",
+    )
+    await api.mesh()
+    token = replace(await join_token(api), addresses=(f"https://localhost:{port}",))
+    flags = ["--state-dir", str(tmp_path / "state"), "--join-token"]
+    with pytest.raises(BadInput, match="not from the token's cluster"):
+        await start(*flags, replace(token, ca_cert=Authority().pem.decode()).text())
+    assert (await start(*flags, token.text())).token
