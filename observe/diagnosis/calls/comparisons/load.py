@@ -25,7 +25,7 @@ _OF_APPLICATION = (
     "application-resets",
     "no-response",
 )
-_OF_OVERLOAD = (*_OF_APPLICATION, "client-errors", "calls-failing", "circuit-breaker-open", "rate-limited")
+_OF_OVERLOAD = (*_OF_APPLICATION, "calls-failing", "circuit-breaker-open", "rate-limited")
 # A queue or a pool can absorb a surge for this long.
 _LEAD_S = 300.0
 _ATTEMPTS_MIN = 1.5
