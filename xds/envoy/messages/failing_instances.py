@@ -21,6 +21,9 @@ usually sends many 4xx needs a longer run than one that never does.
 """
 DURATION_MIN_S = 2
 """For how long these errors must last. A flood of bad requests would otherwise fit between two good ones."""
+GAPS_MIN = 10
+GAP_S_MAX = 5
+"""They must also last for this many mean gaps between two successes. A longer gap counts as GAP_S_MAX."""
 
 _LUA = "envoy.extensions.filters.http.lua.v3.Lua"
 _CODEC = "envoy.extensions.filters.http.upstream_codec.v3.UpstreamCodec"
@@ -30,6 +33,9 @@ _SCRIPT = f"""\
 local errors = 0
 local tolerated = 0
 local first_error_at = 0
+local success_at = nil
+local successes = 0
+local gap = 0
 
 function envoy_on_response(response)
   local headers = response:headers()
@@ -38,6 +44,10 @@ function envoy_on_response(response)
   if status < 400 then
     tolerated = math.min(math.max(0.99 * tolerated, 4 * errors), {ERRORS_MAX})
     errors = 0
+    local now = os.time()
+    successes = math.min(successes + 1, 20)
+    gap = gap + (math.min(math.abs(now - (success_at or now)), {GAP_S_MAX}) - gap) / successes
+    success_at = now
     return
   end
   if errors == 0 then
@@ -45,7 +55,8 @@ function envoy_on_response(response)
   end
   errors = errors + 1
   local is_unusual = errors >= math.max(tolerated, {ERRORS_MIN})
-  if status < 500 and is_unusual and math.abs(os.time() - first_error_at) > {DURATION_MIN_S} then
+  local duration = math.max({DURATION_MIN_S}, {GAPS_MIN} * gap)
+  if status < 500 and is_unusual and math.abs(os.time() - first_error_at) > duration then
     headers:replace("{FAILING_HEADER}", "true")
   end
 end
