@@ -1,0 +1,109 @@
+"""The filter that marks the responses of an instance that serves nobody, in a real Envoy (ADR 249)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import aiohttp
+import pytest
+from aiohttp import test_utils, web
+
+from chaos.waiting import eventually
+from dp.envoy.process import find_envoy
+from dp.ports import free_ports
+from mesh.naming import FAILING_HEADER
+from raftmesh.demo.processes import Process
+from xds.envoy.draft import Draft, Typed, named_extension
+from xds.envoy.messages import cluster
+from xds.envoy.messages.failing_instances import DURATION_MIN_S, mark_responses
+
+pytestmark = pytest.mark.long
+
+_FILTERS = "envoy.extensions.filters"
+
+
+def _with_types(value: object) -> object:
+    if isinstance(value, list):
+        return list(map(_with_types, value))
+    if not isinstance(value, dict):
+        return value
+    fields = {name: _with_types(inner) for name, inner in value.items()}
+    return fields | {"@type": f"type.googleapis.com/{value.name}"} if isinstance(value, Typed) else fields
+
+
+def _bootstrap(port: int, application_port: int | None) -> str:
+    def address(number: int | None) -> Draft:
+        return {"address": {"socket_address": {"address": "127.0.0.1", "port_value": number}}}
+
+    endpoints = [{"lb_endpoints": [{"endpoint": address(application_port)}]}]
+    application: Draft = {"name": "app", "load_assignment": {"cluster_name": "app", "endpoints": endpoints}}
+    cluster.set_http_version(application, http2=False)
+    mark_responses(application)
+    routes = [{"match": {"prefix": "/"}, "route": {"cluster": "app"}}]
+    manager = {
+        "stat_prefix": "app",
+        "route_config": {"virtual_hosts": [{"name": "app", "domains": ["*"], "routes": routes}]},
+        "http_filters": [named_extension("router", f"{_FILTERS}.http.router.v3.Router", {})],
+    }
+    http = named_extension(
+        "http", f"{_FILTERS}.network.http_connection_manager.v3.HttpConnectionManager", manager
+    )
+    listener = address(port) | {"filter_chains": [{"filters": [http]}]}
+    return json.dumps(_with_types({"static_resources": {"listeners": [listener], "clusters": [application]}}))
+
+
+@pytest.fixture
+async def client(tmp_path: Path) -> AsyncIterator[aiohttp.ClientSession]:
+    """A client of an application that responds with the status in the path, and always sends the mark itself."""
+
+    async def respond(request: web.BaseRequest) -> web.Response:
+        return web.Response(status=int(request.path[1:]), headers={FAILING_HEADER: "true"})
+
+    (port,) = free_ports(1)
+    async with (
+        test_utils.RawTestServer(respond) as server,
+        aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session,
+    ):
+        options = [
+            "--concurrency",
+            "1",
+            "--disable-hot-restart",
+            "--config-yaml",
+            _bootstrap(port, server.port),
+        ]
+        envoy = Process("envoy", [str(find_envoy("")), *options], tmp_path / "envoy.log")
+
+        async def is_listening() -> bool:
+            with contextlib.suppress(aiohttp.ClientConnectionError):
+                async with session.get("/200"):
+                    return True
+            return False
+
+        await envoy.start()
+        try:
+            await eventually(is_listening, envoy.log_tail)
+            yield session
+        finally:
+            await envoy.stop()
+
+
+async def test_only_a_lasting_absence_of_successes_is_marked(client: aiohttp.ClientSession) -> None:
+    async def is_marked(status: int) -> bool:
+        async with client.get(f"/{status}") as response:
+            assert response.status == status
+            return FAILING_HEADER in response.headers
+
+    for _ in range(5):
+        await asyncio.sleep(2)
+        assert not await is_marked(200)
+    # For so quiet an instance, this is an ordinary gap between two good requests.
+    for _ in range(20 * DURATION_MIN_S):
+        assert not await is_marked(404)
+        await asyncio.sleep(0.1)
+    await eventually(lambda: is_marked(404), "the instance is marked", 60, poll_s=0.1)
+    assert not await is_marked(200)
+    assert not await is_marked(404)
