@@ -20,12 +20,12 @@ from tests.pairwise import parties
 from tests.pairwise.behaviours import BEHAVIOURS
 from tests.pairwise.behaviours.assertions import SERVED, identities, outcome, sees
 from tests.pairwise.covering import world_of
-from tests.pairwise.dimensions import Case, Proxy
+from tests.pairwise.dimensions import Case, Line, Proxy
 from tests.pairwise.dimensions import Path as Via
 from tests.pairwise.kubernetes import ACCOUNT
 from tests.pairwise.rules import Rule
 from tests.pairwise.scene import Declined, Scene, Target, Violated, ask
-from tests.pairwise.services import EAST, NAMESPACE, WEST, Json
+from tests.pairwise.services import EAST, KUMA_ON_KUBERNETES, KUMA_ZONES, NAMESPACE, WEST, Json
 from tests.pairwise.site import Site, with_origin
 from tests.pairwise.world import SIDECARS, World
 from tests.support.protocols import clients
@@ -207,7 +207,12 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
         lists = [
             await (await world.site.zone(each)).call("GET", f"/problems?mesh={world.mesh}") for each in zones
         ]
-        listed = (problem for found in lists for problem in found["items"])
+        listed = [
+            problem
+            for found in lists
+            for problem in found["items"]
+            if not await _only_lacks_older_meshes(world, problem)
+        ]
         problems[:] = [
             problem for problem in listed if is_warning(problem) and not _callees(problem) & failing
         ]
@@ -219,6 +224,23 @@ async def _has_no_warning(scenes: Sequence[Scene]) -> None:
         await eventually(is_silent, "a healthy mesh has no warning", RECOVERY_S)
     except RigFailed as error:
         raise Violated(f"{error}: {problems}") from None
+
+
+async def _only_lacks_older_meshes(world: World, problem: Json) -> bool:
+    """Return whether a problem only says that the site's zone of Kuma 3.0 does not get the resources of 2.14 worlds."""
+    zone = problem["name"]
+    if problem["code"] != "zone-not-synchronised" or zone not in (
+        KUMA_ZONES[Line.V3],
+        KUMA_ON_KUBERNETES[Line.V3],
+    ):
+        return False
+    uncopied = (await world.site.top.call("GET", f"/zone-links/{zone}"))["problems"]
+    print(f"{zone} lacks resources, because: {sorted({entry['reason'] for entry in uncopied})}")
+    meshes = (await world.site.top.call("GET", "/meshes"))["items"]
+    older = {mesh["name"] for mesh in meshes if mesh.get("compatibility") != Line.V3}
+    return bool(uncopied) and all(
+        entry["side"] == "here" and (entry["mesh"] or entry["name"]) in older for entry in uncopied
+    )
 
 
 def _callees(problem: Json) -> set[str]:
