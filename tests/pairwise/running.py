@@ -235,12 +235,14 @@ async def _only_lacks_older_meshes(world: World, problem: Json) -> bool:
     ):
         return False
     uncopied = (await world.site.top.call("GET", f"/zone-links/{zone}"))["problems"]
-    print(f"{zone} lacks resources, because: {sorted({entry['reason'] for entry in uncopied})}")
     meshes = (await world.site.top.call("GET", "/meshes"))["items"]
     older = {mesh["name"] for mesh in meshes if mesh.get("compatibility") != Line.V3}
-    return bool(uncopied) and all(
-        entry["side"] == "here" and (entry["mesh"] or entry["name"]) in older for entry in uncopied
-    )
+
+    def is_expected(entry: Json) -> bool:
+        is_older = entry["kind"] == "ZoneIngress" or (entry["mesh"] or entry["name"]) in older
+        return is_older and entry["side"] == "here"
+
+    return bool(uncopied) and all(map(is_expected, uncopied))
 
 
 def _callees(problem: Json) -> set[str]:
