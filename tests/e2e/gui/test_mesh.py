@@ -294,7 +294,7 @@ async def test_denied_calls_and_clients_without_a_proxy_are_problems(user: Visit
         await user.sees("Clients allowed to call catalog", "service/edgedeny")
 
         await user.open()
-        await user.sees(user.problems, "other clients → web", "Permissive")
+        await user.sees(user.problems, "other clients → web", "Give these clients a proxy")
         await user.sees_on_map("edge calls catalog", "errors", "error")
 
 
