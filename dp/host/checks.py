@@ -20,7 +20,6 @@ from dp.control_plane import fetch_bootstrap
 from dp.envoy.process import envoy_version, find_envoy
 from dp.errors import BadInput
 from dp.options import Options
-from dp.transparent_proxy.programs import CannotInstall, find
 
 # ProtectHome and PrivateTmp of the unit hide these from the proxy.
 HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
@@ -79,20 +78,6 @@ def is_loopback(address: str) -> bool:
     with contextlib.suppress(ValueError):
         return ip_address(address).is_loopback
     return address == "localhost"
-
-
-def check_packages() -> None:
-    """Raise CannotInstall, naming all packages that the redirection needs and this host lacks."""
-    missing = []
-    if not any(map(find, ("iptables", "iptables-nft", "iptables-legacy", "nft"))):
-        missing += ["iptables", "nftables"]
-    # Without `ip`, virtual IPs may have no route, and nothing tests that SSH stays open.
-    if find("ip") is None:
-        missing.append("iproute2")
-    if missing:
-        raise CannotInstall(
-            f"this host cannot redirect traffic; install these packages, and repeat the command: {' '.join(missing)}"
-        )
 
 
 def check_own_address(address: str) -> None:

@@ -97,6 +97,20 @@ def create_directory(wanted: Installation) -> Path:
     return directory
 
 
+def check_packages() -> None:
+    """Raise CannotInstall, naming all packages that the redirection needs and this host lacks."""
+    missing = []
+    if not any(map(find, ("iptables", "iptables-nft", "iptables-legacy", "nft"))):
+        missing += ["iptables", "nftables"]
+    # Without `ip`, virtual IPs may have no route, and nothing tests that SSH stays open.
+    if find("ip") is None:
+        missing.append("iproute2")
+    if missing:
+        raise CannotInstall(
+            f"this host cannot redirect traffic; install these packages, and repeat the command: {' '.join(missing)}"
+        )
+
+
 def check_other(wanted: Installation) -> bool:
     """Whether this proxy is installed already, perhaps with other settings. Raises BadInput if another one is."""
     try:

@@ -146,10 +146,17 @@ def install(service: str, flags: InstallFlags, output: str) -> None:
         check_control_plane,
         check_own_address,
         check_owned_by_root,
-        check_packages,
         check_program,
     )
-    from dp.host.service import check_other, create_user, remove, start, systemctl_path, write_files
+    from dp.host.service import (
+        check_other,
+        check_packages,
+        create_user,
+        remove,
+        start,
+        systemctl_path,
+        write_files,
+    )
     from dp.transparent_proxy.installation import DEFAULT_USER, user_id
     from dp.transparent_proxy.ssh import ssh_ports, with_open_ssh
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from dp.errors import BadInput
-from dp.host.checks import check_owned_by_root, check_packages, is_loopback, route_to, writable_by_others
-from dp.host.service import Installation, check_other, write_files
+from dp.host.checks import check_owned_by_root, is_loopback, route_to, writable_by_others
+from dp.host.service import Installation, check_other, check_packages, write_files
 from dp.transparent_proxy.programs import CannotInstall, find
 from dp.transparent_proxy.settings import merge_settings, read_file
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from
