@@ -70,7 +70,7 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
     inbounds = [inbound for inbound in networking.inbound if inbound.state != "Ignored"]
     gateway = networking.gateway
     closed = closed_ports(ctx, *dataplane.key)
-    serving = [each for each in inbounds if takes_traffic(each, closed)]
+    serving = [each for each in inbounds if takes_traffic(each, closed) and selector.is_for(each.tags or {})]
     ready = not closed.all if gateway is not None else _serves(serving, ports)
     tagged = [gateway] if gateway is not None else inbounds
     services = {(each.tags or {}).get(SERVICE_TAG, "") for each in tagged} - {""}

@@ -23,10 +23,11 @@ from mesh.kinds.services.meshservice import (
     MeshServiceStatus,
     Tls,
 )
+from mesh.records import SERVICE_DETAILS
 from mesh.resource import Resource
 from xds.engine import Context, derivation
 from xds.model.identity.server_identities import certified_behind
-from xds.model.inputs.endpoints import multi_zone_members, service_selector
+from xds.model.inputs.endpoints import Selector, multi_zone_members, service_selector
 from xds.model.inputs.facts import mesh_facts
 
 
@@ -52,6 +53,8 @@ def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
         if selector is None:
             return Found(names.addresses, names.generators, has_mtls=has_mtls, certified=has_mtls)
         proxies = proxies_behind(ctx, mesh, selector, target_ports(ctx, mesh, name))
+        if selector.service:
+            proxies = _with_both_sides(ctx, mesh, name, proxies)
         certified = has_mtls and certified_behind(ctx, mesh, selector, "")
         return Found(names.addresses, names.generators, proxies, has_mtls=has_mtls, certified=certified)
     if kind == "MeshMultiZoneService":
@@ -59,6 +62,18 @@ def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
         members.sort(key=lambda each: (each.name, each.namespace, each.zone))
         return Found(names.addresses, names.generators, members=tuple(members))
     return Found(names.addresses, names.generators)
+
+
+def _with_both_sides(ctx: Context, mesh: str, name: str, proxies: Behind) -> Behind:
+    """Add the identities of the pods between which a Kubernetes Service switches: callers need them beforehand."""
+    details = SERVICE_DETAILS.get(ctx, name)
+    for labels in details.switching if details is not None and details.mesh == mesh else ():
+        side = proxies_behind(ctx, mesh, Selector(labels=labels))
+        proxies = proxies._replace(
+            services=tuple(sorted({*proxies.services, *side.services})),
+            spiffe_ids=tuple(sorted({*proxies.spiffe_ids, *side.spiffe_ids})),
+        )
+    return proxies
 
 
 @derivation

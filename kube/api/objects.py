@@ -51,6 +51,10 @@ NODE = ApiKind("", "v1", "Node", "nodes", namespaced=False)
 POD = ApiKind("", "v1", "Pod", "pods")
 SECRET = ApiKind("", "v1", "Secret", "secrets")
 SERVICE = ApiKind("", "v1", "Service", "services")
+WEBHOOK_KINDS = tuple(
+    ApiKind("admissionregistration.k8s.io", "v1", kind, f"{kind.lower()}s", namespaced=False)
+    for kind in ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
+)
 
 
 class Ref(NamedTuple):

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from cp.runtime.settings.schema import Config
+from kube.api.endpoint_slices import SLICES
 from kube.api.objects import NAMESPACES, Event, Json, Watch
 from kube.api.reference_grants import GRANTS
 from kube.gateway_api.attachment import attach, mesh_of_gateway, own_gateway
@@ -22,7 +23,7 @@ from kube.gateway_api.objects import (
     gateway_of,
     is_of_service,
 )
-from kube.gateway_api.outside import SERVICES_WITHOUT_SELECTOR, SLICES
+from kube.gateway_api.outside import SERVICES_WITHOUT_SELECTOR
 from kube.gateway_api.policies import Backends, ListenerPolicies, Policies, ServicePolicies
 from kube.gateway_api.rules import Unsupported
 from kube.gateway_api.services import Target, find_service, is_foreign

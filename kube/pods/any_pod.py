@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import Final
 
 from dp.transparent_proxy.pod_settings import VARIABLE
+from kube.api.endpoint_slices import EndpointState
 from kube.api.objects import ApiObject, Fields
 from kube.pods.annotations import role_of
 from kube.pods.objects import INIT, SIDECAR
@@ -112,8 +113,14 @@ class AnyPod(ApiObject, frozen=True):
         return self.has_sidecar or bool(role_of(self.metadata.annotations))
 
     @property
-    def is_ready(self) -> bool:
-        return READY in self.status.conditions and not self.metadata.deletion_timestamp
+    def uid(self) -> str:
+        return self.metadata.uid
+
+    @property
+    def state(self) -> EndpointState:
+        """Its state by its own condition. EndpointSlices take precedence."""
+        is_deleted = bool(self.metadata.deletion_timestamp)
+        return EndpointState.of_pod(is_ready=READY in self.status.conditions, is_deleted=is_deleted)
 
     def port(self, target: int | str) -> Port | None:
         """Return the port that a Service targets. A number need not be declared; None for an unknown name."""

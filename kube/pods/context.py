@@ -8,7 +8,9 @@ from dataclasses import dataclass, field
 from cp.runtime.settings.schema import Config
 from kube.api.objects import Event, Meta
 from kube.pods.annotations import INJECTION, Annotations, is_on, mesh_of
+from kube.pods.any_pod import AnyPod
 from kube.pods.objects import Pod, Service
+from kube.source.transitions import Transition
 from mesh.admission.labels import PROXY_TYPE, ZONE_EGRESS_LISTENER, ZONE_INGRESS_LISTENER
 from mesh.kinds.mesh import MESH, Mesh
 from mesh.kinds.proxies.pods import HEADLESS, KUBERNETES, SERVICE_ACCOUNT, SERVICE_NAME, SERVICE_PORT
@@ -52,9 +54,14 @@ class Derived:
 class Context:
     """The surroundings of an object.
 
-    meshes: a view of the stored resources. namespace: the metadata of the object's namespace. node_address: returns
-    the one at which node ports are published; "" if there is none. node_labels: returns those of a node by its
-    name; None if it is not known.
+    Attributes:
+        meshes: A view of the stored resources.
+        namespace: The metadata of the object's namespace.
+        node_address: Returns the address at which node ports are published; "" if there is none.
+        node_labels: Returns the labels of a node by its name; None if it is not known.
+        service: Returns a Service of the namespace by its name.
+        switch: Returns the change of a Service's pods or target ports that is in progress, by its name.
+        is_endpoint: Takes the name of a mesh, a Service and one of its pods, and returns whether that gets requests.
     """
 
     config: Config
@@ -62,6 +69,9 @@ class Context:
     namespace: Meta
     node_address: Callable[[], str]
     node_labels: Callable[[str], Mapping[str, str] | None] = lambda name: None
+    service: Callable[[str], Service | None] = lambda name: None
+    switch: Callable[[str], Transition[Service] | None] = lambda name: None
+    is_endpoint: Callable[[str, Service, Pod | AnyPod], bool] = lambda mesh, service, pod: False
 
     def mesh_name(self, of: Pod | Service) -> str:
         """Return the mesh of an object: its own, else that of its namespace."""

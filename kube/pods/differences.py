@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from kube.api.objects import Event, Meta
@@ -36,13 +36,38 @@ def differences(context: Context, service: Service) -> Iterator[Event]:
             "gateway in front of it, or apply a MeshTLS with the mode Permissive to its pods"
         )
         yield Event("PlainTextRefused", message)
+    if service.is_scraped and is_strict(context, service):
+        message = (
+            "metadata.annotations[prometheus.io/scrape]: scrapers without a sidecar are refused, because mTLS is "
+            "strict; move the annotations prometheus.io/* to its pods"
+        )
+        yield Event("PlainTextRefused", message)
 
 
 def is_strict(context: Context, service: Service) -> bool:
     """Return whether mTLS is strict for a pod that has no other labels than those by which a Service selects it."""
+    return any(strict_ports(context, service, grouped(context, service, [typical_pod(service)])))
+
+
+def typical_pod(service: Service) -> AnyPod:
+    """Return a pod with the labels that a Service selects, and the ports that it names."""
     named = tuple(Port(each.port, each.target) for each in service.ports if isinstance(each.target, str))
-    pod = AnyPod(Meta(labels=service.selector), PodSpec((Container(ports=named),)))
-    return any(strict_ports(context, service, grouped(context, service, [pod])))
+    return AnyPod(
+        Meta(namespace=service.namespace, labels=service.selector), PodSpec((Container(ports=named),))
+    )
+
+
+def undeclared_ports(
+    context: Context, pod: Pod, dataplane: Resource, services: Iterable[Service]
+) -> Iterator[Event]:
+    """Yield an Event if strict mTLS closes all ports of a pod, because neither it nor its Service names one."""
+    for service in services:
+        if service.is_portless and not service.ports and refuses_plain_text(context, pod, dataplane, 0):
+            message = (
+                f"the pods of {pod.owner} refuse calls through the Service {service.name}, because mTLS is strict "
+                "and neither names a port; declare each port as a containerPort, or in the Service"
+            )
+            yield Event("PortNotListed", message, topic=f"{pod.owner} {service.name}")
 
 
 def unlisted_ports(context: Context, pod: Pod, dataplane: Resource) -> Iterator[Event]:

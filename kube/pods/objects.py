@@ -6,11 +6,12 @@ Most changes of an object leave its value equal, and so cause no further work.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 import msgspec
 
+from kube.api.endpoint_slices import EndpointState
 from kube.api.objects import Meta
 from mesh.resource import PROXYLESS
 
@@ -37,8 +38,8 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     """A pod that has an address, and has not completed.
 
     annotations: only those of the mesh. owner: the name of its Deployment or CronJob, else of its controller, else its
-    own. unready: its containers that are not ready. is_gated: a readiness gate holds it back. is_lost: it is not ready
-    for neither reason, because its node has stopped reporting. probes: (port, path) of its HTTP probes,
+    own. state: by its own condition; EndpointSlices take precedence. is_lost: it is only
+    unready because its node has stopped reporting. probes: (port, path) of its HTTP probes,
     only if Envoy serves them. other_addresses: that of the second IP family, in a dual-stack cluster. probed_ports:
     those that the kubelet probes through the sidecar.
     """
@@ -54,16 +55,10 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     owner: str = ""
     node: str = ""
     ports: tuple[ContainerPort, ...] = ()
-    unready: frozenset[str] = frozenset()
-    is_gated: bool = False
+    state: EndpointState = EndpointState.READY
     is_lost: bool = False
-    is_terminating: bool = False
     probes: tuple[tuple[int, str], ...] = ()
     probed_ports: tuple[int, ...] = ()
-
-    @property
-    def is_ready(self) -> bool:
-        return not (self.unready or self.is_gated or self.is_lost or self.is_terminating)
 
     def port(self, target: int | str) -> ContainerPort | None:
         """Return the port that a Service targets. A number need not be declared; None for an unknown name."""
@@ -88,6 +83,8 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     balancer_host: of the first entry in the status of its load balancer. other_ips: the second cluster IP, if any.
     has_affinity: `sessionAffinity` is `ClientIP`. is_node_local: `internalTrafficPolicy` is `Local`.
     topology_field: the path of the field by which it prefers close pods; "" if it does not.
+    is_portless: it lists no port of any protocol, which only a headless one may. is_scraped: its annotations ask
+    Prometheus to scrape its pods.
     """
 
     namespace: str
@@ -107,15 +104,21 @@ class Service(msgspec.Struct, frozen=True, kw_only=True):
     has_affinity: bool = False
     is_node_local: bool = False
     topology_field: str = ""
+    is_portless: bool = False
+    is_scraped: bool = False
 
     @property
     def is_exposed(self) -> bool:
         """Whether it has an address besides its cluster IPs."""
         return self.type != "ClusterIP" or bool(self.external_ip)
 
-    def selects(self, pod: Pod | Meta, ignored: Collection[str] = ()) -> bool:
-        """Return whether it selects a pod of its namespace. ignored: labels of the selector that do not count."""
-        return all(pod.labels.get(key) == value for key, value in self.selector.items() if key not in ignored)
+    def selects(self, pod: Pod | Meta) -> bool:
+        """Return whether it selects a pod of its namespace."""
+        return self.selector.items() <= pod.labels.items()
+
+    def with_targets_of(self, other: Service) -> Service:
+        """Return it with the selector and the ports of another Service."""
+        return msgspec.structs.replace(self, selector=other.selector, ports=other.ports)
 
 
 class Node(NamedTuple):
@@ -133,12 +136,7 @@ def pod_of(document: Json) -> Pod | None:
         return None
     sidecars = (each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always")
     containers = [*(spec.get("containers") or ()), *sidecars]
-    statuses = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))
-    ready = {each["name"]: bool(each.get("ready")) for each in statuses}
-    is_ready = _condition(status, "Ready") != "False"
-    unready = frozenset(each["name"] for each in containers if not ready.get(each["name"], is_ready))
-    gates = (_condition(status, each["conditionType"]) for each in spec.get("readinessGates") or ())
-    is_gated = any(each != "True" for each in gates)
+    is_ready = _condition(status, "Ready") == "True"
     annotations = _annotations(metadata, "kuma.io/") | _annotations(metadata, "raftmesh.io/outbound-loading")
     annotations |= _annotations(metadata, PROXYLESS)
     return Pod(
@@ -158,13 +156,17 @@ def pod_of(document: Json) -> Pod | None:
             for port in container.get("ports") or ()
             if port.get("protocol", "TCP") == "TCP"
         ),
-        unready=unready,
-        is_gated=is_gated and not is_ready and not unready,
-        is_lost=not (is_ready or unready or is_gated),
-        is_terminating=bool(metadata.get("deletionTimestamp")),
+        state=EndpointState.of_pod(is_ready=is_ready, is_deleted=bool(metadata.get("deletionTimestamp"))),
+        is_lost=not is_ready and _was_reported_ready(spec, status),
         probes=tuple(_probes(containers)) if annotations.get("kuma.io/virtual-probes") == "enabled" else (),
         probed_ports=tuple(_probed_ports(containers)),
     )
+
+
+def _was_reported_ready(spec: Json, status: Json) -> bool:
+    """Whether the kubelet's last report made a pod ready. For a lost node, Kubernetes only resets `Ready` itself."""
+    gates = (gate["conditionType"] for gate in spec.get("readinessGates") or ())
+    return all(_condition(status, name) == "True" for name in ("ContainersReady", *gates))
 
 
 def service_of(document: Json) -> Service | None:
@@ -201,6 +203,8 @@ def service_of(document: Json) -> Service | None:
         has_affinity=spec.get("sessionAffinity") == "ClientIP",
         is_node_local=spec.get("internalTrafficPolicy") == "Local",
         topology_field=_topology_field(metadata, spec),
+        is_portless=not spec.get("ports"),
+        is_scraped=(metadata.get("annotations") or {}).get("prometheus.io/scrape") == "true",
     )
 
 

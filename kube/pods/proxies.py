@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from kube.api.endpoint_slices import EndpointState
 from kube.api.objects import Event
 from kube.pods.annotations import Annotations, is_on, role_of
 from kube.pods.context import Context, Derived, as_tags, chosen
-from kube.pods.differences import unlisted_ports
-from kube.pods.objects import SIDECAR, ContainerPort, Pod, Service, ServicePort
+from kube.pods.differences import undeclared_ports, unlisted_ports
+from kube.pods.objects import Pod, Service
+from kube.pods.ports import ServedPort, inbound_ports, ports_of, with_implied_ports
 from kube.pods.protocols import protocol_of
 from kube.pods.services import (
     ZONE_PROXY_TYPE,
@@ -70,25 +71,20 @@ class _Refused(Exception):
     """The pod gets no proxy; the message says why, and what to do."""
 
 
-class _Served(NamedTuple):
-    """A port of a Service at the pod. is_selected: false if only an ignored label keeps the pod from the Service."""
-
-    service: Service
-    port: ServicePort
-    target: ContainerPort
-    is_selected: bool
-
-
 def derive_pod(
     context: Context, pod: Pod, services: Sequence[Service], of_node: Mapping[str, str]
 ) -> Derived:
     """Return what a pod with a proxy stands for.
 
-    services: those that select it, if the ignored labels of selectors do not count. of_node: the labels of its node.
+    Args:
+        services: Those that select it, or did before a switch that is in progress, sorted by name.
+        of_node: The labels of its node.
     """
-    services = sorted((each for each in services if not is_ignored(each)), key=lambda each: each.name)
     services = [while_leaving(context, each, pod) for each in services]
+    if role_of(pod.annotations) == "sidecar":
+        services = with_implied_ports(context, pod, services)
     derivation = _Derivation(context, pod, services, of_node)
+    services = [each for each in services if each.selects(pod) and not is_ignored(each)]
     derived = derivation.derived
     try:
         proxy = derivation.proxy()
@@ -102,25 +98,27 @@ def derive_pod(
         derived.problems += of_other_meshes(context, pod, services)
         derived.problems += outside_the_mesh(context, pod, services)
         derived.problems += unlisted_ports(context, pod, proxy)
+        derived.problems += undeclared_ports(context, pod, proxy, services)
     derived.problems += (Event("InvalidAnnotation", each) for each in derivation.annotations.errors)
     return derived
 
 
 class _Derivation:
     def __init__(
-        self, context: Context, pod: Pod, services: list[Service], of_node: Mapping[str, str]
+        self, context: Context, pod: Pod, services: Sequence[Service], of_node: Mapping[str, str]
     ) -> None:
         self.derived = Derived()
         self.annotations = Annotations(pod.annotations)
         self.role = role_of(pod.annotations)
         self._context, self._pod, self._of_node = context, pod, of_node
         self._zone = context.config.multizone.zone.name
-        self._served = [
-            _Served(service, port, target, service.selects(pod))
-            for service in services
-            for port in service.ports
-            if (target := pod.port(port.target)) is not None
-        ]
+        self._served = [port for port in ports_of(pod, services) if not is_ignored(port.service)]
+        if self.role == "sidecar":
+            self._inbound_ports = inbound_ports(context, pod, services)
+        else:
+            self._inbound_ports = [
+                port for port in self._served if ZONE_PROXY_TYPE not in port.service.labels
+            ]
 
     def proxy(self) -> Resource:
         """Raises _Refused."""
@@ -148,13 +146,16 @@ class _Derivation:
         networking = Networking(address=pod.address, admin=annotations.admin())
         if self.role == "builtin":
             return Dataplane(replace(networking, gateway=Gateway(self._builtin_tags(), "BUILTIN")))
-        served = [each for each in self._served if ZONE_PROXY_TYPE not in each.service.labels]
         proxying = annotations.transparent_proxying()
-        served = self._without_own_ports(served, networking.admin, proxying)
+        served = self._without_own_ports(self._inbound_ports, networking.admin, proxying)
         listeners = self._listeners(mesh, served) if self.role == "sidecar" else ()
-        inbounds = list(self._inbounds(served)) or ([] if listeners else [self._without_service()])
-        if not self._context.has_tags(mesh):
-            inbounds = _without_tags(inbounds)
+        has_tags = self._context.has_tags(mesh)
+        inbounds = list(self._inbounds(served, has_tags=has_tags))
+        # A Service without ports gives a pod no name, so permissions know it by that of its owner.
+        if not listeners and all(port.service.is_portless for port in served):
+            inbounds.insert(0, self._without_service())
+        if not has_tags:
+            inbounds = list({inbound.port: replace(inbound, tags=None) for inbound in inbounds}.values())
         if self.role == "delegated":
             tags = inbounds[0].tags or {}
             tags = {name: value for name, value in tags.items() if name != PROTOCOL_TAG or value == "tcp"}
@@ -170,8 +171,11 @@ class _Derivation:
     def _excluded_ports(self, mesh: Mesh) -> list[int]:
         """The ports of its Services that bypass the sidecar. With mTLS, each gets an Event."""
         excluded = self._context.excluded_inbound_ports(self.annotations)
-        served = [each for each in self._served if self.role == "sidecar" and each.target.number in excluded]
-        for service, _, target, _ in served if mesh.enabled_ca is not None else ():
+        served = [
+            each for each in self._inbound_ports if self.role == "sidecar" and each.target.number in excluded
+        ]
+        active = [port for port in served if port.is_active]
+        for service, _, target, _ in active if mesh.enabled_ca is not None else ():
             message = (
                 f"port {target.number} bypasses the sidecar, so callers in the mesh reach it at the pod's address, but "
                 f"not through the Service {service.name}; list it in a Service with kuma.io/ignore=true instead"
@@ -186,8 +190,8 @@ class _Derivation:
     # --- inbounds ----------------------------------------------------------------------------------
 
     def _without_own_ports(
-        self, served: list[_Served], admin: EnvoyAdmin | None, proxying: TransparentProxying | None
-    ) -> list[_Served]:
+        self, served: list[ServedPort], admin: EnvoyAdmin | None, proxying: TransparentProxying | None
+    ) -> list[ServedPort]:
         """A Service that targets a port of the sidecar must not take the pod away from its other Services."""
         own = {admin.port} if admin else set()
         own |= {proxying.redirect_port_inbound, proxying.redirect_port_outbound} if proxying else set()
@@ -201,10 +205,10 @@ class _Derivation:
                 self.derived.problems.append(Event("PortOfSidecar", message))
         return [each for each in served if each.target.number not in own]
 
-    def _inbounds(self, served: list[_Served]) -> Iterator[Inbound]:
+    def _inbounds(self, served: list[ServedPort], *, has_tags: bool) -> Iterator[Inbound]:
         """One for each port of each Service, whose name is in its tags. Those of one port share a listener, so they
-        have the same name, protocol and readiness."""
-        pod, by_port = self._pod, dict[int, list[_Served]]()
+        have the same name and protocol."""
+        pod, by_port = self._pod, dict[int, list[ServedPort]]()
         for served_port in served:
             by_port.setdefault(served_port.target.number, []).append(served_port)
         protocols = {number: self._protocol(sharing) for number, sharing in by_port.items()}
@@ -215,14 +219,13 @@ class _Derivation:
                 SERVICE_PORT: str(served_port.port.port),
             }
             tags |= {} if service.cluster_ip else {INSTANCE_TAG: pod.name}
-            is_early = all(other.service.publishes_unready for other in sharing)
+            # Without tags, callers cannot tell the Services of a port apart, so these must agree.
+            deciding = [served_port] if has_tags else sharing
             yield self._inbound(
                 served_port.target.number,
                 service_tag(service.name, pod.namespace, served_port.port.port),
                 tags,
-                self._state(SIDECAR if is_early else served_port.target.container)
-                if served_port.is_selected
-                else "Ignored",
+                self._state(deciding),
                 protocols[served_port.target.number],
                 served_port.target.name,
             )
@@ -230,7 +233,8 @@ class _Derivation:
     def _without_service(self) -> Inbound:
         pod = self._pod
         tags = {name: value for name, value in chosen(pod.labels).items() if value} | {INSTANCE_TAG: pod.name}
-        return self._inbound(RESERVED_PORT, service_tag(pod.owner, pod.namespace), tags, self._state(""))
+        state: InboundState = "Ready" if pod.state is EndpointState.READY else "NotReady"
+        return self._inbound(RESERVED_PORT, service_tag(pod.owner, pod.namespace), tags, state)
 
     def _inbound(
         self,
@@ -245,15 +249,17 @@ class _Derivation:
         health = Health(ready=state == "Ready")
         return Inbound(port=port, tags=tags, health=health, state=state, name=name, protocol=protocol)
 
-    def _state(self, container: str) -> InboundState:
-        """container: the one that serves the port; "" if that is unknown, so that all must be ready."""
-        pod = self._pod
-        unready = pod.unready & {container, SIDECAR} if container else pod.unready
-        is_gated = (pod.is_gated or pod.is_lost) and container != SIDECAR
-        return "NotReady" if unready or is_gated or pod.is_terminating else "Ready"
+    def _state(self, ports: list[ServedPort]) -> InboundState:
+        """Ready if the pod is an endpoint of all Services that lead to these ports, and there is one."""
+        mesh = self._context.mesh_name(self._pod)
+        verdicts = {
+            self._context.is_endpoint(mesh, port.service, self._pod) for port in ports if port.is_active
+        }
+        return "Ready" if verdicts == {True} else "NotReady"
 
-    def _protocol(self, sharing: list[_Served]) -> str:
+    def _protocol(self, sharing: list[ServedPort]) -> str:
         """The protocol of a port. HTTP wins: callers that expect TCP reach an HTTP listener, but not the reverse."""
+        sharing = [port for port in sharing if port.is_active] or sharing
         given = {protocol_of(each.service, each.port) or "tcp": each.service.name for each in sharing}
         protocol = next((each for each in _HTTP if each in given), next(iter(given)))
         if len(given) > 1:
@@ -278,7 +284,7 @@ class _Derivation:
             raise _Refused(f"annotation kuma.io/tags: {SERVICE_TAG} must have the form {example}")
         return chosen(asked) | self._identity_tags(service)
 
-    def _listeners(self, mesh: Mesh, inbounds: list[_Served]) -> tuple[Listener, ...]:
+    def _listeners(self, mesh: Mesh, inbounds: list[ServedPort]) -> tuple[Listener, ...]:
         pod = self._pod
         if mesh.mesh_services_mode != "Exclusive" or not allows_zone_proxies(
             self._context.config, pod.namespace
@@ -286,9 +292,10 @@ class _Derivation:
             return ()  # the Service reports it
         listeners: dict[int, Listener] = {}
         names = {each.target.name for each in inbounds}
-        for service, port, target, is_selected in self._served:
+        for served in self._served:
+            service, port, target, _ = served
             kind = service.labels.get(ZONE_PROXY_TYPE)
-            if kind not in ("ingress", "egress") or not is_selected:
+            if kind not in ("ingress", "egress"):
                 continue
             name = section_of(port.name, port.port)
             listener = Listener(
@@ -296,7 +303,7 @@ class _Derivation:
                 address=pod.address,
                 port=target.number,
                 name=f"{service.name}-{name}" if name in names else name,
-                state=self._state(target.container or SIDECAR),
+                state=self._state([served]),
             )
             if listeners.setdefault(target.number, listener).type != listener.type:
                 raise _Refused(f"port {target.number} is that of an ingress and of an egress; use two ports")
@@ -308,7 +315,7 @@ class _Derivation:
         context, pod = self._context, self._pod
         if pod.namespace != context.config.system_namespace:
             raise _Refused(f"kuma.io/{self.role} is allowed only in {context.config.system_namespace}")
-        served = [each for each in self._served if each.is_selected]
+        served = self._served
         if len(served) != 1:
             raise _Refused(
                 f"a zone {self.role} needs exactly one Service with one port, not {len(served)} ports"
@@ -324,12 +331,3 @@ class _Derivation:
             message = "other zones cannot reach this ingress; make its Service a LoadBalancer or NodePort"
             self.derived.problems.append(Event("InvalidZoneProxy", message))
         return ZoneIngress(networking=IngressNetworking(pod.address, address, port, public_port, admin))
-
-
-def _without_tags(inbounds: list[Inbound]) -> list[Inbound]:
-    """One inbound for each port; if possible, one that is not ignored."""
-    by_port: dict[int, Inbound] = {}
-    for inbound in inbounds:
-        if by_port.setdefault(inbound.port, inbound).state == "Ignored":
-            by_port[inbound.port] = inbound
-    return [replace(each, tags=None) for each in by_port.values()]

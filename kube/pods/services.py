@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -106,17 +107,28 @@ def _add_details(context: Context, service: Service, unmeshed: Sequence[AnyPod],
         )
         derived.problems.append(Event("PodsWithoutSidecar", message))
     groups = grouped(context, service, unmeshed[:PODS_MAX])
-    if groups or service.has_affinity:
+    switching = _switching_selectors(context, service)
+    if groups or service.has_affinity or switching:
         mesh, name = context.mesh_name(service), f"{service.name}.{service.namespace}"
         # Each is a write of its own, and callers that only had the MeshService would find no endpoints.
         if SERVICE_DETAILS.get(context.meshes, name) is None and not MESH_SERVICE.get(
             context.meshes, mesh, name
         ):
             derived.resources = [each for each in derived.resources if not MESH_SERVICE.owns(each)]
-        details = ServiceDetails(mesh, service.has_affinity, groups)
+        details = ServiceDetails(mesh, service.has_affinity, groups, switching)
         derived.resources.append(SERVICE_DETAILS.resource(details, name))
     derived.problems += left_out(context, service, groups)
     derived.problems += differences(context, service)
+
+
+def _switching_selectors(context: Context, service: Service) -> tuple[tuple[tuple[str, str], ...], ...]:
+    """The labels of the Dataplanes on both sides of a switch that is in progress."""
+    switch = context.switch(service.name)
+    if switch is None:
+        return ()
+    sides = (switch.former, context.service(service.name) or service)
+    selectors = (side.selector | {K8S_NAMESPACE: service.namespace} for side in sides)
+    return tuple(tuple(sorted(selector.items())) for selector in selectors)
 
 
 def _is_still_called(context: Context, service: Service) -> bool:
@@ -151,7 +163,7 @@ def services_of_pod(context: Context, pod: Pod, services: Iterable[Service]) -> 
     """Yield a MeshService for a pod with a sidecar in each headless Service that selects it."""
     for service in services:
         is_headless = not service.cluster_ip and ZONE_PROXY_TYPE not in service.labels
-        if is_headless and service.selects(pod) and _has_mesh_service(context, service):
+        if is_headless and service.ports and _has_mesh_service(context, service):
             selector = Selector(dataplane_ref=DataplaneRef(f"{pod.name}.{pod.namespace}"))
             labels = {name: pod.labels[name] for name in _OF_STATEFUL_SETS if name in pod.labels}
             if context.mesh_name(service) == context.mesh_name(pod):
@@ -282,6 +294,7 @@ def _of_zone_proxy(context: Context, service: Service, pods: Iterable[Pod]) -> D
     """The public address of an ingress, while it has a ready pod: other zones do not see its Dataplanes."""
     kind, mesh = service.labels[ZONE_PROXY_TYPE], context.mesh(service)
     address = public_address(context, service, prefers_name=True)
+    is_endpoint = partial(context.is_endpoint, context.mesh_name(service), service)
     if kind not in ("ingress", "egress"):
         problem = f"label {ZONE_PROXY_TYPE}: {kind!r} must be ingress or egress"
     elif not allows_zone_proxies(context.config, service.namespace):
@@ -294,7 +307,7 @@ def _of_zone_proxy(context: Context, service: Service, pods: Iterable[Pod]) -> D
         problem = (
             "other zones cannot reach this ingress; make it a LoadBalancer or NodePort, or set externalIPs"
         )
-    elif kind == "ingress" and address is not None and any(pod.is_ready for pod in pods):
+    elif kind == "ingress" and address is not None and any(map(is_endpoint, pods)):
         labels = {MANAGED_BY: MANAGER} | context.labels(service, service.name)
         name = f"{service.name}.{service.namespace}"
         return Derived([Resource("MeshZoneAddress", labels[MESH], name, labels, MeshZoneAddress(*address))])

@@ -8,17 +8,19 @@ from functools import partial
 
 import msgspec
 
-from kube.api.objects import NAMESPACES, NODE, POD, SERVICE, ApiObject, Json, Watch
+from kube.api.endpoint_slices import SLICES
+from kube.api.objects import NAMESPACES, NODE, POD, SERVICE, ApiKind, ApiObject, Json, Watch
 from kube.pods.annotations import role_of
 from kube.pods.any_pod import AnyPod
 from kube.pods.context import Context, Derived
 from kube.pods.objects import Node, Pod, Service, node_of, pod_of, service_of
 from kube.pods.proxies import NO_PROXY, derive_pod
+from kube.pods.readiness import is_endpoint
 from kube.pods.services import ZONE_PROXY_TYPE, derive_service, missing_annotations
 from kube.pods.unmeshed import UNMESHED_PODS
 from kube.source.copies import with_computed_fields
+from kube.source.transitions import Stage, StagedChanges, Transition
 from kube.source.translation import Inputs, Patch, Translation, Translator
-from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.unreachable import UNREACHABLE_LABEL
 from mesh.resource import Resource, ResourceKey
@@ -41,41 +43,59 @@ PODS: Watch[Pod] = Watch(
     keep=_with_proxy,
     indexes={"role": lambda pod: (role_of(pod.annotations),), "address": lambda pod: (pod.address,)},
 )
-SERVICES: Watch[Service] = Watch(
-    SERVICE,
-    dict,
-    keep=service_of,
-    indexes={"one": _one_pair, "each": lambda service: service.selector.items()},
+SERVICES: Watch[Service] = Watch(SERVICE, dict, keep=service_of, indexes={"one": _one_pair})
+SWITCHES: Watch[Transition[Service]] = Watch(
+    ApiKind("", "", "", "switches"), None, indexes={"one": lambda switch: _one_pair(switch.former)}
 )
+"""A pseudo-kind with the Services that are being switched to other pods or target ports."""
 NODES: Watch[Node] = Watch(NODE, dict, keep=node_of)
 
 
 def translate_pod(pod: Pod, inputs: Inputs) -> Translation:
     """Return the proxy of a pod, and its MeshServices in headless Services."""
     settings = inputs.config.runtime.kubernetes.injector
-    ignored = settings.ignored_service_selector_labels
-    index = "each" if ignored else "one"
-    found = (
-        each for pair in pod.labels.items() for each in inputs.lookup(SERVICES, pod.namespace, index, pair)
-    )
-    services = {each.name: each for each in found if each.selects(pod, ignored)}
     node = inputs.get(NODES, "", pod.node) if settings.node_labels_to_copy else None
     of_node = {
         name: node.labels[name] for name in settings.node_labels_to_copy if node and node.labels.get(name)
     }
-    pod = _unless_connected(pod, inputs)
-    return _translation(derive_pod(context_of(inputs, pod.namespace), pod, list(services.values()), of_node))
+    return _translation(
+        derive_pod(context_of(inputs, pod.namespace), pod, _services_of(pod, inputs), of_node)
+    )
+
+
+def _services_of(pod: Pod, inputs: Inputs) -> list[Service]:
+    """The Services that select a pod, or did before a switch that is in progress, sorted by name."""
+    names = set()
+    for pair in pod.labels.items():
+        former = (switch.former for switch in inputs.lookup(SWITCHES, pod.namespace, "one", pair))
+        for service in (*inputs.lookup(SERVICES, pod.namespace, "one", pair), *former):
+            if service.selects(pod):
+                names.add(service.name)
+    return list(filter(None, (inputs.get(SERVICES, pod.namespace, name) for name in sorted(names))))
+
+
+def is_switch(old: Service, new: Service) -> bool:
+    """Return whether a change of a Service sends its callers to ports that sidecars may have yet to open."""
+    # The callers of these follow the name server or kube-proxy, which do not wait.
+    if not new.cluster_ip or ZONE_PROXY_TYPE in new.labels:
+        return False
+    targets = {port.port: port.target for port in old.ports}
+    is_retargeted = any(targets.get(port.port, port.target) != port.target for port in new.ports)
+    return is_retargeted or old.selector != new.selector
 
 
 def translate_service(service: Service, inputs: Inputs) -> Translation:
     """Return the MeshService and the cluster IP of a Service, or the public address of a zone ingress."""
     context = context_of(inputs, service.namespace)
+    switch = context.switch(service.name)
+    if switch is not None and switch.stage < Stage.SWITCHED:
+        service = service.with_targets_of(switch.former)
     if ZONE_PROXY_TYPE in service.labels or not context.injects:
         pods = inputs.values(PODS, service.namespace)
     else:  # not the sidecars, which come and go without changing anything here
         roles = ("delegated", "builtin", "ingress", "egress")
         pods = [pod for role in roles for pod in inputs.lookup(PODS, service.namespace, "role", role)]
-    selected = [_unless_connected(pod, inputs) for pod in pods if service.selects(pod)]
+    selected = [pod for pod in pods if service.selects(pod)]
     return _translation(derive_service(context, service, selected, partial(_unmeshed_pods, service, inputs)))
 
 
@@ -103,15 +123,6 @@ def merged(new: Resource, stored: Resource | None) -> Resource:
     return replace(result, status=msgspec.structs.replace(stored.status or new.status, vips=new.status.vips))
 
 
-def _unless_connected(pod: Pod, inputs: Inputs) -> Pod:
-    """A pod is not lost while its proxy is connected. After an outage of the API server, all nodes can seem lost."""
-    if not pod.is_lost:
-        return pod
-    mesh = context_of(inputs, pod.namespace).mesh_name(pod)
-    insight = DATAPLANE_INSIGHT.get(inputs.reader, mesh, f"{pod.name}.{pod.namespace}")
-    return msgspec.structs.replace(pod, is_lost=insight is None or not insight.spec.is_online)
-
-
 def context_of(inputs: Inputs, namespace: str) -> Context:
     """Return the surroundings of the objects in a namespace."""
     found = inputs.get(NAMESPACES, "", namespace) or ApiObject()
@@ -119,8 +130,11 @@ def context_of(inputs: Inputs, namespace: str) -> Context:
         inputs.config,
         inputs.reader,
         found.metadata,
-        partial(_node_address, inputs),
-        partial(_node_labels, inputs),
+        node_address=partial(_node_address, inputs),
+        node_labels=partial(_node_labels, inputs),
+        service=partial(inputs.get, SERVICES, namespace),
+        switch=partial(inputs.get, SWITCHES, namespace),
+        is_endpoint=partial(is_endpoint, inputs, SWITCHES),
     )
 
 
@@ -144,11 +158,14 @@ def _translation(derived: Derived) -> Translation:
     )
 
 
-OF_PODS = Translator(watch=PODS, translate=translate_pod, reads=(SERVICES, NODES, NAMESPACES), merge=merged)
+OF_PODS = Translator(
+    watch=PODS, translate=translate_pod, reads=(SERVICES, SLICES, NODES, NAMESPACES), merge=merged
+)
 OF_SERVICES = Translator(
     watch=SERVICES,
     translate=translate_service,
-    reads=(PODS, UNMESHED_PODS, NODES, NAMESPACES),
+    reads=(PODS, UNMESHED_PODS, SLICES, NODES, NAMESPACES),
     merge=merged,
     report=annotate_service,
+    staged=StagedChanges(SWITCHES, is_switch),
 )

@@ -78,7 +78,7 @@ def grouped(context: Context, service: Service, pods: Iterable[AnyPod]) -> tuple
         addresses = groups.setdefault(_group_of(context, service, pod, name, of_node), [])
         if node_labels is None:
             continue  # mTLS may be strict on this unknown node
-        if pod.status.pod_ip and (pod.is_ready or service.publishes_unready):
+        if pod.status.pod_ip and context.is_endpoint(context.mesh_name(service), service, pod):
             addresses.append(pod.status.pod_ip)
     return tuple(UnmeshedGroup(group.labels, group.ports, tuple(ready)) for group, ready in groups.items())
 

@@ -29,6 +29,7 @@ from kube.source.effects import EFFECTS, Effects
 from kube.source.graph import Dependent, Graph, Report, Source
 from kube.source.health import Health
 from kube.source.losses import POSITION, Losses
+from kube.source.transitions import Transitions
 from kube.source.translation import Lifecycle, Patch, Translator
 from mesh.records import GLOBAL_LINK, KUBERNETES_CONFIRMED, KUBERNETES_COPIED, KUBERNETES_STATUS
 from mesh.records.kubernetes import SourceStatus
@@ -73,7 +74,14 @@ class _SyncStage(enum.StrEnum):
     COMPLETE = "all"
 
 
-Key = Source | Report | ResourceKey | Step
+@dataclass(frozen=True)
+class NextStage:
+    """A work item that advances the transition of one Kubernetes object."""
+
+    source: Source
+
+
+Key = Source | Report | NextStage | ResourceKey | Step
 
 
 class KubernetesSync:
@@ -96,6 +104,12 @@ class KubernetesSync:
         self._effects = Effects(config)
         self._graph.objects[EFFECTS] = self._effects.objects
         self._subscribe(EFFECTS)
+        self._transitions: dict[Translator[Any], Transitions[Any]] = {}
+        for translator in self._translators.values():
+            if translator.staged is not None:
+                self._transitions[translator] = Transitions(translator.staged)
+                self._graph.objects[translator.staged.watch] = self._transitions[translator].objects
+                self._subscribe(translator.staged.watch)
         self._started: dict[Watch[Any], Translator[Any]] = {}
         # Configuration objects that a LIST omitted, without a DELETED event.
         self._vanished: set[Source] = set()
@@ -141,6 +155,8 @@ class KubernetesSync:
                 return self._write(key, view, now)
             case Report():
                 return self._report(key.source, view)
+            case NextStage(source):
+                return self._transitions[source.translator].advance(source.ref, now)
             case Step.INITIAL_SYNC:
                 return self._advance_initial_sync(view, now)
             case Step.LOSSES:
@@ -182,6 +198,9 @@ class KubernetesSync:
         if translator is not None:
             source = Source(translator, ref)
             affected.add(source)
+            transitions = self._transitions.get(translator)
+            if transitions is not None and transitions.note_change(ref, old, new):
+                self._context.enqueue(NextStage(source))
             # An object that is merely absent from a LIST may have been lost in a restore of etcd.
             has_vanished = new is None and self._graph.objects[watch].is_listing
             if has_vanished and translator.lifecycle is Lifecycle.CONFIGURATION:

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from cp.runtime.settings.schema import Config
 from kube.api.cache import Objects
 from kube.api.objects import Meta, Ref, Watch
-from kube.source.translation import Inputs, NotListed, Patch, Translation, Translator
+from kube.source.translation import EXISTENCE, Inputs, NotListed, Patch, Translation, Translator
 from mesh.documents.ownership import SOURCE_KIND, SOURCE_NAMESPACE
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
@@ -134,9 +134,11 @@ class Graph:
         state. `old` is None for a creation, and `new` for a deletion.
         """
         objects = self.objects[watch]
-        entries = objects.index_entries(old) | objects.index_entries(new)
-        lookups = ((watch, scope, *entry) for entry in entries for scope in (ref.namespace, None))
-        return self.dependents(((watch, *ref), (watch, ref.namespace), (watch, None), *lookups))
+        before = objects.index_entries(old)
+        after = objects.index_entries(new)
+        lookups = ((watch, scope, *entry) for entry in before | after for scope in (ref.namespace, None))
+        existences = ((watch, ref.namespace, *entry, EXISTENCE) for entry in before ^ after)
+        return self.dependents(((watch, *ref), (watch, ref.namespace), (watch, None), *lookups, *existences))
 
     def translate(self, source: Source, view: Reader) -> set[ResourceKey]:
         """Translate a Kubernetes object again, and return the keys of the mesh resources whose desired state changed.

@@ -21,6 +21,7 @@ from typing import Any, Generic, Literal, NamedTuple, TypeVar
 from cp.runtime.settings.schema import Config
 from kube.api.cache import Objects
 from kube.api.objects import Event, Json, T, Watch
+from kube.source.transitions import StagedChanges
 from mesh.documents.json_form import rfc3339
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
@@ -28,6 +29,8 @@ from mesh.view import KIND
 
 U = TypeVar("U")
 MESSAGE_CHARS_MAX = 4_096
+EXISTENCE = "exists"
+"""Marks the dependency keys of `Inputs.has`."""
 
 
 class Lifecycle(enum.Enum):
@@ -116,6 +119,14 @@ class Inputs:
         self.dependencies.add((watch, namespace, index, value))
         return self._listed(watch, namespace).lookup(namespace, index, value)
 
+    def has(self, watch: Watch[U], namespace: str, index: str, value: Hashable) -> bool:
+        """Return whether a cached object of a namespace has `value` in the named index.
+
+        Unlike after `lookup`, the calling translator runs again only when an object gains or loses that value.
+        """
+        self.dependencies.add((watch, namespace, index, value, EXISTENCE))
+        return bool(self._listed(watch, namespace).lookup(namespace, index, value))
+
     def values(self, watch: Watch[U], namespace: str | None = None) -> list[U]:
         """Return all cached objects of a watched kind in one namespace, or in all if it is None, in sorted order.
 
@@ -167,6 +178,7 @@ class Translator(Generic[T]):
             object's resources is stored or rejected, and receives the reasons for the rejections.
         mode: The control-plane mode in which the translator runs.
         lifecycle: Whether the objects are configuration, which is protected against accidental loss, or workloads.
+        staged: The changes of these objects that are applied in stages, if any.
     """
 
     watch: Watch[T]
@@ -176,6 +188,7 @@ class Translator(Generic[T]):
     report: Callable[[T, Mapping[ResourceKey, str], Inputs], Patch | None] | None = None
     mode: Literal["zone", "global", "any"] = "zone"
     lifecycle: Lifecycle = Lifecycle.WORKLOAD
+    staged: StagedChanges[T] | None = None
 
 
 class Condition(NamedTuple):

@@ -9,6 +9,8 @@
 
 A proxy with a state is no endpoint, and neither is a port whose listener Envoy refused. Without an insight nothing is
 known against a proxy. Other zones do not get insights, so they read the label SERVING instead.
+
+The sidecar of a terminating pod serves on after its `goodbye`, so it is used if there is no other endpoint (ADR 253).
 """
 
 from __future__ import annotations
@@ -23,10 +25,15 @@ LABELLED_KINDS = ("ZoneIngress", "MeshZoneAddress")
 
 @dataclass(frozen=True, slots=True)
 class ClosedPorts:
-    """The ports at which a proxy takes no traffic: `port in closed`."""
+    """The ports at which a proxy takes no traffic: `port in closed`.
+
+    Attributes:
+        is_leaving: Whether it has deregistered, but is still connected and has all its listeners.
+    """
 
     all: bool = False
     ports: tuple[int, ...] = ()
+    is_leaving: bool = False
 
     def __contains__(self, port: int) -> bool:
         return self.all or port in self.ports
@@ -40,6 +47,8 @@ def closed_ports_in(insight: Resource | None) -> ClosedPorts:
     if insight is None or not insight.spec.subscriptions:
         return NONE_CLOSED
     last = insight.spec.subscriptions[-1]
+    if last.state == "goodbye" and insight.spec.is_online and not last.refused_ports:
+        return ClosedPorts(all=True, is_leaving=True)
     if last.state:
         return ALL_CLOSED
     return ClosedPorts(ports=last.refused_ports) if last.refused_ports else NONE_CLOSED

@@ -63,7 +63,7 @@ class UnmeshedGroup(Struct, frozen=True):
 
     Attributes:
         labels: Those that their Dataplanes would have, sorted.
-        addresses: Of the pods that are ready.
+        addresses: Of the pods that get requests.
     """
 
     labels: tuple[tuple[str, str], ...]
@@ -77,8 +77,10 @@ class ServiceDetails(Struct, frozen=True, rename="camel"):
     Attributes:
         has_affinity: Whether its `sessionAffinity` is `ClientIP`.
         unmeshed: The pods without a sidecar that it selects.
+        switching: While its selector changes, the labels of the former and of the new Dataplanes (ADR 253).
     """
 
     mesh: str
     has_affinity: bool = False
     unmeshed: tuple[UnmeshedGroup, ...] = ()
+    switching: tuple[tuple[tuple[str, str], ...], ...] = ()

@@ -68,7 +68,9 @@ def run_pod(pod: Json, reported: Json, address: str, mesh: str) -> Json:
     metadata |= {"uid": "uid", "deletionTimestamp": "now" if reported["terminating"] else None}
     pod["spec"]["nodeName"] = "node"
     statuses = [{"name": name, "ready": ready} for name, ready in reported["ready"].items()]
-    return pod | {"status": {"phase": reported["phase"], "podIP": address, "containerStatuses": statuses}}
+    status = {"phase": reported["phase"], "podIP": address, "containerStatuses": statuses}
+    status["conditions"] = [{"type": "Ready", "status": str(all(reported["ready"].values()))}]
+    return pod | {"status": status}
 
 
 def derived(documents: list[Json], pods: Json, addresses: dict[str, str]) -> Json:

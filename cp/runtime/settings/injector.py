@@ -74,7 +74,7 @@ class SidecarContainer(Section, frozen=True):
         ip_family_mode: The IP versions whose traffic is redirected. With `ipv4`, IPv6 traffic bypasses the sidecar.
         redirect_port_inbound: The Envoy port to which the pod's incoming traffic is redirected.
         redirect_port_outbound: The Envoy port to which the pod's outgoing traffic is redirected.
-        startup_probe: The timing of the sidecar's startup probe.
+        startup_probe: The timing of the sidecar's startup probe. Each attempt waits for the sidecar until its timeout.
         readiness_probe: The timing of the sidecar's readiness probe.
         liveness_probe: The timing of the sidecar's liveness probe.
     """
@@ -89,7 +89,7 @@ class SidecarContainer(Section, frozen=True):
     redirect_port_inbound: FixedPort = 15006
     redirect_port_outbound: FixedPort = 15001
     resources: Resources = Resources()
-    startup_probe: ProbeTiming = ProbeTiming(period_seconds=1, failure_threshold=600)
+    startup_probe: ProbeTiming = ProbeTiming(timeout_seconds=60, period_seconds=1, failure_threshold=10)
     readiness_probe: ProbeTiming = ProbeTiming()
     liveness_probe: ProbeTiming = ProbeTiming()
 
@@ -171,8 +171,6 @@ class Injector(Section, frozen=True):
         container_patches: The names of the ContainerPatches that apply to all pods.
         otel_pipe_enabled: Whether sidecars forward telemetry according to their own `OTEL_*` environment variables.
         unified_resource_naming_enabled: Whether Envoy's resources and statistics are named as in Kuma 3.0.
-        ignored_service_selector_labels: The labels to ignore in the selectors of Services, as Argo Rollouts needs. A
-            pod that a Service would select but for these labels gets an inbound for it, which receives no traffic.
         node_labels_to_copy: The labels of a node that its pods get as tags.
         redirection: The component that installs a pod's iptables rules: the pod's `InitContainer`, which needs
             `NET_ADMIN`, or the `NodeAgent`, which must run on the pod's node.
@@ -184,7 +182,6 @@ class Injector(Section, frozen=True):
     container_patches: tuple[str, ...] = ()
     otel_pipe_enabled: bool = True
     unified_resource_naming_enabled: bool = False
-    ignored_service_selector_labels: tuple[str, ...] = ()
     node_labels_to_copy: tuple[str, ...] = (
         "topology.kubernetes.io/zone",
         "topology.kubernetes.io/region",

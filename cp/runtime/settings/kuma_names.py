@@ -85,6 +85,7 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     f"{_INJECTOR}.builtinDNS.logging": MISSING,
     f"{_INJECTOR}.cniEnabled": "raftmesh has no CNI plugin; use its node agent",
     f"{_INJECTOR}.ebpf": "traffic is redirected with iptables",
+    f"{_INJECTOR}.ignoredServiceSelectorLabels": "a pod keeps its inbounds when a selector changes",
     f"{_INJECTOR}.sidecarContainer.adminPort": "use bootstrapServer.params.adminPort",
     f"{_INJECTOR}.sidecarContainer.readinessProbe.successThreshold": MISSING,
     f"{_INJECTOR}.sidecarContainer.waitForDataplaneReady": "containers always wait for the sidecar",

@@ -12,10 +12,12 @@ from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Config
 from cp.services.core import Generators
 from kube.api.cache import Objects
+from kube.api.endpoint_slices import SLICES
 from kube.api.objects import NAMESPACES, Event, Ref, Watch
 from kube.pods.manual_endpoints import MANUAL_SLICES, OF_SLICES
-from kube.pods.translators import NODES, OF_PODS, OF_SERVICES, PODS, SERVICES
+from kube.pods.translators import NODES, OF_PODS, OF_SERVICES, PODS, SERVICES, SWITCHES
 from kube.pods.unmeshed import UNMESHED_PODS
+from kube.source.transitions import Stage, Transition
 from kube.source.translation import Inputs
 from mesh.documents.codec import decode_value, to_document
 from mesh.resource import Resource
@@ -119,6 +121,27 @@ def service(
     }
 
 
+def switching(former: Json, new: Json, stage: Stage) -> Json:
+    """A Service during the transition from its former state."""
+    return new | {"transition": Transition(kept_by(SERVICES, former), stage)}
+
+
+def endpoint_slice(service_name: str, states: Mapping[str, str]) -> Json:
+    """The slice of a Service. states: the true conditions of each pod, such as "serving terminating"."""
+    endpoints = [
+        {
+            "targetRef": {"name": name, "uid": f"uid-of-{name}"},
+            "conditions": {
+                condition: condition in state for condition in ("ready", "serving", "terminating")
+            },
+        }
+        for name, state in states.items()
+    ]
+    labels = {"kubernetes.io/service-name": service_name}
+    metadata = {"name": f"{service_name}-slice", "namespace": "shop", "labels": labels}
+    return {"kind": "EndpointSlice", "metadata": metadata, "endpoints": endpoints}
+
+
 def settings(**environ: str) -> Config:
     """Those of the zone east on Kubernetes."""
     own = {"RAFTMESH_ENVIRONMENT": "kubernetes", "RAFTMESH_MULTIZONE_ZONE_NAME": ZONE}
@@ -158,12 +181,15 @@ def zone_of(
     """
     config, documents = settings(**environ), list(documents)
     caches: dict[Any, Objects[Any]] = {
-        watch: Objects(watch) for watch in (PODS, UNMESHED_PODS, SERVICES, NODES, NAMESPACES, MANUAL_SLICES)
+        watch: Objects(watch)
+        for watch in (PODS, UNMESHED_PODS, SERVICES, NODES, NAMESPACES, MANUAL_SLICES, SLICES, SWITCHES)
     }
     for cache in caches.values():
         cache.replace("", {})
     for each in objects:
         ref = Ref(each["metadata"].get("namespace", ""), each["metadata"]["name"])
+        if "transition" in each:
+            caches[SWITCHES].put(ref, "", each["transition"])
         for watch, cache in caches.items():
             if watch.kind.kind == each["kind"] and (kept := kept_by(watch, each)) is not None:
                 cache.put(ref, "uid", kept)

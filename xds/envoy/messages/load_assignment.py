@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from xds.encode import LocalityEndpoints, encode_assignment
 from xds.envoy.draft import serialized, wrap_value
-from xds.model.inputs.endpoints import Endpoint, merge_addresses
+from xds.model.inputs.endpoints import Endpoint, merge_addresses, preferred_endpoints
 from xds.model.inputs.localities import ClientLocality, localities_of, overprovisioning
 from xds.model.inputs.versions import weigh_subsets
 from xds.types import CHECKED, Encoded
@@ -26,7 +26,7 @@ OVERPROVISIONING, OVERPROVISIONING_MAX = 140, 100_000
 
 def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: ClientLocality) -> Encoded:
     """The assignment of a cluster for clients at `place`. Its name is that of the cluster, with or without CHECKED."""
-    endpoints = merge_addresses(weigh_subsets(tuple(endpoints), place))
+    endpoints = merge_addresses(weigh_subsets(preferred_endpoints(tuple(endpoints)), place))
     factor = overprovisioning(place)
     localities = localities_of((each for each in endpoints if not each.unreachable), place)
     unreachable = localities_of((each for each in endpoints if each.unreachable), place)

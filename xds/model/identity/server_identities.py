@@ -120,3 +120,8 @@ def _identities_at(ctx: Context, mesh: str, name: str, selector: Selector, zone:
 def instance_identities(ctx: Context, mesh: str, name: str, zone: str) -> Pairs:
     """Return the type and value of each identity that one Dataplane may present as a server."""
     return _identities_at(ctx, mesh, name, Selector(), zone)
+
+
+def selected_proxies(ctx: Context, mesh: str, selector: Selector) -> list[str]:
+    """Return the names of the Dataplanes with an identity that a selector matches, whether they are ready or not."""
+    return [name for name in candidates(ctx, mesh, selector) if _identities_at(ctx, mesh, name, selector, "")]

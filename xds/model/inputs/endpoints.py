@@ -6,13 +6,14 @@ and the others are only concatenated.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from mesh.indexes import inbound_addresses
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.kinds.proxies.pods import POD_UID
+from mesh.kinds.proxies.pods import POD_UID, SERVICE_NAME, is_of_service
+from mesh.kinds.security.revoked_instances import instance_of, revoked_instances
 from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of
@@ -32,7 +33,7 @@ class Selector:
     """Selects the inbounds of Dataplanes that serve a port.
 
     tags: of the inbound. labels, name: of the Dataplane. target: the port or name of the inbound, None for all.
-    weight: of each endpoint, for load balancing.
+    weight: of each endpoint, for load balancing. service: the name of the Kubernetes Service that it stands for.
     """
 
     tags: Pairs = ()
@@ -40,10 +41,17 @@ class Selector:
     name: str = ""
     target: int | str | None = None
     weight: int = 1
+    service: str = ""
+
+    def is_for(self, tags: Mapping[str, str]) -> bool:
+        """Return False for the inbound of another Kubernetes Service, in which a pod can have another readiness."""
+        return not self.service or tags.get(SERVICE_NAME, self.service) == self.service
 
     def takes(self, inbound: InboundFacts) -> bool:
         """Return whether an inbound of a selected Dataplane serves the port and is ready for traffic."""
         if not inbound.ready or not set(self.tags) <= set(inbound.tags):
+            return False
+        if self.service and not self.is_for(dict(inbound.tags)):
             return False
         if self.target is None:
             return True
@@ -57,6 +65,7 @@ class Endpoint(NamedTuple):
 
     unreachable: the control plane does not know whether it still runs (mesh/proxies/unreachable.py).
     labels: those of its Dataplane. subset: set if its service has a version split (xds/model/inputs/versions.py).
+    is_last_resort: it is a terminating pod, which only gets requests if there is no other endpoint.
     """
 
     zone: str
@@ -67,6 +76,7 @@ class Endpoint(NamedTuple):
     unreachable: bool = False
     labels: Pairs = ()
     subset: Subset | None = None
+    is_last_resort: bool = False
 
 
 @derivation
@@ -83,15 +93,27 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
     for inbound in facts.inbounds:
         if inbound.port in taken or not selector.takes(inbound):
             continue
-        if inbound.port not in closed_ports(ctx, "Dataplane", mesh, name):
+        closed = closed_ports(ctx, "Dataplane", mesh, name)
+        is_last_resort = closed.is_leaving and facts.is_pod and not _is_revoked_pod(ctx, mesh, name)
+        if inbound.port not in closed or is_last_resort:
             tags = tuple(pair for pair in inbound.tags if pair[0] != SERVICE_TAG)
             address, port = inbound.advertised, inbound.port
             if facts.is_pod and any(each.port == port for each in endpoints):
                 continue  # two Services have this port, which does not double its share of requests
             frame = socket_endpoint_frame(address, port, endpoint_rest(tags, labels, selector.weight))
             zone = dict(tags).get(ZONE_TAG, "")
-            endpoints.append(Endpoint(zone, frame, tags, address, port, unreachable, facts.labels))
+            endpoints.append(
+                Endpoint(zone, frame, tags, address, port, unreachable, facts.labels, None, is_last_resort)
+            )
     return tuple(endpoints)
+
+
+def _is_revoked_pod(ctx: Reader, mesh: str, name: str) -> bool:
+    """A revocation deregisters a proxy, too. Such a pod must not even be the last resort."""
+    dataplane = DATAPLANE.get(ctx, mesh, name)
+    if dataplane is None:
+        return False
+    return instance_of(mesh, dataplane.zone, name, dataplane.labels).id in revoked_instances(ctx, mesh)
 
 
 def _taken_ports(ctx: Reader, mesh: str, name: str) -> set[int]:
@@ -118,6 +140,13 @@ def _taken_ports(ctx: Reader, mesh: str, name: str) -> set[int]:
 
 def _has_labels(wanted: Pairs, labels: Pairs) -> bool:
     return set(wanted) <= set(labels)
+
+
+def preferred_endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
+    """Return the endpoints without the terminating pods, unless no other one is known to run, in any zone."""
+    if all(endpoint.is_last_resort or endpoint.unreachable for endpoint in endpoints):
+        return endpoints
+    return tuple(endpoint for endpoint in endpoints if not endpoint.is_last_resort)
 
 
 def merge_addresses(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
@@ -187,7 +216,7 @@ def service_endpoints(ctx: Context, mesh: str, name: str, port: int) -> tuple[En
 
 
 def _targeting(selector: Selector, port: DestinationPort) -> Selector:
-    return Selector(selector.tags, selector.labels, selector.name, port.target)
+    return replace(selector, target=port.target)
 
 
 @derivation
@@ -197,12 +226,13 @@ def service_selector(ctx: Context, mesh: str, name: str) -> Selector | None:
     if resource is None:
         return None
     selector = resource.spec.selector
+    service = resource.labels.get(SERVICE_NAME, "") if is_of_service(resource.labels) else ""
     if selector.dataplane_ref is not None and selector.dataplane_ref.name:
-        return Selector(name=selector.dataplane_ref.name)
+        return Selector(name=selector.dataplane_ref.name, service=service)
     if selector.dataplane_labels is not None:
-        return Selector(labels=pairs(selector.dataplane_labels.match_labels))
+        return Selector(labels=pairs(selector.dataplane_labels.match_labels), service=service)
     if selector.dataplane_tags:
-        return Selector(tags=pairs(selector.dataplane_tags))
+        return Selector(tags=pairs(selector.dataplane_tags), service=service)
     return None
 
 

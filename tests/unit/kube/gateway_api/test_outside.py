@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from kube.api.cache import Objects
+from kube.api.endpoint_slices import SLICES
 from kube.api.objects import Ref
-from kube.gateway_api.outside import SERVICES_WITHOUT_SELECTOR, SLICES, outside_backend
+from kube.gateway_api.outside import SERVICES_WITHOUT_SELECTOR, outside_backend
 from kube.source.translation import Inputs
 from mesh.records import OUTSIDE_BACKEND
 from mesh.records.outside_backends import OutsideBackend

@@ -27,10 +27,6 @@ def networking(found: Zone, name: str = "web-1") -> Json:
     return dict(found.get("Dataplane", f"{name}.shop")["networking"])
 
 
-def states(*objects: Json, **environ: str) -> list[str]:
-    return [each.get("state", "Ready") for each in networking(zone(*objects, **environ))["inbound"]]
-
-
 def test_a_pod_has_an_inbound_for_each_tcp_port_of_its_services() -> None:
     ports = [
         {"name": "a", "port": 80, "targetPort": "http", "appProtocol": "kubernetes.io/h2c"},
@@ -70,29 +66,13 @@ def test_pods_without_an_address_or_a_running_sidecar_have_no_dataplane(change: 
     assert zone(changed).names("Dataplane") == []
 
 
-def test_readiness_is_that_of_the_container_with_the_port_or_else_of_the_pod() -> None:
-    both = service(ports=[{"name": "declared", "port": 8080}, {"name": "undeclared", "port": 9090}])
-    with_helper = pod()
-    with_helper["spec"]["containers"].append({"name": "helper"})
-    with_helper["status"]["containerStatuses"].append({"name": "helper", "ready": False})
-    with_helper["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
-    on_lost_node = pod()
-    on_lost_node["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
-    assert states(pod(), both) == ["Ready", "Ready"]
-    assert states(with_helper, both) == ["Ready", "NotReady"]
-    for unready in (
-        pod(unready=["app"]),
-        pod(unready=["kuma-sidecar"]),
-        pod(deletionTimestamp="now"),
-        on_lost_node,
-    ):
-        assert states(unready, both) == ["NotReady", "NotReady"]
-
-
 def test_a_node_that_seems_lost_costs_no_endpoint_whose_proxy_is_connected() -> None:
     """Kubernetes marks the pods of all nodes as not ready after a long outage of its API server."""
     marked = pod()
-    marked["status"]["conditions"] = [{"type": "Ready", "status": "False"}]
+    marked["status"]["conditions"] = [
+        {"type": "Ready", "status": "False"},
+        {"type": "ContainersReady", "status": "True"},
+    ]
     gated = marked | {"spec": marked["spec"] | {"readinessGates": [{"conditionType": "example.com/warm"}]}}
     for each, stream, state in (
         (marked, {}, "Ready"),
@@ -116,19 +96,6 @@ def test_a_pod_says_when_callers_do_not_know_its_service() -> None:
     assert zone_of([*opted_in, service()], [EXCLUSIVE]).reasons("web-1") == ["ServiceNotInMesh"]
     assert zone_of([*opted_in, labelled], [EXCLUSIVE]).reasons("web-1") == []
     assert zone_of([*opted_in, service()], [mesh()]).reasons("web-1") == []
-
-
-def test_an_unready_pod_is_published_only_if_all_services_of_the_port_want_it() -> None:
-    peers = service("peers", "None", selector={"app": "web"}, publishNotReadyAddresses=True)
-    assert states(pod(unready=["app"]), peers) == ["Ready"]
-    assert states(pod(unready=["app"]), peers, service()) == ["NotReady", "NotReady"]
-
-
-def test_a_label_that_selectors_ignore_keeps_the_inbound_without_traffic() -> None:
-    canary = service("canary", selector={"app": "web", "hash": "b"})
-    ignoring = {f"{SETTINGS}INJECTOR_IGNORED_SERVICE_SELECTOR_LABELS": "hash"}
-    assert states(pod(labels={"hash": "a"}), canary, service(), **ignoring) == ["Ignored", "Ready"]
-    assert states(pod(labels={"hash": "a"}), canary, service()) == ["Ready"]
 
 
 def test_two_services_cannot_give_a_port_two_protocols() -> None:
@@ -324,7 +291,6 @@ def test_labelled_services_make_a_zone_proxy_of_one_mesh(namespaces: str) -> Non
         ({"kuma.io/gateway": "builtin", "kuma.io/tags": '{"k8s.kuma.io/namespace": "bank"}'}, {}),
         ({"kuma.io/gateway": "enabled"}, {}),
         ({}, {f"{SETTINGS}INBOUND_TAGS_DISABLED": "true"}),
-        ({}, {f"{SETTINGS}INJECTOR_IGNORED_SERVICE_SELECTOR_LABELS": "track"}),
     ],
 )
 def test_no_pod_hides_its_namespace(annotations: Json, settings: Json) -> None:

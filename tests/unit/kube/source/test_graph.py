@@ -52,3 +52,20 @@ def test_sharing_memory_with_the_store_does_not_change_the_desired_resources() -
     graph.share_memory(source, stored)
     assert graph.yielded(source, first.key) is stored
     assert graph.yielded(source, second.key) is sibling
+
+
+def test_a_change_of_one_index_entry_does_not_reach_those_who_asked_for_another() -> None:
+    members: Watch[str] = Watch(NAMESPACE, dict, indexes={"member": str.split})
+    translator = Translator(
+        watch=TEAMS,
+        translate=lambda team, inputs: Translation(detail=inputs.has(members, "", "member", team)),
+    )
+    graph = Graph(Config())
+    graph.objects = {TEAMS: Objects(TEAMS), members: Objects(members)}
+    graph.objects[members].replace("", {Ref("", "all"): ("1", "a b")})
+    for name in "abc":
+        graph.objects[TEAMS].put(Ref("", name), name, name)
+        graph.translate(Source(translator, Ref("", name)), View.empty())
+    assert graph.affected_by(members, Ref("", "all"), "a b", "a c") == {
+        Source(translator, Ref("", name)) for name in "bc"
+    }

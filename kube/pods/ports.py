@@ -1,0 +1,125 @@
+"""The ports at which a pod serves its Services, is about to serve them, or has served them (ADR 253). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from kube.pods.annotations import Annotations
+from kube.pods.context import Context
+from kube.pods.objects import SIDECAR, ContainerPort, Pod, Service, ServicePort
+from kube.pods.protocols import protocol_of
+from kube.pods.services import ZONE_PROXY_TYPE, is_ignored
+from kube.source.transitions import Stage
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.dataplane_networking import Inbound
+from mesh.kinds.proxies.pods import INSTANCE_TAG, POD_UID, RESERVED_PORT, SERVICE_NAME, SERVICE_PORT
+
+# Of one pod, however many Services come and go while it runs.
+RETAINED_MAX: Final = 32
+
+
+class ServedPort(NamedTuple):
+    """A port of a Service at a pod.
+
+    Attributes:
+        is_active: False if the port is open, but callers must not use it yet, or any longer.
+    """
+
+    service: Service
+    port: ServicePort
+    target: ContainerPort
+    is_active: bool = True
+
+    @property
+    def key(self) -> tuple[str, int, int]:
+        """The name and the port of the Service, and the pod's port."""
+        return self.service.name, self.port.port, self.target.number
+
+
+def ports_of(pod: Pod, services: Iterable[Service]) -> Iterator[ServedPort]:
+    """Yield the ports of those Services that select a pod."""
+    for service in services:
+        for port in service.ports if service.selects(pod) else ():
+            if (target := pod.port(port.target)) is not None:
+                yield ServedPort(service, port, target)
+
+
+def with_implied_ports(context: Context, pod: Pod, services: Sequence[Service]) -> list[Service]:
+    """Return the Services of a pod, of which those without ports have all ports that the pod is known to have."""
+    if not any(service.is_portless for service in services):
+        return list(services)
+    protocols = {port.number: "" for port in pod.ports if port.container != SIDECAR}
+    for served in ports_of(pod, services):
+        protocols[served.target.number] = protocol_of(served.service, served.port)
+    numbers = protocols.keys() - context.excluded_inbound_ports(Annotations(pod.annotations))
+    ports = tuple(ServicePort(number, number, app_protocol=protocols[number]) for number in sorted(numbers))
+    return [replace(service, ports=ports) if service.is_portless else service for service in services]
+
+
+def inbound_ports(context: Context, pod: Pod, services: Sequence[Service]) -> list[ServedPort]:
+    """Return the ports for which a sidecar has inbounds.
+
+    Args:
+        services: Those that select the pod, or did before a switch that is in progress.
+    """
+    of_application = [service for service in services if ZONE_PROXY_TYPE not in service.labels]
+    current = [port for service in of_application for port in _while_switching(context, pod, service)]
+    stored = [_stored_port(context, pod, inbound) for inbound in _stored_inbounds(context, pod)]
+    retained = list(_retained(context, stored, current, services))[-RETAINED_MAX:]
+    # The first inbound of a port gives its listener its tags, and other tags would close its connections.
+    positions = {port.key: position for position, port in enumerate(stored)}
+    ports = [port for port in (*current, *retained) if not is_ignored(port.service)]
+    return sorted(ports, key=lambda port: positions.get(port.key, len(stored)))
+
+
+def _while_switching(context: Context, pod: Pod, service: Service) -> Iterable[ServedPort]:
+    """The ports of one Service. During a switch, those of both sides: the new ones open before they are used."""
+    ports = ports_of(pod, [service])
+    switch = context.switch(service.name)
+    if switch is None:
+        return ports
+    new = {port.key: port._replace(is_active=switch.stage > Stage.PREPARING) for port in ports}
+    former = {port.key: port for port in ports_of(pod, [service.with_targets_of(switch.former)])}
+    return (new | former).values()
+
+
+def _stored_inbounds(context: Context, pod: Pod) -> list[Inbound]:
+    stored = DATAPLANE.get(context.meshes, context.mesh_name(pod), f"{pod.name}.{pod.namespace}")
+    mesh = context.mesh(pod)
+    # A StatefulSet gives a new pod the name of its predecessor.
+    if stored is None or stored.labels.get(POD_UID) != pod.uid or stored.spec.networking is None:
+        return []
+    needs_tags = mesh is not None and context.has_tags(mesh)
+    inbounds = (inbound for inbound in stored.spec.networking.inbound if inbound.port != RESERVED_PORT)
+    return [inbound for inbound in inbounds if inbound.tags or not needs_tags]
+
+
+def _stored_port(context: Context, pod: Pod, inbound: Inbound) -> ServedPort:
+    """The inactive port from which a stored inbound is derived again. Without tags, its Service has no name."""
+    tags = inbound.tags or {}
+    name = tags.get(SERVICE_NAME, "")
+    deleted = Service(
+        namespace=pod.namespace, name=name, cluster_ip="" if INSTANCE_TAG in tags else "unknown"
+    )
+    service = context.service(name) or deleted
+    unlisted = ServicePort(int(tags.get(SERVICE_PORT, 0)), inbound.port, app_protocol=inbound.protocol)
+    port = next((port for port in service.ports if port.port == unlisted.port), unlisted)
+    return ServedPort(service, port, ContainerPort(inbound.port, inbound.name, ""), is_active=False)
+
+
+def _retained(
+    context: Context, stored: list[ServedPort], current: list[ServedPort], services: Sequence[Service]
+) -> Iterator[ServedPort]:
+    """Yield the stored ports that no Service leads to any longer. Their open connections must survive."""
+    if any(ZONE_PROXY_TYPE in service.labels for service in services):
+        return  # its listeners may need these ports
+    keys = {port.key for port in current}
+    numbers = {port.target.number for port in current}
+    for port in stored:
+        # A deleted Service has no callers who expect its identity, so another inbound at its port is enough.
+        is_replaced = port.target.number in numbers and context.service(port.service.name) is None
+        if port.key not in keys and not is_replaced:
+            yield port

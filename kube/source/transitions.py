@@ -1,0 +1,89 @@
+"""Spreads a change of a Kubernetes object over stages, so that translators can make before they break. No I/O.
+
+Transitions are kept in the leader's memory. A new leader applies what is left of a change at once.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Generic
+
+from kube.api.cache import ALL_NAMESPACES, Objects
+from kube.api.objects import Ref, T, Watch
+
+
+class Stage(enum.IntEnum):
+    """The progress of a transition.
+
+    Attributes:
+        PREPARING: The former state is in effect, and proxies get what the new one needs.
+        OVERLAPPING: Both states work.
+        SWITCHED: The new state is in effect, and the former one still works.
+    """
+
+    PREPARING = 0
+    OVERLAPPING = 1
+    SWITCHED = 2
+
+
+# A busy sidecar needs the first to get a listener and a certificate. The others only order the writes to the log.
+DURATIONS_S = {Stage.PREPARING: 3.0, Stage.OVERLAPPING: 0.25, Stage.SWITCHED: 0.25}
+
+
+@dataclass(frozen=True)
+class Transition(Generic[T]):
+    """A change in progress, with the object as it was before."""
+
+    former: T
+    stage: Stage = Stage.PREPARING
+
+
+@dataclass(frozen=True)
+class StagedChanges(Generic[T]):
+    """Declares which changes of a kind are applied in stages.
+
+    Attributes:
+        watch: The pseudo-kind under which translators read the transitions, by the names of their objects.
+        applies: Takes the old and the new state of an object, and returns whether the change needs a transition.
+    """
+
+    watch: Watch[Transition[T]]
+    applies: Callable[[T, T], bool]
+
+
+class Transitions(Generic[T]):
+    """The transitions in progress of one kind. Subscribers of `objects` are notified as for a Kubernetes watch."""
+
+    def __init__(self, staged: StagedChanges[T]) -> None:
+        self.objects = Objects(staged.watch)
+        self.objects.replace(ALL_NAMESPACES, {})
+        self._applies = staged.applies
+        self._due_at: dict[Ref, float] = {}
+
+    def note_change(self, ref: Ref, old: T | None, new: T | None) -> bool:
+        """Begin a transition if a change needs one, and return whether it does. Then `advance` must be called."""
+        if old is None or new is None or not self._applies(old, new):
+            return False
+        running = self.objects.get(*ref)
+        # If one change overtakes another, callers still use the state from before both.
+        former = running.former if running and running.stage < Stage.SWITCHED else old
+        self._due_at.pop(ref, None)
+        self.objects.put(ref, "", Transition(former))
+        return True
+
+    def advance(self, ref: Ref, now: float) -> float | None:
+        """Enter the next stage if it is due. Returns the time of the next call, or None after the last stage."""
+        running = self.objects.get(*ref)
+        if running is None:
+            return None
+        if now >= self._due_at.setdefault(ref, now + DURATIONS_S[running.stage]):
+            if running.stage is Stage.SWITCHED:
+                del self._due_at[ref]
+                self.objects.put(ref, "", None)
+                return None
+            stage = Stage(running.stage + 1)
+            self._due_at[ref] = now + DURATIONS_S[stage]
+            self.objects.put(ref, "", Transition(running.former, stage))
+        return self._due_at[ref]
