@@ -1,8 +1,9 @@
 """The application probe proxy: orchestrators check an application through it, whatever the mesh demands of callers.
 
-    GET /PORT/PATH   an HTTP request to the application
-    GET /tcp/PORT    a connection
-    GET /grpc/PORT   the standard gRPC health check
+    GET /PORT/PATH          an HTTP request to the application, for a probe or a lifecycle hook
+    GET /tcp/PORT           a connection
+    GET /grpc/PORT          the standard gRPC health check
+    GET /scrape/PORT/PATH   the application's metrics; the only response whose body is passed on
 
 Requests come from the address that a transparent proxy lets through.
 """
@@ -11,19 +12,37 @@ from __future__ import annotations
 
 import socket
 import ssl
+import string
 import struct
+import threading
 from collections.abc import Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
-from urllib.parse import unquote
+from urllib.parse import quote, unquote, urljoin, urlsplit
 
-from dp.http.client import Address, Failed, pass_address, request
-from dp.http.messages import Request, ServerResponse
+from dp.http.client import Address, Failed, Response, pass_address, request
+from dp.http.messages import NO_RESPONSE, Request, ServerResponse
 from mesh.proxies.types import PROBE_TTL
 
 TIMEOUT_S: Final = 1.0
 TIMEOUT_S_MAX: Final = 60.0
+# A hook has no timeout of its own: it ends with the pod's grace period.
+HOOK_TIMEOUT_S: Final = 86_400.0
+SCRAPE: Final = "/scrape/"
+SCRAPE_BYTES_MAX: Final = 32 << 20
+# Each takes memory, and anybody can ask for one.
+SCRAPES_AT_ONCE: Final = 4
+REQUESTS_MAX: Final = 10  # in a chain of redirects, as for the kubelet
+_REDIRECTS: Final = (301, 302, 303, 307, 308)
+# Other headers could make the application serve another path or host.
+_SCRAPE_HEADERS: Final = (
+    "accept",
+    "accept-encoding",
+    "authorization",
+    "user-agent",
+    "x-prometheus-scrape-timeout-seconds",
+)
 HEALTHY: Final = ServerResponse(200, "HEALTHY\n")
 UNHEALTHY: Final = ServerResponse(503, "UNHEALTHY\n")
 UNKNOWN: Final = ServerResponse(503, "UNKNOWN\n")
@@ -44,12 +63,17 @@ class ProbeProxy:
 
     host: str
     declared: Sequence[str] | None = None
+    _scrapes: threading.Semaphore = field(default_factory=lambda: threading.Semaphore(SCRAPES_AT_ONCE))
 
     def respond(self, asked: Request) -> ServerResponse:
         """Return the state of the application that a path names."""
-        if self.declared is not None and _normal(asked.path) not in map(_normal, self.declared):
+        declared = next((path for path in self.declared or () if _normal(path) == _normal(asked.path)), "")
+        if self.declared is not None and not declared:
             return UNDECLARED
-        kind, _, rest = asked.path.removeprefix("/").partition("/")
+        if declared.startswith(SCRAPE):
+            # Not the client's spelling of the path, which the application might read differently.
+            return self._scrape(declared, asked.headers)
+        kind, _, rest = asked.path.partition("#")[0].removeprefix("/").partition("/")
         text, is_http = (rest, False) if kind in ("tcp", "grpc") else (kind, True)
         if not text.isdecimal() or not 1 <= int(text[:6]) <= 65535:
             return UNKNOWN
@@ -88,10 +112,6 @@ class ProbeProxy:
     def _http(
         self, port: int, path: str, headers: Mapping[str, str], settings: Mapping[str, str], timeout_s: float
     ) -> ServerResponse:
-        context = None
-        if settings.get("scheme", "").upper() == "HTTPS":  # as orchestrators: any certificate will do
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         passed_on = {
             name: value
             for name, value in headers.items()
@@ -99,12 +119,65 @@ class ProbeProxy:
         }
         if "host" in settings:
             passed_on["Host"] = settings["host"]
-        address = Address(host=self.host, port=port, context=context, source=pass_address(self.host))
+        scheme = "https" if settings.get("scheme", "").upper() == "HTTPS" else "http"
+        is_hook = "hook" in settings
         try:
-            response = request(address, "GET", path, headers=passed_on, timeout_s=timeout_s, limit_bytes=0)
+            response = self._get(
+                self._url(scheme, port, path), passed_on, HOOK_TIMEOUT_S if is_hook else timeout_s
+            )
         except Failed:
-            return UNHEALTHY
+            # For the kubelet, a hook has succeeded if it gets any response.
+            return NO_RESPONSE if is_hook else UNHEALTHY
         return HEALTHY if 200 <= response.status < 400 else ServerResponse(response.status, UNHEALTHY.body)
+
+    def _scrape(self, declared: str, headers: Mapping[str, str]) -> ServerResponse:
+        port, _, path = declared.removeprefix(SCRAPE).partition("/")
+        passed_on = {name: headers[name] for name in _SCRAPE_HEADERS if name in headers}
+        url = self._url("http", int(port), f"/{path}")
+        try:
+            with self._scrapes:
+                response = self._get(url, passed_on, TIMEOUT_S_MAX, limit_bytes=SCRAPE_BYTES_MAX)
+        except Failed:
+            return ServerResponse(502, f"the application does not respond at port {port}\n")
+        if len(response.body) > SCRAPE_BYTES_MAX:
+            return ServerResponse(502, f"the metrics are larger than {SCRAPE_BYTES_MAX >> 20} MiB\n")
+        encoding = response.headers.get("Content-Encoding")
+        return ServerResponse(
+            response.status,
+            response.body,
+            content_type=response.headers.get("Content-Type", "text/plain"),
+            headers={"Content-Encoding": encoding} if encoding else {},
+        )
+
+    def _url(self, scheme: str, port: int, path: str) -> str:
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{scheme}://{host}:{port}{path}"
+
+    def _get(self, url: str, headers: Mapping[str, str], timeout_s: float, limit_bytes: int = 0) -> Response:
+        """Request a URL of the application. Like the kubelet, follow redirects to the same host. Raises Failed."""
+        try:
+            for _ in range(REQUESTS_MAX):
+                parts = urlsplit(url)
+                path = f"{parts.path}?{parts.query}" if parts.query else parts.path
+                address = self._address(parts.scheme, parts.port)
+                response = request(
+                    address, "GET", path, headers=headers, timeout_s=timeout_s, limit_bytes=limit_bytes
+                )
+                location = response.headers.get("Location") if response.status in _REDIRECTS else None
+                url = urljoin(url, quote(location, safe=string.punctuation)) if location else ""
+                if urlsplit(url).hostname != parts.hostname:
+                    return response
+        except ValueError as error:
+            raise Failed("invalid redirect") from error
+        raise Failed("too many redirects")
+
+    def _address(self, scheme: str, port: int | None) -> Address:
+        context = None
+        if scheme == "https":  # as orchestrators: any certificate will do
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        port = port or (443 if context else 80)
+        return Address(host=self.host, port=port, context=context, source=pass_address(self.host))
 
 
 def _normal(path: str) -> tuple[str, str]:
@@ -140,7 +213,7 @@ def _serves(connection: socket.socket, service: str) -> bool:
         "content-type": "application/grpc",
         "te": "trailers",
     }
-    head = b"".join(b"\x00" + _text(field) + _text(value) for field, value in fields.items())
+    head = b"".join(b"\x00" + _text(header) + _text(value) for header, value in fields.items())
     body = struct.pack(">BI", 0, len(message)) + message
     connection.sendall(
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"

@@ -22,4 +22,7 @@ class ServerResponse(NamedTuple):
     headers: Mapping[str, str] = {}
 
 
+NO_RESPONSE = ServerResponse(0)
+"""Closes the connection instead of responding."""
+
 Handler = Callable[[Request], ServerResponse]

@@ -12,7 +12,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from socketserver import ThreadingMixIn
 from typing import Any
 
-from dp.http.messages import Handler, Request, ServerResponse
+from dp.http.messages import NO_RESPONSE, Handler, Request, ServerResponse
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -90,6 +90,9 @@ def serve(listening: socket.socket, handle: Handler) -> None:
             except Exception:
                 log.exception("request for %s failed", self.path[:200])
                 response = ServerResponse(500, "failed; see the log\n")
+            if response is NO_RESPONSE:
+                self.close_connection = True
+                return
             body = response.body.encode() if isinstance(response.body, str) else response.body
             self.send_response(response.status)
             for name, value in {"Content-Type": response.content_type, **response.headers}.items():

@@ -34,6 +34,7 @@ DECLARED_PROBES: Final = "RAFTMESH_APPLICATION_PROBES"
 READINESS_PORT: Final = "KUMA_READINESS_PORT"
 PROXYLESS_DIR: Final = "RAFTMESH_DATAPLANE_RUNTIME_PROXYLESS_DIR"
 WORKERS_MIN: Final = 2
+_SAFE_TO_EVICT: Final = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
 _SECRETS_DIR: Final = "/var/run/secrets/raftmesh.io"
 _SETTINGS_DIR: Final = "/etc/raftmesh/transparent-proxy"
 _INIT_VOLUME, _TMP_VOLUME, _WORK_VOLUME = "kuma-init-tmp", "kuma-sidecar-tmp", "raftmesh-work"
@@ -133,6 +134,13 @@ def volumes(plan: Plan) -> list[Json]:
     return result
 
 
+def safe_to_evict(annotations: Mapping[str, str], added: list[Json]) -> dict[str, str]:
+    """Return the annotation that lets the Cluster Autoscaler discard the added volumes, and those that it names."""
+    own = filter(None, annotations.get(_SAFE_TO_EVICT, "").split(","))
+    ours = (volume["name"] for volume in added if "emptyDir" in volume)
+    return {_SAFE_TO_EVICT: ",".join(dict.fromkeys((*own, *ours)))}
+
+
 def sidecar(plan: Plan) -> Json:
     """Return the container of the proxy. It meets the Pod Security Standard `restricted`."""
     settings = plan.settings.sidecar_container
@@ -155,7 +163,7 @@ def sidecar(plan: Plan) -> Json:
         "env": _environment(plan),
         "resources": _resources(settings.resources),
         "volumeMounts": mounts,
-        "startupProbe": _probe("/ready", plan.ports.readiness, settings.startup_probe),
+        "startupProbe": _startup_probe(plan.ports.readiness, settings.startup_probe),
         "readinessProbe": _probe("/ready", plan.ports.readiness, settings.readiness_probe),
         "livenessProbe": _probe("/live", plan.ports.readiness, settings.liveness_probe),
         "lifecycle": {"preStop": {"exec": {"command": ["raftmesh", "dp", "drain"]}}},
@@ -307,9 +315,20 @@ def _resources(resources: Resources) -> Json:
     }
 
 
+def _startup_probe(port: int, timing: ProbeTiming) -> Json:
+    """A command that waits. A request would fail until the sidecar listens, and each failure is a Warning Event."""
+    # It gives up before the kubelet does, so that the Event has the reason.
+    timeout = format_s(round(0.9 * timing.timeout_seconds, 1))
+    command = ["raftmesh", "dp", "wait", f"--url=http://127.0.0.1:{port}/ready", f"--timeout={timeout}"]
+    return {"exec": {"command": command}, **_timing(timing)}
+
+
 def _probe(path: str, port: int, timing: ProbeTiming) -> Json:
+    return {"httpGet": {"path": path, "port": port}, **_timing(timing)}
+
+
+def _timing(timing: ProbeTiming) -> Json:
     return {
-        "httpGet": {"path": path, "port": port},
         "initialDelaySeconds": timing.initial_delay_seconds,
         "timeoutSeconds": timing.timeout_seconds,
         "periodSeconds": timing.period_seconds,

@@ -89,6 +89,7 @@ def deployment_of(instance: Json, spec: InstanceSpec, mesh: str, config: Config,
         "metadata": {
             "labels": {**added.labels, **selector, MESH: mesh, keys.INJECTION: "disabled"},
             "annotations": added.annotations
+            | containers.safe_to_evict(added.annotations, containers.volumes(plan))
             | {keys.GATEWAY: "builtin", keys.TAGS: tags, keys.ADMIN_PORT: str(admin)},
         },
         "spec": {

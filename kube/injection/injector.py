@@ -6,6 +6,8 @@ The API server calls it again if a later webhook has changed the pod. Then only 
 from __future__ import annotations
 
 import copy
+import math
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
@@ -16,7 +18,7 @@ from dp.errors import BadInput
 from dp.runner import READINESS_PORT
 from dp.transparent_proxy import pod_settings
 from kube.api.objects import Json
-from kube.injection import containers, keys, probes
+from kube.injection import containers, keys, probes, scrapes
 from kube.injection.containers import Plan, Ports, control_plane_url
 from kube.injection.keys import Refused
 from kube.injection.patches import mistakes_of, patched
@@ -31,8 +33,11 @@ from mesh.resource import PROXYLESS
 GRACE_S: Final = 30  # Kubernetes' default
 WARNINGS_MAX: Final = 16
 _DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
-_DRAINED: Final = "/drained"
-_CHANGED: Final = {"metadata": ("labels", "annotations"), "spec": ("volumes", "initContainers", "containers")}
+_GRACE: Final = "terminationGracePeriodSeconds"
+_CHANGED: Final = {
+    "metadata": ("labels", "annotations"),
+    "spec": ("volumes", "initContainers", "containers", _GRACE),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +141,7 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     kubernetes, values = config.runtime.kubernetes, keys.read_annotations(candidate.annotations)
     if errors := annotation_errors(candidate.annotations):
         raise Refused("; ".join(errors[:WARNINGS_MAX]))
-    ports = _choose_ports(spec, values, config)
+    ports = _choose_ports(pod, values, config)
     plan = Plan(
         kubernetes.injector,
         values,
@@ -161,6 +166,7 @@ def _add_sidecar(pod: Json, candidate: Candidate, around: Surroundings) -> list[
     own = spec.get("containers") or []
     default = {_DEFAULT_CONTAINER: own[0].get("name", "")} if len(own) == 1 else {}
     metadata["annotations"] = {**default, **candidate.annotations, **_recorded(plan, uid)}
+    metadata["annotations"] |= containers.safe_to_evict(candidate.annotations, volumes)
     warnings = [*keys.without_effect(candidate.labels, candidate.annotations, values), *of_qos]
     for patch in patches:  # Kuma's webhook, or none, may have admitted it
         warnings += (f"ContainerPatch {patch['metadata']['name']}: {each}" for each in mistakes_of(patch))
@@ -223,15 +229,16 @@ def _check_names(what: str, own: list[Json], added: list[Json]) -> None:
         raise Refused(f"{what} {name}: the sidecar needs this name; rename the {what}")
 
 
-def _choose_ports(spec: Json, values: Mapping[str, Any], config: Config) -> Ports:
+def _choose_ports(pod: Json, values: Mapping[str, Any], config: Config) -> Ports:
     """A default port that the application declares is left to it. Raises Refused if an annotation names such a port."""
-    settings, taken = config.runtime.kubernetes.injector, set[int]()
-    for container in _all_containers(spec):
+    settings = config.runtime.kubernetes.injector
+    taken = set[int]()
+    for container in _all_containers(pod["spec"]):
         taken |= {
             *probes.probed_ports(container, values.get(keys.PROBE_PORT, 0)),
             *(each.get("containerPort") for each in container.get("ports") or ()),
         }
-    annotated = {values.get(key) for key in keys.PORTS}
+    annotated = {values.get(key) for key in keys.PORTS} | {scrapes.annotated_port(pod)}
 
     def choose(key: str, default: int) -> int:
         free = (each for each in range(default, 65536) if each not in taken and each not in annotated)
@@ -328,7 +335,10 @@ def _adapt_application(pod: Json, sidecar: Json) -> list[str]:
     if port := values.get(keys.PROBE_PORT):
         for container in lasting:
             probes.through_probe_proxy(container, port)
-        if paths := [path for container in lasting for path in probes.declared_paths(container, port)]:
+        warnings += scrapes.through_probe_proxy(pod, values, port)
+        paths = [path for container in lasting for path in probes.declared_paths(container, port)]
+        paths += scrapes.declared_paths(pod, values)
+        if paths:
             others = [
                 each for each in sidecar.get("env") or () if each.get("name") != containers.DECLARED_PROBES
             ]
@@ -339,7 +349,7 @@ def _adapt_application(pod: Json, sidecar: Json) -> list[str]:
         for container in lasting:
             probes.through_virtual_probes(container, values[keys.VIRTUAL_PORT])
     _wait_for_callers(spec, sidecar)
-    return [*warnings, *_blocked_hooks(lasting, values)]
+    return warnings if port else [*warnings, *_blocked_hooks(lasting, values)]
 
 
 def _check_users(spec: Json, init_containers: list[Json], uid: object) -> Iterator[str]:
@@ -356,26 +366,45 @@ def _check_users(spec: Json, init_containers: list[Json], uid: object) -> Iterat
 def _wait_for_callers(spec: Json, sidecar: Json) -> None:
     """Delay the application's SIGTERM until callers have learnt that the pod terminates (ADR 111).
 
-    At least half of the grace period is left to the application. A container with its own hook keeps it.
+    The grace period grows by the longest delay, so the application keeps all of its own. A container with its own
+    hook keeps it.
     """
     try:
         port = int(_variable(sidecar, containers.READINESS_PORT))
         drain_time_s = parse_s(_variable(sidecar, "KUMA_DATAPLANE_DRAIN_TIME"))
     except ValueError:  # a ContainerPatch has removed them
         return
-    timeout_s = round(min(drain_time_s, spec.get("terminationGracePeriodSeconds", GRACE_S) / 2), 3)
-    for container in (spec.get("containers") or ()) if timeout_s > 0 else ():
-        hook = {"httpGet": {"path": f"{_DRAINED}?timeout={timeout_s:g}", "port": port, "scheme": "HTTP"}}
-        container["lifecycle"] = {"preStop": hook, **(container.get("lifecycle") or {})}
+    own = spec.get("containers") or ()
+    # After an earlier call of the webhook, the grace period has grown already.
+    earlier_s = next(filter(None, map(_delay_s, own)), 0)
+    grace_s = spec.get(_GRACE, GRACE_S)
+    delay_s = earlier_s or round(min(drain_time_s, grace_s / 2), 3)
+    hook = {"httpGet": {"path": f"{probes.DRAINED}{delay_s:g}", "port": port, "scheme": "HTTP"}}
+    for container in own if delay_s > 0 else ():
+        lifecycle = container.get("lifecycle") or {}
+        if "preStop" in lifecycle:
+            continue
+        container["lifecycle"] = {"preStop": hook, **lifecycle}
+        if not earlier_s:
+            spec[_GRACE] = grace_s + math.ceil(delay_s)
+        # The hook also runs when a failed probe restarts the container.
+        for probe in filter(None, map(container.get, probes.PROBES)):
+            if probe.get(_GRACE):
+                probe[_GRACE] += math.ceil(delay_s)
+
+
+def _delay_s(container: Json) -> float:
+    """The timeout of the hook that `_wait_for_callers` has given a container; 0 without one."""
+    request = ((container.get("lifecycle") or {}).get("preStop") or {}).get("httpGet") or {}
+    match = re.fullmatch(re.escape(probes.DRAINED) + r"([0-9]{1,6}(\.[0-9]{1,3})?)", request.get("path", ""))
+    return float(match[1]) if match else 0
 
 
 def _blocked_hooks(lasting: list[Json], values: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a warning for each hook of a pod without a probe proxy that the sidecar may refuse."""
     for container in lasting:
-        for name in ("postStart", "preStop"):
-            request = ((container.get("lifecycle") or {}).get(name) or {}).get("httpGet")
-            if not request or request.get("host") or request.get("path", "").startswith(f"{_DRAINED}?"):
-                continue
-            if request.get("port") not in values.get(keys.EXCLUDE_INBOUND_PORTS, ()):
+        for name, hook in probes.http_hooks(container):
+            if hook["httpGet"].get("port") not in values.get(keys.EXCLUDE_INBOUND_PORTS, ()):
                 yield (
                     f"container {container.get('name')}: lifecycle.{name}.httpGet fails with strict mTLS; use exec, "
                     f"or list its port in the annotation {keys.EXCLUDE_INBOUND_PORTS}"

@@ -261,8 +261,13 @@ DNS_PORT: Final = _key("kuma.io/builtin-dns-port", "its port; 15053", _PORT)
 
 PROBE_PORT: Final = _key(
     "kuma.io/application-probe-proxy-port",
-    "where the kubelet's probes go instead; 9001. With 0, HTTP probes become virtual probes",
+    "where the kubelet's probes and hooks go instead; 9001. With 0, HTTP probes become virtual probes",
     _PORT_OR_ZERO,
+)
+FORWARD_SCRAPES: Final = _key(
+    "raftmesh.io/forward-scrapes",
+    "whether the path in the annotations `prometheus.io/*` is served at that port too, without mTLS; on",
+    switch,
 )
 VIRTUAL_PROBES: Final = _key(
     "kuma.io/virtual-probes", "whether Envoy serves the HTTP probes if that port is 0", switch

@@ -15,6 +15,8 @@ from cp.runtime.settings.schema import Config
 from kube.api.client import Api, ApiFailure
 from kube.api.cluster import Cluster
 from kube.api.objects import NAMESPACE, POD, SERVICE, Meta
+from kube.injection import api_server_calls
+from kube.injection.api_server_calls import Call
 from kube.injection.quotas import LIMIT_RANGES, QUOTAS, LimitRange, ResourceQuota, quota_conflict
 from kube.injection.redirection import pod_security_conflict
 from kube.injection.selection import Candidate, why_skipped
@@ -35,22 +37,29 @@ from raftmesh_api.inspection import NamespaceFinding, NamespaceReview
 _JOINED = {INJECTION: "enabled"}
 _PERMISSIVE = (
     "first apply a MeshTLS with `rules: [{default: {mode: Permissive}}]` in this namespace, and delete it when all "
-    "pods and callers have a sidecar"
+    "pods and callers have a sidecar, or a port of their own that allows plain text"
 )
 
 
-def review(context: Context, services: Sequence[Service], pods: Sequence[AnyPod]) -> NamespaceReview:
+def review(
+    context: Context, services: Sequence[Service], pods: Sequence[AnyPod], calls: Sequence[Call] = ()
+) -> NamespaceReview:
     """Return what keeps a namespace from joining or leaving the mesh without failed requests. Pure.
 
     Args:
         pods: All that run in it, with or without a sidecar.
+        calls: Those of the API server to its Services.
     """
     namespace = context.namespace
     name = mesh_of(namespace.labels, namespace.annotations)
     findings = list(_of_namespace(context, name))
     for service in services:
-        if not is_ignored(service) and context.mesh(service) is not None:
-            findings += _of_service(context, service, [pod for pod in pods if service.selects(pod.metadata)])
+        if context.mesh(service) is None:
+            continue
+        selected = [pod for pod in pods if service.selects(pod.metadata)]
+        findings += api_server_calls.findings(context, service, selected, calls)
+        if not is_ignored(service):
+            findings += _of_service(context, service, selected)
     with_sidecar = sum(pod.has_sidecar for pod in pods)
     return NamespaceReview(name, context.injects, len(pods), with_sidecar, findings)
 
@@ -137,7 +146,8 @@ def _lacks_permission(context: Context, service: Service, pods: Sequence[AnyPod]
     )
 
 
-async def _review(api: Api, config: Config, view: Reader, name: str) -> NamespaceReview | None:
+async def _review(cluster: Cluster, config: Config, view: Reader, name: str) -> NamespaceReview | None:
+    api = cluster.api
     try:
         namespace = await api.get(NAMESPACE, "", name)
         if namespace is None:
@@ -147,10 +157,11 @@ async def _review(api: Api, config: Config, view: Reader, name: str) -> Namespac
     except ApiFailure as failure:
         raise Problem(503, "Kubernetes is unavailable", f"cannot read the namespace: {failure}") from None
     context = Context(config, view, msgspec.convert(namespace["metadata"], Meta), lambda: "")
+    calls, unknown = await api_server_calls.read_calls(cluster, name)
     found = review(
-        context, list(filter(None, map(service_of, services))), msgspec.convert(pods, list[AnyPod])
+        context, list(filter(None, map(service_of, services))), msgspec.convert(pods, list[AnyPod]), calls
     )
-    return msgspec.structs.replace(found, findings=[*of_quotas, *found.findings])
+    return msgspec.structs.replace(found, findings=[*of_quotas, *unknown, *found.findings])
 
 
 async def _of_quotas(api: Api, config: Config, name: str) -> list[NamespaceFinding]:
@@ -166,5 +177,5 @@ async def _of_quotas(api: Api, config: Config, name: str) -> list[NamespaceFindi
 
 def offer_reviews(worker: Worker) -> None:
     """Let the worker's API answer questions about namespaces."""
-    api = worker.services.get(Cluster).api
-    worker.services.get_or_create(PodSource).review = partial(_review, api, worker.config)
+    cluster = worker.services.get(Cluster)
+    worker.services.get_or_create(PodSource).review = partial(_review, cluster, worker.config)

@@ -1,4 +1,4 @@
-"""Leads the kubelet's probes through the sidecar: the kubelet has no certificate for mTLS. Pure.
+"""Leads the kubelet's probes and hooks through the sidecar: the kubelet has no certificate for mTLS. Pure.
 
 The runner's side is dp/probes.py.
 """
@@ -12,13 +12,16 @@ from urllib.parse import quote
 from kube.api.objects import Json
 from kube.injection.keys import PROBE_PORT, Refused
 
-_PROBES: Final = ("startupProbe", "readinessProbe", "livenessProbe")
+PROBES: Final = ("startupProbe", "readinessProbe", "livenessProbe")
+DRAINED: Final = "/drained?timeout="
+"""The start of the path of the hook that the injector adds, which the sidecar answers itself."""
+_HOOKS: Final = ("postStart", "preStop")
 _HANDLERS: Final = ("httpGet", "tcpSocket", "grpc")
 _HEADER: Final = "X-Kuma-Probes-"
 
 
 def probed_ports(container: Json, proxy_port: int = 0) -> Iterator[int]:
-    """Yield the ports of the pod that a container's probes name. Raises Refused.
+    """Yield the ports of the pod that a container's probes and hooks name. Raises Refused.
 
     proxy_port: leave out the probes that already lead to the probe proxy at this port.
     """
@@ -29,7 +32,7 @@ def probed_ports(container: Json, proxy_port: int = 0) -> Iterator[int]:
 
 
 def through_probe_proxy(container: Json, port: int) -> None:
-    """Change a container's HTTP, TCP and gRPC probes into requests to the probe proxy. Raises Refused."""
+    """Change a container's network probes and HTTP hooks into requests to the probe proxy. Raises Refused."""
     for name, probe, kind, handler in _probes(container):
         target = _port(container, name, handler)
         if _is_rewritten(container, name, kind, handler, port):
@@ -42,6 +45,8 @@ def through_probe_proxy(container: Json, port: int) -> None:
             headers.append(_header("Scheme", handler["scheme"]))
         if probe.get("timeoutSeconds", 1) > 1:
             headers.append(_header("Timeout", str(probe["timeoutSeconds"])))
+        if name in _HOOKS:
+            headers.append(_header("Hook", name))
         if handler.get("service"):
             headers.append(_header("GRPC-Service", handler["service"]))
         path = {"tcpSocket": f"/tcp/{target}", "grpc": f"/grpc/{target}"}.get(kind) or _path(target, handler)
@@ -54,20 +59,31 @@ def through_probe_proxy(container: Json, port: int) -> None:
 def through_virtual_probes(container: Json, port: int) -> None:
     """Change a container's HTTP probes into requests to Envoy's listener for them. Raises Refused."""
     for name, _, kind, handler in _probes(container):
-        if kind == "httpGet" and not _is_rewritten(container, name, kind, handler, port):
+        if name in PROBES and kind == "httpGet" and not _is_rewritten(container, name, kind, handler, port):
             handler.update(path=_path(_port(container, name, handler), handler), port=port)
 
 
 def declared_paths(container: Json, port: int) -> Iterator[str]:
-    """Yield the paths that a container's probes request from the probe proxy, without spaces and `$`."""
+    """Yield the paths that a container's probes and hooks request from the probe proxy, without spaces and `$`."""
     for _, _, kind, handler in _probes(container):
         if kind == "httpGet" and handler.get("port") == port:
             yield quote(handler.get("path", ""), safe="/?=&%#")
 
 
+def http_hooks(container: Json) -> Iterator[tuple[str, Json]]:
+    """Yield the name and the content of each of a container's own hooks that sends a request to the pod."""
+    for name in _HOOKS:
+        hook = (container.get("lifecycle") or {}).get(name) or {}
+        request = hook.get("httpGet")
+        if request and not request.get("host") and not request.get("path", "").startswith(DRAINED):
+            yield name, hook
+
+
 def _probes(container: Json) -> Iterator[tuple[str, Json, str, Json]]:
-    """(name, probe, kind, handler) of each probe that connects to the pod."""
-    for name in _PROBES:
+    """(name, probe, kind, handler) of each probe or hook that connects to the pod."""
+    for name, hook in http_hooks(container):
+        yield name, hook, "httpGet", hook["httpGet"]
+    for name in PROBES:
         probe = container.get(name) or {}
         kinds = [kind for kind in _HANDLERS if probe.get(kind) is not None]
         # Several handlers are invalid, which the API server reports.

@@ -11,7 +11,7 @@ metadata:
   {{- end }}
 {{- if not .Values.skipRBAC }}
 ---
-# In the system namespace: the record of the replicas, the keys, and what tells how many replicas there are.
+# In the system namespace: the record of the replicas, the keys, and what tells how many replicas there are, and where.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -19,7 +19,7 @@ metadata:
   {{- include "raftmesh.metadata" . | nindent 2 }}
 rules:
   - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, update, patch, delete]}
-  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims, pods], verbs: [get]}
   # Each replica expands its own volume.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
@@ -65,8 +65,15 @@ rules:
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
     resourceNames: [{{ include "raftmesh.prefix" . }}-admission]
     verbs: [get, patch]
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
   {{- if include "raftmesh.servesPods" . }}
   - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
+  # They name the Services that the API server calls, which strict mTLS would cut off.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
+    verbs: [list, watch]
+  - {apiGroups: [apiregistration.k8s.io], resources: [apiservices], verbs: [list, watch]}
+  - {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], verbs: [list, watch]}
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
   - {nonResourceURLs: [/openid/v1/jwks, /.well-known/openid-configuration], verbs: [get]}
   {{- end }}

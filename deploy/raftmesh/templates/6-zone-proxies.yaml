@@ -58,7 +58,8 @@ spec:
         {{- include "raftmesh.podLabels" (dict "root" $ "name" $name "component" $type "values" $proxy) | nindent 8 }}
       annotations:
         kuma.io/{{ $type }}: enabled
-        {{- range $key, $value := $proxy.podAnnotations }}
+        {{- $evictable := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "work,tmp" }}
+        {{- range $key, $value := mergeOverwrite $evictable ($proxy.podAnnotations | default dict) }}
         {{ toJson $key }}: {{ toJson $value }}
         {{- end }}
     spec:

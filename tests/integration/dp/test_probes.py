@@ -11,7 +11,7 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from dp.http.messages import Request, ServerResponse
+from dp.http.messages import NO_RESPONSE, Request, ServerResponse
 from dp.http.server import serve_http, tcp_socket
 from dp.http.threads import CLIENTS_MAX
 from dp.probes import ProbeProxy
@@ -100,3 +100,23 @@ def test_idle_connections_of_one_client_do_not_keep_out_another(application: int
         assert (
             PROXY.respond(Request(f"/{application}/200", {"x-kuma-probes-host": "shop.test"})).status == 200
         )
+
+
+def test_a_hook_that_gets_no_response_gives_none() -> None:
+    assert PROXY.respond(Request("/1/stop", {"x-kuma-probes-hook": "preStop"})) is NO_RESPONSE
+
+
+def test_only_a_declared_scrape_gets_a_body_and_the_client_does_not_choose_its_host() -> None:
+    def answer(asked: Request) -> ServerResponse:
+        if asked.path == "/metrics":
+            return ServerResponse(307, headers={"Location": "/metrics/"})
+        return ServerResponse(200, f"{asked.path} {asked.headers['host']}", asked.headers["accept"])
+
+    listening = tcp_socket("127.0.0.1", 0, "")
+    port = listening.getsockname()[1]
+    scrape = Request(f"/scrape/{port}/metrics", {"accept": "text/own", "x-kuma-probes-host": "other.test"})
+    with serve_http(listening, answer):
+        expected = ServerResponse(200, f"/metrics/ 127.0.0.1:{port}".encode(), "text/own")
+        assert ProbeProxy("127.0.0.1", [scrape.path]).respond(scrape) == expected
+        assert ProbeProxy("127.0.0.1", [f"/{port}/metrics"]).respond(scrape).status == 403
+        assert PROXY.respond(scrape).body == "UNKNOWN\n"

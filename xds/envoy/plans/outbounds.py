@@ -122,8 +122,9 @@ def outbound_groups(
     declares = restricted or proxying.reachable is not None or bool(proxying.reachable_services)
     calls_neighbours = facts.is_pod and profile.security is not None and not declares and not binds
     namespace = namespace_in(dict(facts.labels)) if calls_neighbours else ""
-    if proxying.direct_access or namespace:
-        instances = Instances(facts.mesh, proxying.direct_access, namespace, reach)
+    is_ingress_controller = facts.is_pod and profile.security is not None and facts.gateway == "DELEGATED"
+    if proxying.direct_access or namespace or is_ingress_controller:
+        instances = Instances(facts.mesh, proxying.direct_access, namespace, reach, is_ingress_controller)
         yield from direct_groups(ctx, facts, instances, profile, of_mesh)
     if reach == NOTHING:
         return

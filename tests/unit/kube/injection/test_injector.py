@@ -161,6 +161,26 @@ def test_the_application_waits_for_its_callers_for_half_of_the_grace_period_at_m
     assert result.container("own") == own
 
 
+def test_the_grace_period_grows_once_by_the_time_that_the_hook_may_take() -> None:
+    probe = {"exec": {"command": ["true"]}, "terminationGracePeriodSeconds": 5}
+    first = injected(pod({"name": "app", "livenessProbe": probe}))
+    first.pod["spec"]["containers"].append({"name": "later"})
+    second = injected(first.pod)
+    assert second.pod["spec"]["terminationGracePeriodSeconds"] == 30 + 15
+    assert second.container("app")["livenessProbe"]["terminationGracePeriodSeconds"] == 5 + 15
+    assert second.container("later")["lifecycle"] == second.container("app")["lifecycle"]
+    with_own_hook = pod({"name": "app", "lifecycle": {"preStop": {"sleep": {"seconds": 5}}}})
+    assert "terminationGracePeriodSeconds" not in injected(with_own_hook).pod["spec"]
+
+
+def test_only_the_pods_own_volumes_hold_back_the_autoscaler() -> None:
+    key = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"
+    volumes = [{"name": name, "emptyDir": {}} for name in ("cache", "precious")]
+    result = injected(pod(annotations={key: "cache"}, volumes=volumes)).pod
+    local = {volume["name"] for volume in result["spec"]["volumes"] if "emptyDir" in volume}
+    assert local - set(result["metadata"]["annotations"][key].split(",")) == {"precious"}
+
+
 def test_a_second_call_changes_only_what_a_later_webhook_has_added() -> None:
     probed = {
         "name": "app",
@@ -231,7 +251,13 @@ def test_a_mistake_is_refused_with_its_remedy(given: Json, message: str) -> None
             "would bypass the mesh",
         ),
         (pod(dnsPolicy="Default"), "spec.dnsPolicy"),
-        (pod({"name": "a", "lifecycle": {"preStop": {"httpGet": {"port": 80}}}}), "fails with strict mTLS"),
+        (
+            pod(
+                {"name": "a", "lifecycle": {"preStop": {"httpGet": {"port": 80}}}},
+                annotations={"kuma.io/application-probe-proxy-port": "0"},
+            ),
+            "fails with strict mTLS",
+        ),
     ],
 )
 def test_what_may_not_work_is_admitted_with_a_warning(given: Json, warning: str) -> None:

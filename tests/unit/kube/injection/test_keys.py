@@ -55,6 +55,7 @@ def outcome(annotations: Json) -> tuple[Json, list[str]] | None:
 def test_an_annotation_changes_the_pod_or_gets_a_warning(key: Key) -> None:
     name = key.name.replace("*", "port")
     base = {"kuma.io/application-probe-proxy-port": "0"} if "virtual-probes" in name else {}
+    base |= {"prometheus.io/scrape": "true", "prometheus.io/port": "80"}
     before = outcome(base)
     admitted = list(filter(None, (outcome(base | {name: value}) for value in SAMPLES)))
     assert before is not None

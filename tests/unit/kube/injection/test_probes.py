@@ -63,3 +63,48 @@ def test_without_the_probe_proxy_envoy_serves_the_http_probes() -> None:
 
     result = injected(pod(container, annotations=annotations | {"kuma.io/virtual-probes": "disabled"}))
     assert result.container("app")["readinessProbe"] == container["readinessProbe"]
+
+
+@pytest.mark.parametrize("name", ["postStart", "preStop"])
+def test_a_hook_goes_through_the_probe_proxy(name: str) -> None:
+    result = injected(pod({"name": "app", "lifecycle": {name: {"httpGet": {"port": 80, "path": "/hook"}}}}))
+    assert result.container("app")["lifecycle"][name] == proxied("/80/hook", ("X-Kuma-Probes-Hook", name))
+    assert (result.variables["RAFTMESH_APPLICATION_PROBES"], result.warnings) == ("/80/hook", ())
+    assert injected(result.pod) == result
+
+
+@pytest.mark.parametrize(
+    ("given", "port", "declared"),
+    [
+        ({}, "9001", "/scrape/80/metrics"),
+        ({"port": "9001", "path": "/stats"}, "9002", "/scrape/9001/stats"),
+        ({"param_format": "text"}, "9001", "/scrape/80/metrics /scrape/80/metrics?format=text"),
+    ],
+)
+def test_scrape_annotations_lead_to_the_probe_proxy(given: Json, port: str, declared: str) -> None:
+    annotations = {f"prometheus.io/{name}": value for name, value in (given | {"scrape": "true"}).items()}
+    result = injected(pod({"name": "app", "ports": [{"containerPort": 80}]}, annotations=annotations))
+    changed = result.pod["metadata"]["annotations"]
+    assert (changed["prometheus.io/port"], changed["prometheus.io/path"]) == (
+        port,
+        declared.partition(" ")[0],
+    )
+    assert result.variables["RAFTMESH_APPLICATION_PROBES"] == declared
+    assert injected(result.pod) == result
+
+
+@pytest.mark.parametrize(
+    ("given", "warnings"),
+    [
+        ({"prometheus.io/scrape": "false"}, 0),
+        ({"raftmesh.io/forward-scrapes": "disabled"}, 0),
+        ({"traffic.kuma.io/exclude-inbound-ports": "80"}, 0),
+        ({"prometheus.io/scheme": "https"}, 1),
+        ({"prometheus.io/port": "none"}, 1),
+    ],
+)
+def test_other_scrapes_open_nothing(given: Json, warnings: int) -> None:
+    annotations = {"prometheus.io/scrape": "true", "prometheus.io/port": "80"} | given
+    result = injected(pod(annotations=annotations))
+    assert annotations.items() <= result.pod["metadata"]["annotations"].items()
+    assert "RAFTMESH_APPLICATION_PROBES" not in result.variables and len(result.warnings) == warnings

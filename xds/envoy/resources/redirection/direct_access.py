@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.kinds.proxies.pods import EXCLUDED_PORT, RESERVED_PORT
-from mesh.resource import K8S_NAMESPACE, is_proxyless
+from mesh.kinds.proxies.pods import EXCLUDED_PORT, KUBERNETES, RESERVED_PORT
+from mesh.resource import ENV, K8S_NAMESPACE, SERVICE_TAG, is_proxyless
 from xds.ecds.split import SERVER_IDS_FILTER, encode_listener
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
@@ -24,12 +24,13 @@ from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import member_socket
 from xds.envoy.policies import accesslog
 from xds.envoy.resources.backends import Item, Profile
-from xds.model.identity.server_identities import instance_identities
+from xds.model.identity.server_identities import instance_identities, selected_proxies
 from xds.model.identity.spiffe import spiffe_of
 from xds.model.identity.tls import Security, server_ids
 from xds.model.inputs.addresses.kubernetes import Reach, headless_ports
 from xds.model.inputs.client import Counting
 from xds.model.inputs.dataplanes import DataplaneFacts, dataplane_facts
+from xds.model.inputs.endpoints import Selector, candidates, service_selector
 from xds.model.inputs.facts import mesh_facts
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.telemetry import TelemetrySource
@@ -57,12 +58,14 @@ class Instances(NamedTuple):
         services: Those that its Dataplane names, or ANY_SERVICE.
         namespace: It also calls the pods of this namespace; "" for none.
         reach: Its destinations, among which headless Services have their own listeners at these addresses.
+        calls_reached: Whether it also calls the pods of all its destinations, as an ingress controller does.
     """
 
     mesh: str
     services: tuple[str, ...]
     namespace: str
     reach: Reach
+    calls_reached: bool = False
 
 
 class Verifier(NamedTuple):
@@ -159,11 +162,10 @@ def _shards(ctx: Context, instances: Instances) -> tuple[Shard, ...]:
     """Return the inbound addresses of the instances, by shard."""
     mesh, reach = instances.mesh, instances.reach
     addresses: dict[Address, set[str]] = {}
-    if instances.namespace:
-        for key in ctx.lookup("by_label", "Dataplane", mesh, K8S_NAMESPACE, instances.namespace):
-            if _accepts_mtls(ctx, mesh, key.name):
-                for address in _instance_addresses(ctx, mesh, key.name, ANY_SERVICE, reach):
-                    addresses.setdefault(address, set()).add(key.name)
+    for name in _implied_pods(ctx, instances):
+        if _accepts_mtls(ctx, mesh, name):
+            for address in _instance_addresses(ctx, mesh, name, ANY_SERVICE, reach):
+                addresses.setdefault(address, set()).add(name)
     for service in instances.services:
         if service == ANY_SERVICE:
             names = [resource.name for resource in DATAPLANE.list(ctx, mesh)]
@@ -178,6 +180,22 @@ def _shards(ctx: Context, instances: Instances) -> tuple[Shard, ...]:
     for address in sorted(addresses):
         shards[_shard_of(address, count)].append((address, tuple(sorted(addresses[address]))))
     return tuple(map(tuple, shards))
+
+
+def _implied_pods(ctx: Context, instances: Instances) -> Iterator[str]:
+    """Yield the names of the Dataplanes that a pod calls by address without having asked for it."""
+    mesh, reach = instances.mesh, instances.reach
+    if instances.namespace:
+        yield from candidates(ctx, mesh, Selector(labels=((K8S_NAMESPACE, instances.namespace),)))
+    if not instances.calls_reached:
+        return
+    if reach.resources is None:
+        yield from candidates(ctx, mesh, Selector(labels=((ENV, KUBERNETES),)))
+    for service in reach.services or ():
+        yield from candidates(ctx, mesh, Selector(tags=((SERVICE_TAG, service),)))
+    for kind, name, _ in reach.resources or ():
+        if kind == "MeshService" and (selector := service_selector(ctx, mesh, name)) is not None:
+            yield from selected_proxies(ctx, mesh, selector)
 
 
 @derivation
