@@ -40,6 +40,7 @@ class Record:
         cluster_id: That of `ca`.
         former: The ids of the clusters that this one has replaced.
         recover_from: The replica whose data an operator has chosen, after the loss of a majority of the volumes.
+        recovered_index: The log index at which the cluster continued after its last recovery; 0 without one.
         version: The resourceVersion; "" if the record does not exist.
     """
 
@@ -49,6 +50,7 @@ class Record:
     cluster_id: str = ""
     former: tuple[str, ...] = ()
     recover_from: str = ""
+    recovered_index: int = 0
     version: str = ""
 
     def marked(self, name: str, holds: Holds) -> Record:
@@ -63,6 +65,11 @@ class Record:
         }
         replicas[name] = Holds.MEMBER
         return Record(replicas, ca, key, cluster_id, former[-FORMER_CLUSTERS_MAX:], version=self.version)
+
+    def recovered(self, name: str, index: int) -> Record:
+        """Return the record of a cluster that continues from one replica. The data of all others is outdated."""
+        replicas = {**self.replicas, **dict.fromkeys(self.with_data(), Holds.REMOVED), name: Holds.MEMBER}
+        return replace(self, replicas=replicas, recover_from="", recovered_index=index)
 
     def with_data(self) -> list[str]:
         """Return the replicas whose volumes may hold data of the cluster."""
@@ -84,8 +91,13 @@ def start_with_data(name: str, cluster_id: str, record: Record) -> Start:
     """Decide for a replica with intact data. A record that does not know its cluster is outdated, not the data."""
     if cluster_id in record.former or record.replicas.get(name) is Holds.REMOVED:
         return Start.DISCARD
-    members = [other for other, holds in record.replicas.items() if holds is Holds.MEMBER]
-    return Start.RECOVER if record.recover_from == name and members == [name] else Start.USE
+    return Start.RECOVER if record.recover_from == name else Start.USE
+
+
+def is_superseded(status: Status, record: Record) -> bool:
+    """Return whether the cluster was recovered without a running replica, which may even have a quorum of its own."""
+    # The index protects a replica that has joined since from a record that a backup of etcd has brought back.
+    return record.replicas.get(status.id) is Holds.REMOVED and status.commit_index < record.recovered_index
 
 
 def why_not_found(name: str, pods: Sequence[str], record: Record, unclaimed: Collection[str]) -> str:

@@ -15,18 +15,29 @@ from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config
 from kube.api.client import Api, ApiFailure
 from kube.replicas import certificates, volume
-from kube.replicas.formation import Holds, Record, Start, start_with_data, why_needed, why_not_found
+from kube.replicas.formation import (
+    Holds,
+    Record,
+    Start,
+    is_superseded,
+    start_with_data,
+    why_needed,
+    why_not_found,
+)
 from kube.replicas.pod import Pod
 from mesh.tasks.concurrency import race
 from raftstore.errors import StoreError
+from raftstore.limits import RESTORE_EPOCH_GAP
 from raftstore.log.data_directory import discard
 from raftstore.net.certificates import BadCertificate
-from raftstore.replica.offline_recovery import new_cluster
+from raftstore.replica.offline_recovery import new_cluster, verify
 from raftstore.service.client import SocketStore
 
 log = logging.getLogger(__name__)
 
 RETRY_S = 0.5
+# How often a running replica looks for a recovery in the record.
+RECOVERY_CHECK_S = 2.0
 # How long a replica with data tries to read the record before it starts without.
 RECORD_WAIT_S = 10.0
 # How long a terminating pod still serves, until all nodes have taken it out of the Service.
@@ -47,27 +58,58 @@ async def run_in_pod(config: Config) -> None:
             f"raft.statefulSet.name: {failure}; the pod needs its service account's token"
         ) from failure
     try:
-        await race(prepare(pod), terminating.wait())
-        if terminating.is_set():
-            return
-        with run_directory() as run_dir:
-            supervisor = Supervisor(config, run_dir)
-
-            async def stop() -> None:
-                await terminating.wait()
-                try:
-                    await leave(pod, supervisor.store_socket)
-                finally:
-                    supervisor.stop()
-                await asyncio.Event().wait()  # until the processes have ended
-
-            running = asyncio.ensure_future(supervisor.run())
-            try:
-                await race(asyncio.shield(running), stop())
-            finally:
-                await running
+        while not terminating.is_set():
+            await race(prepare(pod), terminating.wait())
+            if not terminating.is_set():
+                await _run_processes(pod, terminating)
     finally:
         await pod.api.close()
+
+
+async def _run_processes(pod: Pod, terminating: asyncio.Event) -> None:
+    """Run the store and the workers until the pod may end, or a recovery needs the data directory."""
+    with run_directory() as run_dir:
+        supervisor = Supervisor(pod.config, run_dir)
+
+        async def stop() -> None:
+            try:
+                await race(terminating.wait(), _until_recovery(pod, supervisor.store_socket))
+                if terminating.is_set():
+                    await leave(pod, supervisor.store_socket)
+            finally:
+                supervisor.stop()
+            await asyncio.Event().wait()  # until the processes have ended
+
+        running = asyncio.ensure_future(supervisor.run())
+        try:
+            await race(asyncio.shield(running), stop())
+        finally:
+            await running
+
+
+async def _until_recovery(pod: Pod, store_socket: str) -> None:
+    """Return when the cluster is to be recovered from this replica, or was recovered without it (ADR 255)."""
+    store = SocketStore(store_socket)
+    try:
+        while True:
+            await asyncio.sleep(RECOVERY_CHECK_S)
+            # upkeep.py reports a record that cannot be read.
+            with contextlib.suppress(ApiFailure, StoreError, Unusable):
+                record = await _without_needless_recovery(pod, await pod.read())
+                if record.recover_from == pod.name or is_superseded(await store.status(), record):
+                    return
+    finally:
+        with contextlib.suppress(StoreError):
+            await store.close()
+
+
+async def _without_needless_recovery(pod: Pod, record: Record) -> Record:
+    """Withdraw the request to recover from this replica if any has a quorum. Raises ApiFailure."""
+    if record.recover_from == pod.name and (ready := await pod.ready(record.with_data())):
+        log.warning("not recovering from this replica: a quorum confirms %s", ", ".join(ready))
+        record = replace(record, recover_from="")
+        await pod.write(record)
+    return record
 
 
 def host_names(pod: Pod) -> list[str]:
@@ -93,10 +135,11 @@ async def _keeps_data(pod: Pod, cluster_id: str) -> bool:
     deadline = asyncio.get_running_loop().time() + RECORD_WAIT_S
     while True:
         try:
-            record = await pod.read()
+            record = await _without_needless_recovery(pod, await pod.read())
             start = start_with_data(pod.name, cluster_id, record)
             if start is Start.RECOVER:
-                await pod.write(replace(record, recover_from=""))
+                _, last_index = verify(raft.data_dir).last
+                await pod.write(record.recovered(pod.name, last_index + RESTORE_EPOCH_GAP))
             break
         except ApiFailure as failure:
             if asyncio.get_running_loop().time() >= deadline:
@@ -110,8 +153,6 @@ async def _keeps_data(pod: Pod, cluster_id: str) -> bool:
     if start is Start.RECOVER:
         log.warning("recovering the cluster from this replica alone; writes that it lacks are lost")
         new_cluster(raft.data_dir)
-    elif record.recover_from == pod.name:
-        log.warning("not recovering from this replica: %s all hold data", ", ".join(record.with_data()))
     if record.cluster_id == cluster_id:
         certificates.save_cluster_ca(Path(raft.tls_dir), record.ca, record.key)
     return True

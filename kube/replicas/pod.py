@@ -31,6 +31,7 @@ class _State(msgspec.Struct, rename="camel"):
     replicas: dict[str, Holds] = {}
     cluster_id: str = ""
     former: tuple[str, ...] = ()
+    recovered_index: int = 0
 
 
 class Pod:
@@ -101,12 +102,15 @@ class Pod:
         return Record(
             *(state.replicas, data.get(CA_CERT, b""), data.get(CA_KEY, b""), state.cluster_id, state.former),
             recover_from=(meta.get("annotations") or {}).get(RECOVER_FROM, ""),
+            recovered_index=state.recovered_index,
             version=meta["resourceVersion"],
         )
 
     async def write(self, record: Record) -> None:
         """Store a changed record. The failure has the code 409 or 404 if it was changed since it was read."""
-        state = msgspec.json.encode(_State(dict(record.replicas), record.cluster_id, record.former))
+        state = msgspec.json.encode(
+            _State(dict(record.replicas), record.cluster_id, record.former, record.recovered_index)
+        )
         files = {_STATE: state, CA_CERT: record.ca, CA_KEY: record.key}
         data = {key: base64.b64encode(value).decode() for key, value in files.items() if value}
         name, meta = self.settings.secret, dict[str, Any]()

@@ -15,7 +15,7 @@ from cp.pki.encryption.store import EncryptedStore
 from cp.runtime.reconciliation.controller import Context, Controller, Placement
 from cp.runtime.reconciliation.reconciler import RetryLater
 from kube.api.client import ApiFailure
-from kube.api.objects import ApiKind
+from kube.api.objects import WEBHOOK_KINDS
 from kube.replicas import certificates
 from kube.replicas.expansion import expand_volume
 from kube.replicas.formation import Holds
@@ -26,10 +26,6 @@ from mesh.view import View
 log = logging.getLogger(__name__)
 
 CHECK_S = 15.0
-WEBHOOK_KINDS = tuple(
-    ApiKind("admissionregistration.k8s.io", "v1", kind, f"{kind.lower()}s", False)
-    for kind in ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
-)
 
 
 async def reconcile(context: Context, task: str, view: View, now: float) -> float:

@@ -259,6 +259,10 @@ CODES: dict[str, Code] = {
     ),
     "token-expiring": Code("warning", _REPLACE),
     "certificate-expiring": Code("warning", _RENEW),
+    "replicas-not-spread": Code(
+        "warning",
+        "provide three nodes in three zones, and move a replica there; see `raftmesh docs kubernetes/operations`",
+    ),
     "kubernetes-deletions-held": Code(
         "warning",
         "apply them again, or review and delete them with raftmesh confirm kubernetes",

@@ -113,6 +113,8 @@ OUTSIDE_BACKEND = Record("outside-backend.", OutsideBackend, unreadable=None, ca
 KUBERNETES_COPIED = Record("kubernetes-copied", str)
 # What keeps the log from following the API server.
 KUBERNETES_STATUS = Record("kubernetes-status", SourceStatus, unreadable=None, cached=1)
+# The node or availability zone whose loss would cost the replicas their quorum, such as "node a"; "" if none would.
+REPLICA_MAJORITY = Record("replica-majority", str)
 # A counter that the API server has, too, unless it was restored (kube/source/losses.py).
 KUBERNETES_POSITION = Record("kubernetes-position", int, unreadable=0)
 # The digests of the held deletions that the operator has last confirmed, separated by spaces.

@@ -43,7 +43,9 @@ notices some [dead peers](../concepts/transparency.md#dead-peers) late, and the 
 
 _ON_KUBERNETES = """\
 `make kubernetes` applies one set of manifests to a cluster of two nodes: without a mesh, in a mesh without mTLS, and
-with strict mTLS. The pod `near` is on the caller's node, and `far` is not; `other` is a second server in `far`."""
+with strict mTLS. The pod `near` is on the caller's node, and `far` is not; `other` is a second server in `far`.
+It also compares [the life of a pod](../kubernetes/pods.md#who-gets-requests), and the calls of
+[the kubelet, the API server, Prometheus and Traefik](../kubernetes/sidecars.md#callers-without-a-sidecar)."""
 
 
 def _paths(paths: frozenset[Path]) -> str:

@@ -56,6 +56,7 @@ spec:
       {{- if .Values.monitoring.scrapeAnnotations }}
       {{- $annotations = dict "prometheus.io/scrape" "true" "prometheus.io/port" "5680" "prometheus.io/path" "/metrics" }}
       {{- end }}
+      {{- $annotations = set $annotations "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "tmp" }}
       {{- $checksum := dict "checksum/settings" (include "raftmesh.settingsFiles" . | sha256sum) }}
       annotations:
         {{- include "raftmesh.entries" (mergeOverwrite $annotations ($cp.podAnnotations | default dict) $checksum) | nindent 8 }}
@@ -84,7 +85,12 @@ spec:
       {{- if eq $cp.podAntiAffinity "required" }}
       {{- $apart = set $apart "requiredDuringSchedulingIgnoredDuringExecution" (list $node) }}
       {{- end }}
-      {{- include "raftmesh.scheduling" (dict "name" $name "values" $cp "antiAffinity" $apart) | nindent 6 }}
+      {{- /* Not DoNotSchedule, with which no replica could run on a node without a zone, or replace one of a lost zone. */}}
+      {{- $spread := list }}
+      {{- range list $node $zone }}
+      {{- $spread = append $spread (dict "topologyKey" .topologyKey "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway") }}
+      {{- end }}
+      {{- include "raftmesh.scheduling" (dict "name" $name "values" $cp "antiAffinity" $apart "spread" $spread) | nindent 6 }}
       containers:
         - name: control-plane
           image: {{ include "raftmesh.image" . | toJson }}

@@ -73,13 +73,13 @@ labels:
 {{- include "raftmesh.entries" (mergeOverwrite dict (.values.podLabels | default dict) (include "raftmesh.labels" .root | fromYaml) $own) }}
 {{- end }}
 
-{{/* The fields that place a pod. The dot is a map with `name`, the workload's `values`, and its default `antiAffinity`. */}}
+{{/* The fields that place a pod. The dot is a map with `name`, the workload's `values`, and its default `antiAffinity` and `spread`. */}}
 {{- define "raftmesh.scheduling" -}}
 {{- $affinity := dict "podAntiAffinity" .antiAffinity }}
 {{- range $kind, $rules := .values.affinity }}{{ $affinity = set $affinity $kind $rules }}{{ end -}}
 affinity: {{ toJson $affinity }}
 {{- $selector := dict "matchLabels" (dict "app" .name) }}
-{{- with .values.topologySpreadConstraints }}
+{{- with .values.topologySpreadConstraints | default .spread }}
 topologySpreadConstraints:
   {{- range . }}
   {{- /* Without a selector, a constraint counts no pods, and so has no effect. */}}

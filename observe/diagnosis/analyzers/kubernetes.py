@@ -10,7 +10,7 @@ from mesh.analysis.codes import CODES
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.registry import Needs, analyzer
 from mesh.reader import Reader
-from mesh.records import KUBERNETES_STATUS
+from mesh.records import KUBERNETES_STATUS, REPLICA_MAJORITY
 from mesh.records.kubernetes import SourceStatus
 from observe.diagnosis.inputs import ClusterState
 
@@ -27,6 +27,16 @@ def check_kubernetes(state: ClusterState) -> Iterator[Diagnostic]:
     """Report why the stored resources differ from the objects in Kubernetes."""
     if state.config.on_kubernetes:
         yield from kubernetes_problems(state.view, state.zone)
+
+
+@analyzer("replicas-not-spread", needs=Needs.CLUSTER)
+def check_replica_placement(state: ClusterState) -> Iterator[Diagnostic]:
+    """Report a node or an availability zone whose loss would cost the replicas their quorum."""
+    # A backup can bring the record to machines, where nothing updates it.
+    is_in_pod = state.config.on_kubernetes or state.config.raft.stateful_set.name
+    if is_in_pod and (place := REPLICA_MAJORITY.get(state.view)):
+        message = f"has a majority of its replicas in the {place}; if that fails, no new pod can start"
+        yield diagnostic("replicas-not-spread", ("Kubernetes", "", "StatefulSet", state.zone), message)
 
 
 def kubernetes_problems(reader: Reader, zone: str) -> Iterator[Diagnostic]:

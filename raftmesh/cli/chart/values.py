@@ -251,7 +251,7 @@ class Workload(Section, frozen=True):
         tolerations: The tolerations of the pods.
         affinity: The affinity rules of the pods. A `podAntiAffinity` here replaces the chart's own.
         topology_spread_constraints: The topology spread constraints of the pods. A constraint without a `labelSelector`
-            counts the pods of this workload.
+            counts the pods of this workload. Without any, the replicas are spread over nodes and zones.
         priority_class_name: The name of the pods' PriorityClass.
         pod_annotations: Additional annotations for each pod.
         pod_labels: Additional labels for each pod.

@@ -266,15 +266,24 @@ def _token_after_restart(connection: Connection, body: ReplicaTokenRequest) -> R
 
 
 @cluster.command("recover")
-@click.option("--data-dir", type=PATH, required=True, help="raft.dataDir of the stopped replica")
+@click.option("--data-dir", type=PATH, help="raft.dataDir of the stopped replica; omit it in a replica's pod")
 @click.option(
     "--unsafe-new-cluster",
     is_flag=True,
     help="make it the only voter; writes that it had not received are lost",
 )
 @output_option()
-def recover_cluster(data_dir: Path, unsafe_new_cluster: bool, output: str) -> None:
+@connection_options
+def recover_cluster(
+    connection: Connection, data_dir: Path | None, unsafe_new_cluster: bool, output: str
+) -> None:
     """Continue with one replica after a majority of voters is permanently lost."""
+    if data_dir is None:
+        # Other commands start sooner without this import.
+        from raftmesh.cli.operations.pod_recovery import recover_in_pod
+
+        recover_in_pod(connection, output, is_confirmed=unsafe_new_cluster)
+        return
     try:
         report = offline_recovery.verify(data_dir)
         term, index = report.last

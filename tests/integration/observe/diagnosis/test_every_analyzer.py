@@ -445,6 +445,12 @@ EXAMPLES = {
         stored=[records.KUBERNETES_STATUS.resource(SourceStatus(refused_count=3))],
         fault=pretend_kubernetes,
     ),
+    "check_replica_placement": Example(
+        "replicas-not-spread",
+        "in the node a",
+        stored=[records.REPLICA_MAJORITY.resource("node a")],
+        fault=pretend_kubernetes,
+    ),
     "check_implicit_timeout": Example(
         "cuts-streams", "because no MeshTimeout", stored=[WEB, mesh_service("web")]
     ),

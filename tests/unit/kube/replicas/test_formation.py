@@ -12,6 +12,7 @@ from kube.replicas.formation import (
     Record,
     Start,
     Step,
+    is_superseded,
     leader_steps,
     start_with_data,
     why_needed,
@@ -37,6 +38,14 @@ def test_only_the_first_pod_founds_and_only_if_no_volume_may_hold_data() -> None
         are_empty = all(each in (EMPTY, REMOVED) for each in others)
         assert (not why_not_found("cp-0", PODS, record(EMPTY, *others), ())) == are_empty
         assert why_not_found("cp-1", PODS, record(others[0], EMPTY, others[1]), ())
+
+
+def test_only_replicas_from_before_a_recovery_give_up_their_data_while_they_run() -> None:
+    recovered = record(MEMBER, MEMBER, MEMBER).recovered("cp-0", 100)
+    assert is_superseded(status("cp-1"), recovered)
+    assert not is_superseded(status("cp-0"), recovered)
+    assert not is_superseded(replace(status("cp-1"), commit_index=101), recovered)
+    assert not is_superseded(status("cp-1"), record(MEMBER, REMOVED))
 
 
 def test_a_replica_with_damaged_data_does_not_replace_its_own_cluster() -> None:
@@ -66,7 +75,8 @@ def test_a_new_cluster_outdates_the_data_of_the_old_one() -> None:
         ("new", record(REMOVED, MEMBER), Start.DISCARD),
         ("new", record(MEMBER, EMPTY, EMPTY), Start.USE),
         ("new", replace(record(MEMBER, EMPTY, DAMAGED), recover_from="cp-0"), Start.RECOVER),
-        ("new", replace(record(MEMBER, EMPTY, MEMBER), recover_from="cp-0"), Start.USE),
+        ("new", replace(record(MEMBER, EMPTY, MEMBER), recover_from="cp-0"), Start.RECOVER),
+        ("new", record(MEMBER, EMPTY, MEMBER).recovered("cp-2", 100), Start.DISCARD),
     ],
 )
 def test_what_becomes_of_intact_data(cluster: str, known: Record, start: Start) -> None:

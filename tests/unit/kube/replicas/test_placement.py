@@ -1,0 +1,22 @@
+"""Which node or zone the quorum depends on."""
+
+from __future__ import annotations
+
+import pytest
+
+from kube.replicas.placement import place_of_majority
+
+
+@pytest.mark.parametrize(
+    ("nodes", "zones", "place"),
+    [
+        ("a,b,a", "x,y,x", "node a"),
+        ("a,b,c", "x,y,y", "availability zone y"),
+        ("a,b,c", "x,y,z", ""),
+        ("a,b,c", ",,", ""),
+        ("a,a,b,b,c", "x,x,y,y,z", ""),
+        ("a", "x", ""),
+    ],
+)
+def test_the_place_of_a_majority(nodes: str, zones: str, place: str) -> None:
+    assert place_of_majority(nodes.split(","), zones.split(",")) == place
