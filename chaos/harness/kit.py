@@ -84,6 +84,12 @@ async def former_build(name: str = "") -> list[str]:
 
     It runs with the dependencies of this one.
     """
+    tree = await former_tree(name)
+    return ["env", f"--chdir={tree}", f"PYTHONPATH={tree}", sys.executable, "-m", cli_module(tree)]
+
+
+async def former_tree(name: str = "") -> Path:
+    """Return the directory with the files of a commit or a release, by default the newest. Raises Unavailable."""
     commit = releases().get(name or newest_release(), name)
 
     async def extract(draft: Path) -> None:
@@ -95,8 +101,7 @@ async def former_build(name: str = "") -> list[str]:
         distribution.mkdir()
         (distribution / "METADATA").write_text(f"Metadata-Version: 2.1\nName: raftmesh\nVersion: {version}\n")
 
-    tree = await _made(commit, extract)
-    return ["env", f"--chdir={tree}", f"PYTHONPATH={tree}", sys.executable, "-m", cli_module(tree)]
+    return await _made(commit, extract)
 
 
 def build_named(name: str) -> Sequence[str]:

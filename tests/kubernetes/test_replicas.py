@@ -18,8 +18,10 @@ from chaos.commands import CommandFailed, run
 from chaos.waiting import eventually
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import CONTROL_PLANE, REPLICAS, SYSTEM_NAMESPACE
-from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes
+from tests.support.kubernetes.cluster import BUSYBOX, SCRIPT, SECOND_NODE, Kubernetes
 from tests.support.kubernetes.pods import session_in
+from tests.support.kubernetes.shop import README_MESH, Shop, server, service
+from tests.support.kubernetes.shop import pod as shop_pod
 
 WITHIN_S, POLL_S = 150.0, 1.0
 MESH = {"mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}}
@@ -210,6 +212,91 @@ async def test_the_loss_of_the_record_of_a_majority_and_of_all_volumes(cluster: 
         assert (await release.read(CA))["data"] == ca
         assert (await release.call("DELETE", "/global-secrets/kept"))[0] == 200
         await release.kubectl("wait", "--for=delete", "secret/kept")
+
+
+RECOVER = ("cluster", "recover", "--unsafe-new-cluster")
+
+
+async def place_majority_on_second_node(release: Release) -> None:
+    """Move the replicas 1 and 2, each of which is rebuilt on a new volume."""
+    await release.cluster.kubectl("taint", "node", SECOND_NODE, "rig.test/second-")
+    await release.cluster.kubectl("cordon", "node")
+    try:
+        for ordinal in (1, 2):
+            await release.lose_volumes(ordinal)
+            await release.settled(3)
+    finally:
+        await release.cluster.kubectl("uncordon", "node")
+    await release.cluster.kubectl("taint", "node", SECOND_NODE, "rig.test/second:NoSchedule")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("returning", ["with-their-data", "empty"])
+async def test_one_command_recovers_from_the_loss_of_a_node_with_two_replicas(
+    cluster: Kubernetes, returning: str
+) -> None:
+    async def is_warned(place: str) -> bool:
+        return f"majority of its replicas in the {place}" in str(await chart.doctor(cluster))
+
+    async def is_recoverable() -> bool:
+        with pytest.raises(CommandFailed) as refusal:
+            await chart.raftmesh(cluster, *RECOVER[:-1])
+        return "to continue, add" in str(refusal.value)
+
+    await chart.install(cluster, {})
+    async with cluster.second_node(), opened(cluster) as release:
+        await place_majority_on_second_node(release)
+        shop = await Shop.create(cluster, README_MESH)
+        await shop.start(
+            service(),
+            shop_pod("old", server("old")),
+            shop_pod("lost", server(), app="lost", nodeName=SECOND_NODE),
+        )
+        await shop.ready("lost")
+        await eventually(lambda: is_warned(f"node {SECOND_NODE}"), "doctor warns", WITHIN_S, poll_s=3)
+        with pytest.raises(CommandFailed, match="nothing to recover"):
+            await chart.raftmesh(cluster, *RECOVER)
+
+        async with shop.traffic() as load:
+            async with cluster.second_node_cut_off():
+                await eventually(is_recoverable, "the survivor has no quorum", WITHIN_S, poll_s=3)
+                waiting = shop_pod("new", server("new"))
+                waiting["metadata"]["namespace"] = shop.namespace
+                await cluster.apply_when_ready(waiting)
+                await load.until_served("old", 100)
+                assert (await shop.status("new"))["phase"] == "Pending"
+
+                await chart.raftmesh(cluster, *RECOVER)
+                await load.until_served("new")
+                assert (await release.write("after-the-recovery"))[0] == 201
+                if returning == "empty":
+                    lost = [
+                        f"{kind}{CONTROL_PLANE}-{each}" for kind in ("pvc/data-", "pod/") for each in (1, 2)
+                    ]
+                    await release.kubectl("delete", "--force", *lost)
+                    await release.settled(3)
+                    await run(SCRIPT, "down", str(cluster.directory / SECOND_NODE))
+            # With their data, the two have had a quorum of their own all the time.
+            for ordinal in (1, 2):
+                await release.until_logged(
+                    ordinal, "admitted to cluster" if returning == "empty" else "is outdated"
+                )
+            await release.settled(3)
+            for ordinal in range(3):
+                assert "after-the-recovery" in await chart.raftmesh(
+                    cluster, "get", "global-secrets", replica=ordinal
+                )
+            await shop.kubectl("delete", "pod", "old")
+            await load.until_served("new", 100)
+
+
+@pytest.mark.long
+async def test_the_replicas_spread_over_the_nodes(cluster: Kubernetes) -> None:
+    async with cluster.second_node():
+        await cluster.kubectl("taint", "node", SECOND_NODE, "rig.test/second-")
+        await chart.install(cluster, {})
+        replicas = (await cluster.get("pods", namespace=SYSTEM_NAMESPACE))["items"]
+        assert {replica["spec"]["nodeName"] for replica in replicas} == {"node", SECOND_NODE}
 
 
 @pytest.mark.long

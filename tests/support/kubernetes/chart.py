@@ -24,12 +24,14 @@ def values_of_the_guide(cluster: Kubernetes) -> dict[str, Any]:
     return {"controlPlane": {"zone": ZONE, "tls": {"hostNames": [cluster.address]}}}
 
 
-async def install(cluster: Kubernetes, values: Mapping[str, Any], namespace: str = SYSTEM_NAMESPACE) -> None:
+async def install(
+    cluster: Kubernetes, values: Mapping[str, Any], namespace: str = SYSTEM_NAMESPACE, source: str = CHART
+) -> None:
     """Install or upgrade the release, and wait until all its pods are ready."""
     file = cluster.directory / "values.json"
     file.write_text(json.dumps(merged({"global": {"image": {"registry": REGISTRY, "tag": TAG}}}, values)))
     options = (f"--namespace={namespace}", "--create-namespace", f"--values={file}", "--wait", "--timeout=4m")
-    await cluster.helm("upgrade", "--install", RELEASE, CHART, *options)
+    await cluster.helm("upgrade", "--install", RELEASE, source, *options)
 
 
 def write_parent(directory: Path, values: Mapping[str, Any]) -> None:
@@ -73,3 +75,13 @@ async def raftmesh(cluster: Kubernetes, *arguments: str, replica: int = 0) -> st
     """The output of a command in the pod of a replica, where it is the administrator."""
     pod = f"{CONTROL_PLANE}-{replica}"
     return await cluster.kubectl("exec", "-n", SYSTEM_NAMESPACE, pod, "--", "raftmesh", *arguments)
+
+
+async def doctor(cluster: Kubernetes, *arguments: str) -> list[dict[str, Any]]:
+    """The rows of `raftmesh doctor`, also if some are errors."""
+    command = ("sh", "-c", 'raftmesh doctor -ojson "$@"; true', "sh", *arguments)
+    return list(
+        json.loads(
+            await cluster.kubectl("exec", "-n", SYSTEM_NAMESPACE, f"{CONTROL_PLANE}-0", "--", *command)
+        )
+    )

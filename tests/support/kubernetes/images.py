@@ -49,14 +49,28 @@ def iptables() -> dict[str, str]:
     return {each: each for each in (*programs, f"/usr/lib/{platform.machine()}-linux-gnu/xtables")}
 
 
-async def build(cluster: Kubernetes) -> None:
-    """Import RAFTMESH and APP. Pods that start from now on run the present code. Raises CommandFailed."""
+async def _base(cluster: Kubernetes) -> str:
+    """Import Python and the dependencies, unless the cluster has them. Returns the name of that image."""
     requirements = (ROOT / "requirements/run.txt").read_text()
     base = f"rig.test/python:{hashlib.sha256(requirements.encode()).hexdigest()[:12]}"
     if not cluster.has_image(base):
         dependencies = _dependencies(requirements)
         await _compile(dependencies)
         await cluster.image(base, _python(cluster.directory / "image") | dependencies | iptables())
+    return base
+
+
+async def build_former(cluster: Kubernetes, tree: Path, tag: str) -> None:
+    """Import the files of an earlier build like RAFTMESH, with another tag. Raises CommandFailed."""
+    folders = [*(tree / package for package in PACKAGES), *tree.glob("*.dist-info")]
+    files = {f"{_SITE}/{folder.name}": str(folder) for folder in folders if folder.exists()}
+    await _compile(files)
+    await cluster.image(f"rig.test/raftmesh:{tag}", files, ["raftmesh"], await _base(cluster), "5678")
+
+
+async def build(cluster: Kubernetes) -> None:
+    """Import RAFTMESH and APP. Pods that start from now on run the present code. Raises CommandFailed."""
+    base = await _base(cluster)
     own = {f"{_SITE}/{package}": str(ROOT / package) for package in PACKAGES}
     await _compile(own)
     await cluster.image(RAFTMESH, own | _installed("raftmesh", ".dist-info"), ["raftmesh"], base, "5678")

@@ -18,14 +18,15 @@ PAUSE_S = 0.04
 class Load:
     """served: successful requests, by the version that responded. failures: all others, with their time."""
 
-    def __init__(self) -> None:
+    def __init__(self, method: str = "GET") -> None:
+        self._method = method
         self.served: Counter[str] = Counter()
         self.failures: list[str] = []
 
     async def send(self, pod: Pod, url: str, *, keep_alive: bool) -> None:
         async with pod.session(keep_alive=keep_alive) as session:
             while True:
-                status, body = await get(session, url)
+                status, body = await get(session, url, method=self._method)
                 if status == 200:
                     self.served[json.loads(body)["version"]] += 1
                 else:
@@ -57,10 +58,10 @@ async def until_reached(pod: Pod, url: str, status: int = 200) -> None:
 
 
 @contextlib.asynccontextmanager
-async def without_failures(pod: Pod, url: str) -> AsyncIterator[Load]:
+async def without_failures(pod: Pod, url: str, method: str = "GET") -> AsyncIterator[Load]:
     """In the block, two clients send requests, one of them on a kept connection. None may fail."""
     await until_reached(pod, url)
-    load = Load()
+    load = Load(method)
     clients = [asyncio.create_task(load.send(pod, url, keep_alive=each)) for each in (True, False)]
     try:
         yield load

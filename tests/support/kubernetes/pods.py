@@ -98,11 +98,11 @@ def session_in(
 
 
 async def get(
-    session: aiohttp.ClientSession, url: str, headers: Mapping[str, str] | None = None
+    session: aiohttp.ClientSession, url: str, headers: Mapping[str, str] | None = None, method: str = "GET"
 ) -> tuple[int, str]:
     """The status and the body, or NO_RESPONSE and the error."""
     try:
-        async with session.get(url, headers=headers) as response:
+        async with session.request(method, url, headers=headers) as response:
             return response.status, await response.text()
     except (aiohttp.ClientError, OSError) as error:
         return NO_RESPONSE, repr(error)
