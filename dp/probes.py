@@ -36,7 +36,7 @@ SCRAPES_AT_ONCE: Final = 4
 REQUESTS_MAX: Final = 10  # in a chain of redirects, as for the kubelet
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
 # Other headers could make the application serve another path or host.
-_SCRAPE_HEADERS: Final = (
+_HARMLESS_HEADERS: Final = (
     "accept",
     "accept-encoding",
     "authorization",
@@ -132,7 +132,7 @@ class ProbeProxy:
 
     def _scrape(self, declared: str, headers: Mapping[str, str]) -> ServerResponse:
         port, _, path = declared.removeprefix(SCRAPE).partition("/")
-        passed_on = {name: headers[name] for name in _SCRAPE_HEADERS if name in headers}
+        passed_on = {name: headers[name] for name in _HARMLESS_HEADERS if name in headers}
         url = self._url("http", int(port), f"/{path}")
         try:
             with self._scrapes:
@@ -155,6 +155,8 @@ class ProbeProxy:
 
     def _get(self, url: str, headers: Mapping[str, str], timeout_s: float, limit_bytes: int = 0) -> Response:
         """Request a URL of the application. Like the kubelet, follow redirects to the same host. Raises Failed."""
+        # With other headers, the client could choose the target of a redirect, and so reach an undeclared path.
+        redirects = _REDIRECTS if headers.keys() <= set(_HARMLESS_HEADERS) else ()
         try:
             for _ in range(REQUESTS_MAX):
                 parts = urlsplit(url)
@@ -163,7 +165,7 @@ class ProbeProxy:
                 response = request(
                     address, "GET", path, headers=headers, timeout_s=timeout_s, limit_bytes=limit_bytes
                 )
-                location = response.headers.get("Location") if response.status in _REDIRECTS else None
+                location = response.headers.get("Location") if response.status in redirects else None
                 url = urljoin(url, quote(location, safe=string.punctuation)) if location else ""
                 if urlsplit(url).hostname != parts.hostname:
                     return response

@@ -120,3 +120,16 @@ def test_only_a_declared_scrape_gets_a_body_and_the_client_does_not_choose_its_h
         assert ProbeProxy("127.0.0.1", [scrape.path]).respond(scrape) == expected
         assert ProbeProxy("127.0.0.1", [f"/{port}/metrics"]).respond(scrape).status == 403
         assert PROXY.respond(scrape).body == "UNKNOWN\n"
+
+
+def test_a_redirect_is_followed_unless_the_client_could_have_chosen_its_target() -> None:
+    def answer(asked: Request) -> ServerResponse:
+        return (
+            ServerResponse(302, headers={"Location": "/next"}) if asked.path == "/" else ServerResponse(500)
+        )
+
+    listening = tcp_socket("127.0.0.1", 0, "")
+    path = f"/{listening.getsockname()[1]}/"
+    with serve_http(listening, answer):
+        assert probe(path) == (500, "UNHEALTHY\n")
+        assert probe(path, host="shop.test") == (200, "HEALTHY\n")
