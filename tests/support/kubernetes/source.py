@@ -21,6 +21,7 @@ from cp.runtime.settings.loader import load
 from kube.api.client import Api, ApiFailure
 from kube.api.objects import NAMESPACE, SECRET, SERVICE, ApiKind, Json
 from kube.gateway_api.objects import HTTP_ROUTE
+from kube.injection import api_server_calls
 from kube.resources.crds import CUSTOM_KINDS, definitions
 from kube.resources.gateway_instances import GATEWAY_INSTANCE
 from mesh.records import KUBERNETES_COPIED
@@ -113,6 +114,7 @@ class Scene:
         kinds = [
             "nodes",
             "namespaces",
+            *(watch.kind.plural for watch in api_server_calls.WATCHES),
             *(each.plural for each in CUSTOM_KINDS.values() if not each.namespaced),
         ]
         rule = {"apiGroups": ["*"], "resources": [*kinds, "meshes/status", "events"], "verbs": ["*"]}
