@@ -31,7 +31,7 @@ from dp.host.notification import notify
 from dp.host.owned_table import OwnedTable
 from dp.http.client import Address, Failed, request
 from dp.transparent_proxy import installation, record, routes
-from dp.transparent_proxy.checks import is_proxy_listening, list_listening
+from dp.transparent_proxy.checks import Listening, is_proxy_listening, list_listening
 from dp.transparent_proxy.installation import FAMILIES, user_id
 from dp.transparent_proxy.programs import CannotInstall, Filter, own_rules
 from dp.transparent_proxy.rules import Host, Protection, Rules, declared_ports
@@ -76,7 +76,7 @@ class Reconciler:
         self._runner = runner
         self._filters: list[Filter] = []
         self._verified: object = None
-        self._listeners: object = None
+        self._listeners: list[Listening] = []
         self._ssh_ports: list[int] = []
         self._firewall_table = FirewallTable()
         self._lookup_due_s = 0.0
@@ -185,6 +185,14 @@ class Reconciler:
 
     def _proxy_serves(self, settings: Settings, is_redirected: bool) -> bool:
         uid = user_id(settings.kuma_dp_user)
+        port = settings.redirect.inbound.port
+        owners = {listener.uid for listener in self._listeners if listener.port == port}
+        # Beside a running Envoy, no user may switch off the redirection by listening at another address.
+        if owners and uid not in owners:
+            self.obstacles.append(
+                f"the user {min(owners)} listens on the proxy's port {port}; end that process"
+            )
+            return False
         if is_redirected:
             # While the runner restarts Envoy, the host's calls must fail rather than leave without mTLS.
             return runner_status(self._runner, "/") is not None or is_proxy_listening(settings, uid)

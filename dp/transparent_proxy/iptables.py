@@ -73,6 +73,8 @@ def _connection_conditions(rule: Rule) -> Iterator[str]:
         yield "! --syn"
     if rule.is_opening:
         yield "--syn"
+    if rule.is_accepting:
+        yield "--tcp-flags SYN,ACK SYN,ACK"
     if rule.is_reopening:
         yield "--syn -m conntrack ! --ctstate DNAT,UNTRACKED --ctstatus CONFIRMED"
     if rule.not_translated_to:

@@ -20,7 +20,7 @@ class Rule:
     for an address of this host. is_remote: only packets for other addresses. at_top: before the rules that others
     have made. ttl, hop_limit: of an IPv4 and an IPv6 packet. mark, connection_mark: firewall marks.
     is_opening: only packets that open a connection. not_translated_to: only connections whose destination was
-    changed, to another port than this one.
+    changed, to another port than this one. is_accepting: only packets that accept a connection (SYN-ACK).
     """
 
     target: str
@@ -40,6 +40,7 @@ class Rule:
     state: str = ""
     is_open: bool = False
     is_opening: bool = False
+    is_accepting: bool = False
     is_reopening: bool = False
     is_local: bool = False
     is_remote: bool = False

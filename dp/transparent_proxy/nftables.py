@@ -120,6 +120,8 @@ def _connection_conditions(rule: Rule) -> Iterator[str]:
         yield "tcp flags & (fin | syn | rst | ack) != syn"
     if rule.is_opening:
         yield "tcp flags & (fin | syn | rst | ack) == syn"
+    if rule.is_accepting:
+        yield "tcp flags & (syn | ack) == syn | ack"
     if rule.is_reopening:
         yield "tcp flags & (fin | syn | rst | ack) == syn ct status & (confirmed | dnat) == confirmed"
     if rule.not_translated_to:

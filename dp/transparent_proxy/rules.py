@@ -23,6 +23,7 @@ INBOUND, OUTBOUND = "KUMA_MESH_INBOUND", "KUMA_MESH_OUTBOUND"
 TO_INBOUND, TO_OUTBOUND = f"{INBOUND}_REDIRECT", f"{OUTBOUND}_REDIRECT"
 REOPENED = "KUMA_MESH_REOPENED"
 BYPASSING = "KUMA_MESH_BYPASSING"
+ACCEPTING = "KUMA_MESH_ACCEPTING"
 DOCKER = "DOCKER_OUTPUT"
 LOOPBACK = {"ipv4": "127.0.0.1/32", "ipv6": "::1/128"}
 # Envoy connects to the local application from here.
@@ -358,6 +359,7 @@ class Rules:
             table.add(REOPENED, *self._inbound("DROP"))
         if self._host.protection is not None:
             self._drop_bypassing(table, self._host.protection)
+            self._reserve_port(table)
         if self._redirect.inbound.preserve_client_address:
             table.add("OUTPUT", *self._replies_to_envoy())
         if self._has_virtual_route:
@@ -385,6 +387,21 @@ class Rules:
             if protection is Protection.ALL_CONNECTIONS:
                 # Packets that Docker forwards to a container never reach INPUT.
                 table.add("PREROUTING", rule(dport=port, is_local=True, not_translated_to=inbound.port))
+
+    def _reserve_port(self, table: Table) -> None:
+        """Add the rules that let only the proxy's user accept connections at a port of Envoy.
+
+        Any user can listen on these ports while Envoy does not.
+        """
+        table.own += (ACCEPTING,)
+        table.add(ACCEPTING, Rule("RETURN", "Envoy", owner=self._owner), Rule("DROP", "other listeners"))
+        # A SYN cookie has no owner, so a proxy that serves would be unreachable during a SYN flood. Its inbound port
+        # is therefore watched by the reconciler, and only reserved once the host's own calls are no longer redirected.
+        outbound = self._redirect.outbound
+        port = outbound.port if outbound.enabled else self._redirect.inbound.port
+        table.add(
+            "OUTPUT", Rule(ACCEPTING, "port of Envoy", "tcp", sport=port, is_accepting=True, at_top=True)
+        )
 
     def _replies_to_envoy(self) -> Iterator[Rule]:
         """Copy the mark of Envoy's connection to the application's replies, so that routes.py can route them back."""

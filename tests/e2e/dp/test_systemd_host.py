@@ -26,6 +26,7 @@ from tests.support.runners.systemd_site import (
     add_outsider,
     finish_boot,
     is_answered,
+    serves,
 )
 
 MISSING = missing(["systemd-nspawn", "sshd", "nginx", "nft", "redis-server", "curl"])
@@ -157,6 +158,36 @@ async def test_only_uninstall_opens_the_ports(site: Site) -> None:
     assert await site.open_addresses() == list(site.addresses)
     assert not await database.shell("find /etc /run -name '*raftmesh*' ! -path '/run/systemd/*'")
     assert not re.search("(?i)kuma|raftmesh", await database.shell("nft list ruleset"))
+
+
+async def test_another_user_gets_no_connections_at_the_ports_of_envoy(site: Site) -> None:
+    database = site.database
+    await site.install(database)
+    virtual_ip = await site.served_in_mesh()
+
+    async def listen(machine: SystemdMachine, port: int) -> None:
+        await machine.shell(
+            f"systemd-run --unit other-{port} --uid nobody redis-server --protected-mode no --save '' --port {port}"
+        )
+        await eventually(lambda: machine.shell(f"ss -Hlnt sport = {port}"), "the other user listens")
+
+    async def is_reported() -> bool:
+        return "listens on the proxy's port" in await database.shell("systemctl status raftmesh-dp-rules")
+
+    await database.shell("systemctl stop raftmesh-dp")
+    async with site.never_open():
+        await listen(database, 15006)
+        await eventually(is_reported, "the reconciler names the user")
+        assert not await site.open_addresses()
+    await database.shell("systemctl stop other-15006; systemctl start raftmesh-dp")
+    await site.served_in_mesh()
+
+    # Envoy has crashed, and neither the runner nor the reconciler has noticed that yet.
+    await site.web.shell("systemctl kill --kill-who=main --signal=STOP raftmesh-dp raftmesh-dp-rules")
+    await site.web.shell(r"kill -KILL $(ss -Hlntp sport = 15001 | grep -oP 'pid=\K\d+' | sort -u)")
+    await site.web.shell("while ss -Hlnt sport = 15001 | grep -q .; do sleep 0.1; done")
+    await listen(site.web, 15001)
+    assert not await serves(site.web, virtual_ip)
 
 
 async def test_lost_rules_and_routes_return(site: Site) -> None:
