@@ -71,12 +71,11 @@ async def built(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Path]
         await script("wheel.sh", first)
         await pack(next(first.glob("*.whl")))
     (directory / "next").mkdir()
-    included = "--include=systemd-sysv,iproute2,iptables,ca-certificates,busybox,rpm"
+    # Debian's base system has nftables and iproute2, but no iptables. These additions are only for the tests.
+    included = "--include=ca-certificates,busybox,rpm"
     await asyncio.gather(
         pack(next_release(next(first.glob("*.whl")), directory / "next")),
-        run(
-            "debootstrap", "--variant=minbase", included, "bookworm", f"{directory}/debian", timeout_s=BUILD_S
-        ),
+        run("debootstrap", included, "bookworm", f"{directory}/debian", timeout_s=BUILD_S),
     )
     yield directory
     shutil.rmtree(directory)
@@ -107,6 +106,7 @@ async def machines(built: Path, directory: Path, *names: str) -> AsyncIterator[l
         await run("cp", "--archive", "--update", f"{built}/debian/.", str(machine.root))
         await machine.boot()
         assert not await machine.shell("find /usr -name 'python3*' -type f -executable")
+        assert not await machine.shell("command -v iptables", check=False)
         return machine
 
     async with Network(0) as network:
