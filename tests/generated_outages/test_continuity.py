@@ -1,4 +1,4 @@
-"""Follows four problems through time and through the loss of replicas."""
+"""Follows problems through time and through the loss of replicas."""
 
 from __future__ import annotations
 
@@ -15,12 +15,16 @@ from chaos.workloads.dimensions import Workload
 from tests.generated_outages import site
 from tests.generated_outages.applications import Behavior
 from tests.generated_outages.clients import OK, Client
-from tests.generated_outages.deployment import Deployment
+from tests.generated_outages.deployment import PORT, Deployment
 from tests.support.policies.tokens import Issuer
 from tests.support.protocols.protocol import Protocol
 
 # Longer than the window of the diagnosis, and than a change can take to have an effect.
 PAUSE_S = 40.0
+HALF_LOST = (
+    "add table inet loss; add chain inet loss arriving { type filter hook prerouting priority raw; }; "
+    f"add rule inet loss arriving iifname != lo tcp dport {PORT} numgen random mod 2 == 0 drop"
+)
 
 
 async def listed(shop: site.Site) -> dict[str, Json]:
@@ -119,3 +123,24 @@ async def run(shop: site.Site) -> None:
 async def test_problems_outlast_their_window_and_each_replica(machines_directory: Path) -> None:
     async with site.running(machines_directory, replicas=3) as shop:
         await run(shop)
+
+
+@pytest.mark.long
+@pytest.mark.isolated(root=True)
+async def test_packet_loss_is_listed_without_a_pause(machines_directory: Path) -> None:
+    async with site.running(machines_directory) as shop:
+        deployments = {
+            rate: Deployment(shop, f"lossy{rate}", Protocol.HTTP, Workload.SIDECAR) for rate in (2, 10)
+        }
+        await asyncio.gather(*(deployment.start(1, rate) for rate, deployment in deployments.items()))
+        await asyncio.sleep(PAUSE_S)
+        for deployment in deployments.values():
+            await deployment.instances[0].proxy.run("nft", HALF_LOST)
+        names = {deployment.service for deployment in deployments.values()}
+        await until_listed(shop, *names)
+        samples = []
+        for _ in range(36):
+            await asyncio.sleep(5)
+            samples.append({name: problem["code"] for name, problem in (await listed(shop)).items()})
+        await asyncio.gather(*(deployment.client.stop() for deployment in deployments.values()))
+    assert all(sample.keys() == names for sample in samples), samples

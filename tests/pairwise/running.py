@@ -242,7 +242,10 @@ async def _only_lacks_older_meshes(world: World, problem: Json) -> bool:
         is_older = entry["kind"] == "ZoneIngress" or (entry["mesh"] or entry["name"]) in older
         return is_older and entry["side"] == "here"
 
-    return bool(uncopied) and all(map(is_expected, uncopied))
+    unexpected = [entry for entry in uncopied if not is_expected(entry)]
+    # The problem itself only has their number.
+    problem["unexpected"] = unexpected
+    return bool(uncopied) and not unexpected
 
 
 def _callees(problem: Json) -> set[str]:
