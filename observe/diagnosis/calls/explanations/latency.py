@@ -18,7 +18,7 @@ from observe.diagnosis.calls.comparisons.siblings import (
     instances_of,
     pooled,
 )
-from observe.diagnosis.calls.continuity import date_cause
+from observe.diagnosis.calls.continuity import date_cause, episodes_of
 from observe.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, call_of
 from observe.diagnosis.calls.symptom import Symptom
 from observe.traffic.comparison import (
@@ -48,6 +48,8 @@ _ALPHA_OF_PLACE = 0.05
 _ALPHA_OF_INSTANCES = 0.005
 # An injected delay must account for this part of the slow calls, and of their time.
 _EXPLAINED = 0.4
+# A delay between the proxies stays listed while it affects this much more of the calls than usual.
+_LASTING_SHARE = 0.1
 _INJECTION = "MeshFaultInjection"
 
 
@@ -74,6 +76,9 @@ def slow_calls(evidence: Evidence) -> Iterator[ProbableCause]:
                 f"{slow.share:.0%} of the calls take over {format_latency(limit_ms)}; usually {usual:.0%} do"
             )
             cause = _locate(symptom, slow.events, limit_ms)
+        elif share := _lasting_delay_share(symptom):
+            detail = f"{share:.0%} of the calls take over {format_latency(SLOW_MS)}"
+            cause = _on_the_way(symptom)
         else:
             continue
         cause.problem = replace(cause.problem, severity="warning", detail=detail)
@@ -164,14 +169,41 @@ def _locate(symptom: Symptom, slow: float, limit_ms: float) -> ProbableCause:
     slow_at = [(each, slower_than(each.sample.buckets, limit_ms / 2).events) for each in instances]
     received = Rate(sum(count for _, count in slow_at), evidence.window_s)
     is_on_the_way = (
-        any(instance.values.timed for instance in instances)
-        and all(evidence.reports_reasons(server.key) for server in symptom.servers)
+        _is_timed_by_servers(symptom)
         and compare_rates(received, Rate(slow, evidence.window_s), RATE_MARGIN, _ALPHA_OF_PLACE).is_worse
     )
     if not is_on_the_way:
         cause = _in_destination(symptom, "responds much more slowly than usual", symptom.servers)
         Outliers([instance for instance, count in slow_at if count]).name_in(cause)
         return cause
+    return _on_the_way(symptom)
+
+
+def _is_timed_by_servers(symptom: Symptom) -> bool:
+    evidence = symptom.evidence
+    instances = instances_of(evidence, (symptom.source, symptom.target)).values()
+    all_report = all(evidence.reports_reasons(server.key) for server in symptom.servers)
+    return all_report and any(instance.values.timed for instance in instances)
+
+
+def _lasting_delay_share(symptom: Symptom) -> float:
+    """Return the share of slow calls in a long episode that the servers do not see; 0 if there is none.
+
+    Packet loss delays calls at random, so a single window often has too few slow ones to be significant.
+    """
+    evidence = symptom.evidence
+    for episode in episodes_of(symptom.values, SLOW):
+        has_lasted = not episode.ended and episode.last_affected - episode.by >= evidence.window_s
+        if episode.is_confirmed and has_lasted and episode.share - episode.usual_share >= _LASTING_SHARE:
+            instances = instances_of(evidence, (symptom.source, symptom.target)).values()
+            at_servers = slower_than(pooled(list(instances)).buckets, SLOW_MS / 2)
+            # Long polls are slow at the servers, too.
+            if _is_timed_by_servers(symptom) and at_servers.share < _LASTING_SHARE / 2:
+                return episode.share
+    return 0.0
+
+
+def _on_the_way(symptom: Symptom) -> ProbableCause:
     problem = symptom.problem(
         "slow-network", "responds quickly, but its calls are delayed between the proxies"
     )

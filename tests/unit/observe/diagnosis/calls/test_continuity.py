@@ -406,3 +406,18 @@ def test_an_outage_that_comes_and_goes_is_one_steady_problem(cluster: Cluster, p
             assert cluster.brief() == expected
     cluster.run(60, answered(45))
     assert cluster.brief() == []
+
+
+def test_a_delay_between_the_proxies_outlasts_a_lucky_window(cluster: Cluster) -> None:
+    def with_delayed(count: int) -> tuple[Calls, Calls]:
+        caller, _, inbound = answered(count)
+        return answered(20 - count), (caller, sent(API, count, ms=900), inbound)
+
+    cluster.run(120, answered(20))
+    cluster.run(45, *with_delayed(8))
+    listed = cluster.brief()
+    assert [code for _, code, _ in listed] == ["slow-network"]
+    cluster.run(30, *with_delayed(2))
+    assert cluster.brief() == listed
+    cluster.run(60, answered(20))
+    assert not cluster.brief()
