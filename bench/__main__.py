@@ -36,7 +36,7 @@ def main() -> int:
         "--against",
         type=Path,
         metavar="DIR",
-        help="another checkout to compare with: for peers, large, start, permissions, problems, and in place of etcd",
+        help="another checkout to compare with: for peers, storm, large, start, permissions, problems, or for etcd",
     )
     given = parser.parse_args()
     if given.list:

@@ -145,18 +145,15 @@ class FakeEnvoy:
 @lru_cache(maxsize=16384)
 def references(type_url: str, body: bytes) -> tuple[tuple[str, str], ...]:
     """The (type URL, name) of each resource that a cluster or listener refers to."""
-    message = msg_of_url(type_url).FromString(body)
-    found = {(ROUTE, m.route_config_name) for m in walk(message) if m.DESCRIPTOR.full_name == RDS_MESSAGE}
-    found |= {
-        (SECRET, m.name)
-        for m in walk(message)
-        if m.DESCRIPTOR.full_name == SDS_MESSAGE and m.HasField("sds_config")
-    }
-    found |= {
-        (FILTER, m.name)
-        for m in walk(message)
-        if "config_discovery" in m.DESCRIPTOR.fields_by_name and m.HasField("config_discovery")
-    }
+    found = set()
+    for message in walk(msg_of_url(type_url).FromString(body)):
+        descriptor = message.DESCRIPTOR
+        if descriptor.full_name == RDS_MESSAGE:
+            found.add((ROUTE, message.route_config_name))
+        elif descriptor.full_name == SDS_MESSAGE and message.HasField("sds_config"):
+            found.add((SECRET, message.name))
+        elif "config_discovery" in descriptor.fields_by_name and message.HasField("config_discovery"):
+            found.add((FILTER, message.name))
     endpoints = endpoints_of(body) if type_url == CLUSTER else None
     if endpoints is not None:
         found.add((ENDPOINT, endpoints))

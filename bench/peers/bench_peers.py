@@ -1,7 +1,8 @@
 """One replica of raftmesh beside one of Kuma with PostgreSQL, and beside a former build, with the same proxies.
 
 The path of a kuma-cp comes from KUMA_CP, the former build from --against, and the numbers of proxies from
-RAFTMESH_BENCH_PROXIES. The sides run one after the other, because an idle Kuma takes up to a core from the others.
+RAFTMESH_BENCH_PROXIES. RAFTMESH_BENCH_MESH names a variant of meshes.py. The sides run one after the other, because an
+idle Kuma takes up to a core from the others.
 """
 
 from __future__ import annotations
@@ -12,13 +13,14 @@ import statistics
 from pathlib import Path
 
 from bench.harness import Report, digits, scratch_directory
+from bench.peers.meshes import MeshVariant
 from bench.peers.race import Race, Samples
 from bench.xds.envoys import open_many_files
 from bench.zones.control_planes import a_durable_zone, kuma
 from tests.support.peers.documents import INSTANCES
 
 SIZES, QUICK = "300,1000", "20"
-TURNS = 3
+RUNS = TURNS = 3
 OURS, FORMER, KUMA = "raftmesh", "the other build", "Kuma"
 
 
@@ -35,7 +37,7 @@ def sizes(text: str) -> list[int]:
 def run(report: Report) -> None:
     """Report each row with its ratios, and save a table of all sides for each size."""
     open_many_files()
-    sides = [OURS] if report.against is None else [FORMER, OURS] * (1 if report.quick else 2)
+    sides = [OURS] if report.against is None else [FORMER, OURS] * (1 if report.quick else RUNS)
     if kuma():
         sides.append(KUMA)
     else:
@@ -52,8 +54,9 @@ def _measured(report: Report, side: str, proxies: int) -> Samples:
     load, (used_before, stolen_before) = os.getloadavg()[0], _ticks()
     program, source = kuma() if side == KUMA else "", report.against if side == FORMER else None
     turns = 1 if report.quick or side == KUMA else TURNS
+    mesh = MeshVariant(os.environ.get("RAFTMESH_BENCH_MESH") or MeshVariant.KUMA)
     with scratch_directory() as scratch, a_durable_zone(Path(scratch), program, source) as plane:
-        samples = asyncio.run(Race(plane, proxies, turns, quick=report.quick).run())
+        samples = asyncio.run(Race(plane, proxies, turns, quick=report.quick, mesh=mesh).run())
     used, stolen = _ticks()
     share = (stolen - stolen_before) / (used - used_before)
     report.note(f"{side}, {proxies} proxies: load average {load:.1f} at the start, steal time {share:.0%}")

@@ -13,17 +13,29 @@ from bench.zones.control_planes import HOST
 from tests.support.peers.documents import MESH
 
 
+def client_tls() -> ssl.SSLContext:
+    """Return the TLS settings of a simulated proxy."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname = False
+    tls.verify_mode = ssl.CERT_NONE
+    tls.set_alpn_protocols(["h2"])
+    # One that every Envoy offers. OpenSSL may be set to prefer P-384, whose handshake takes ten times as long.
+    tls.set_ecdh_curve("prime256v1")
+    return tls
+
+
+def address_of(number: int) -> str:
+    """Return the loopback address from which a simulated proxy connects."""
+    return f"127.1.{number >> 8 & 255}.{number & 255}"
+
+
 class Fleet:
     """The proxies of one control plane. port: of its dp-server. features: that they have beside the usual ones."""
 
     def __init__(self, port: int, features: Sequence[str] = ()) -> None:
         self.features = features
         self._port = port
-        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
-        self._tls.set_alpn_protocols(["h2"])
-        # One that every Envoy offers. OpenSSL may be set to prefer P-384, whose handshake takes ten times as long.
-        self._tls.set_ecdh_curve("prime256v1")
+        self._tls = client_tls()
         self._open: dict[int, tuple[asyncio.Transport, _Connection]] = {}
         self.marker = b""
         # When each proxy first received the marker (time.perf_counter), and the bytes of all their responses.
@@ -33,7 +45,7 @@ class Fleet:
     async def connect(self, number: int, node_id: str = "", token: str = "") -> None:
         """Open the stream of one proxy, from an address of its own. Raises OSError."""
         envoy = Envoy(node_id or f"{MESH}.dp-{number}", False, set(), token, self.features)
-        address = f"127.1.{number >> 8 & 255}.{number & 255}"
+        address = address_of(number)
         self._open[number] = await asyncio.get_running_loop().create_connection(
             lambda: _Connection(self, number, envoy), HOST, self._port, ssl=self._tls, local_addr=(address, 0)
         )
@@ -41,6 +53,11 @@ class Fleet:
     def subscribe(self, number: int, type_url: str, names: Sequence[str]) -> None:
         """Let one proxy ask for further resources."""
         self._open[number][0].write(request(type_url, subscribe=names))
+
+    def report(self, number: int, statistics: bytes, interval_s: float) -> None:
+        """Let one proxy send encoded statistics."""
+        transport, connection = self._open[number]
+        transport.write(connection.envoy.report(statistics, interval_s))
 
     def disconnect(self, number: int) -> None:
         """Close the connection of one proxy."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import statistics
 import time
 from collections import defaultdict
@@ -12,8 +13,10 @@ from typing import Any
 
 from bench.harness import timed
 from bench.peers.fleet import Fleet
+from bench.peers.meshes import MeshVariant, traffic_report
 from bench.zones.control_planes import ControlPlane
 from mesh.registry import KINDS
+from observe.traffic.limits import LARGE_ZONE_INTERVAL_S
 from tests.support.peers import documents
 from tests.support.peers.documents import INSTANCES, MESH, UPSTREAMS, Change, Json
 from xds.types import ENDPOINT, SECRET
@@ -43,7 +46,16 @@ class Race:
     """One control plane with `proxies` proxies. turns: how often each change is made. quick: without the waits that
     only make the results exact."""
 
-    def __init__(self, plane: ControlPlane, proxies: int, turns: int, *, quick: bool = False) -> None:
+    def __init__(
+        self,
+        plane: ControlPlane,
+        proxies: int,
+        turns: int,
+        *,
+        quick: bool = False,
+        mesh: MeshVariant = MeshVariant.KUMA,
+    ) -> None:
+        self._mesh = mesh
         self.fleet = Fleet(plane.ports["DP_SERVER"])
         self.samples: Samples = defaultdict(list)
         self._plane = plane
@@ -56,7 +68,12 @@ class Race:
         """Measure everything. Raises TimeoutError if a change does not arrive, ConnectionError, OSError."""
         try:
             await self.connect()
-            await self.rest()
+            reporting = asyncio.create_task(self._report())
+            try:
+                await self.rest()
+            finally:
+                # The reports would blur the CPU time of single changes. Their counts stay in the control plane.
+                reporting.cancel()
             await self._requests()
             for turn in range(self._turns):
                 await self.measure("endpoint changed", documents.endpoint(turn, self._proxies))
@@ -66,23 +83,45 @@ class Race:
             self.fleet.close()
         return self.samples
 
-    async def connect(self) -> None:
-        """Write the mesh, and connect its proxies."""
+    async def register(self) -> None:
+        """Write the mesh and its Dataplanes, one after the other."""
         plane, services = self._plane, self._proxies // INSTANCES
         self._empty_mb = plane.memory_mb()
         self.samples["memory without proxies", "MB"].append(self._empty_mb)
-        for document in documents.settings():
+        for document in self._mesh.settings():
             await self.write("PUT", document)
+        await self.quiet()
+        before = plane.cpu_s()
         for number in range(self._proxies):
-            await self.write("PUT", documents.dataplane(number, self._proxies))
+            await self.write("PUT", self._mesh.dataplane(number, self._proxies))
         await self.until(
             lambda: plane.call("GET", f"/meshes/{MESH}/meshservices?size=1")["total"] == services
         )
+        self.samples["all Dataplanes written, CPU", "ms"].append((plane.cpu_s() - before) * 1e3)
+
+    async def _report(self) -> None:
+        """Let the proxies of the README's mesh report their traffic, until this is cancelled."""
+        if self._mesh is not MeshVariant.README:
+            return
+        services = self._proxies // INSTANCES
+        reports = [traffic_report(number, self._proxies) for number in range(services)]
+        start = time.monotonic()
+        for count in itertools.count():
+            await asyncio.sleep(start + count * LARGE_ZONE_INTERVAL_S / self._proxies - time.monotonic())
+            self.fleet.report(count % self._proxies, reports[count % services], LARGE_ZONE_INTERVAL_S)
+
+    async def connect(self) -> None:
+        """Write the mesh, and connect its proxies."""
+        plane, services = self._plane, self._proxies // INSTANCES
+        await self.register()
         self._registered_mb, before = plane.memory_mb(), plane.cpu_s()
         for number in range(self._proxies):
             await self.fleet.connect(number)
         await self.until(
-            lambda: self.fleet.have(ENDPOINT, min(UPSTREAMS, services)) and self.fleet.have(SECRET, 2)
+            lambda: (
+                self.fleet.have(ENDPOINT, min(UPSTREAMS, services))
+                and self.fleet.have(SECRET, self._mesh.secrets)
+            )
         )
         self.samples["all proxies connect, CPU", "ms"].append((plane.cpu_s() - before) * 1e3)
 
@@ -95,6 +134,7 @@ class Race:
         await asyncio.sleep(self._idle_s)
         self._idle = (plane.cpu_s() - before) / (time.perf_counter() - start)
         self.samples["idle", "% of a core"].append(self._idle * 100)
+        self.samples["memory", "MB"].append(plane.memory_mb())
         for name, since_mb in (("", self._registered_mb), (", with its Dataplane", self._empty_mb)):
             self.samples[f"memory per proxy{name}", "kB"].append(
                 (plane.memory_mb() - since_mb) * 1024 / self._proxies

@@ -33,6 +33,7 @@ from tests.support.xds.frames import Frames, Messages, field, fields, frame, grp
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.limits import FRAME_BYTES
 from xds.proto import serialize, struct
+from xds.server import stat_reports
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
 
 FEATURES = [
@@ -87,6 +88,7 @@ class Envoy:
         self, node_id: str, ack_only: bool, secrets: set[str], token: str = "", features: Sequence[str] = ()
     ) -> None:
         self._opening = opening(token)
+        self._node_id = node_id
         # Without a port for DNS, Kuma sends no names.
         dns = {"dataplane.dns.port": "15053"} if "feature-embedded-dns" in features else {}
         metadata = serialize(struct({"features": [*FEATURES, *features], **dns}))
@@ -101,6 +103,8 @@ class Envoy:
     def hello(self) -> bytes:
         """The first bytes of a new connection."""
         self._frames, self._messages = Frames(), Messages()
+        self._hpack = Encoder()
+        self._last_stream = 1
         first = request(CLUSTER, node=self._node, versions=self._versions.get(CLUSTER))
         if self._ack_only:
             return self._opening + first
@@ -110,6 +114,24 @@ class Envoy:
                 rest += request(type_url, subscribe=sorted(names), versions=self._versions.get(type_url))
         return self._opening + first + rest
 
+    def report(self, statistics: bytes, interval_s: float) -> bytes:
+        """Return the frames of a call that sends encoded statistics."""
+        self._last_stream += 2
+        headers = {
+            ":method": "POST",
+            ":scheme": "http",
+            ":path": stat_reports.METHOD,
+            ":authority": "bench",
+            "content-type": "application/grpc",
+            stat_reports.NODE_HEADER: self._node_id,
+            stat_reports.TYPE_HEADER: "dataplane",
+            stat_reports.INTERVAL_HEADER: f"{interval_s:g}",
+        }
+        head = frame(
+            wire.HEADERS, wire.END_HEADERS, self._last_stream, self._hpack.encode(headers, huffman=False)
+        )
+        return head + frame(wire.DATA, wire.END_STREAM, self._last_stream, grpc_message(statistics))
+
     def count(self, type_url: str) -> int:
         """The number of resources of a type that it has."""
         return len(self._versions.get(type_url, ()))
@@ -117,7 +139,9 @@ class Envoy:
     def receive(self, data: bytes) -> bytes:
         """The answers to what has arrived. Raises ConnectionError if the server ended the stream."""
         out = []
-        for kind, flags, _, body in self._frames.feed(data):
+        for kind, flags, stream, body in self._frames.feed(data):
+            if stream > 1:
+                continue  # the response to a report
             if kind == wire.DATA:
                 out += [self._answer(each) for each in self._messages.feed(payload(flags, body))]
             elif kind == wire.SETTINGS and not flags & wire.ACK:

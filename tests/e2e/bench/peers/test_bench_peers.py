@@ -24,6 +24,14 @@ def test_without_kuma_raftmesh_is_measured_alone(tmp_path: Path, monkeypatch: py
     assert "| endpoint changed, last proxy, ms |" in (tmp_path / "peers-20.md").read_text()
 
 
+@pytest.mark.process
+@pytest.mark.long
+@pytest.mark.parametrize("mesh", ["readme", "unequal"])
+def test_the_other_meshes_are_served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mesh: str) -> None:
+    monkeypatch.setenv("RAFTMESH_BENCH_MESH", mesh)
+    test_without_kuma_raftmesh_is_measured_alone(tmp_path, monkeypatch)
+
+
 def test_sizes_are_multiples_of_the_instances_of_a_service() -> None:
     assert bench_peers.sizes("300,1000") == [300, 1000]
     for wrong in ("0", "15", "many", "300,"):
