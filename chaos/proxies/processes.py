@@ -186,7 +186,13 @@ def _clocks(loop: ProcessLoop) -> Iterator[None]:
         process = _CURRENT.get()
         return loop.true_time() + (process.machine.offset_s if process else 0.0)
 
-    clocks = {"time": system, "monotonic": loop.time, "perf_counter": loop.time, "thread_time": float}
+    clocks = {
+        "time": system,
+        "monotonic": loop.time,
+        "perf_counter": loop.time,
+        "thread_time": float,
+        "process_time": float,
+    }
 
     def replaced(default: Any) -> Any:
         name = _clock_name(default)
@@ -202,7 +208,10 @@ def _clocks(loop: ProcessLoop) -> Iterator[None]:
         yield
 
 
-_NAMES = {id(getattr(time, name)): name for name in ("time", "monotonic", "perf_counter", "thread_time")}
+_NAMES = {
+    id(getattr(time, name)): name
+    for name in ("time", "monotonic", "perf_counter", "thread_time", "process_time")
+}
 
 
 def _clock_name(value: Any) -> str:

@@ -35,6 +35,7 @@ from cp.net.relayed_address import name_of, socket_name
 from cp.net.slow_clients import ClientTimeouts, Connection, address_of, timed
 from cp.net.tls import ALPN
 from cp.net.tls.server import TlsServer
+from mesh.tasks.idle import IdleQueue
 from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 from xds.server.addresses import plain_address
 from xds.server.budgets import CpuBudget
@@ -102,6 +103,7 @@ class DpServer:
         head_timeout: The seconds that a client may take to send the headers of an HTTP request.
         per_address: The most connections of one client address, or None for the default.
         setting: The name of the setting for `per_address`, which the log mentions when a connection is refused.
+        idle: If set, TLS handshakes wait while the process is busy.
     """
 
     def __init__(
@@ -113,7 +115,9 @@ class DpServer:
         head_timeout: float = API_HEAD_S,
         per_address: int | None = None,
         setting: str = "dpServer.limits.connectionsPerAddress",
+        idle: IdleQueue | None = None,
     ) -> None:
+        self._idle = idle
         app.middlewares.append(timed)
         self._head_timeout = head_timeout
         self._per_address = PerAddress(
@@ -154,6 +158,7 @@ class DpServer:
             shutdown_timeout_s=FLUSH_TIMEOUT_S,
             unbuffered=self._grpc.unbuffered,
             cpu=self._timeouts.cpu,
+            idle=self._idle,
         )
 
     async def stop(self, grace: float = 10.0) -> None:

@@ -144,7 +144,14 @@ class ReplicaCore:
         )
         self.positions = self.positions_type(node, storage, self.links, driver)
         self.status_reporter = StatusReporter(
-            storage, node, self.disk, self.membership, addresses, self.positions, self.links
+            storage,
+            node,
+            self.disk,
+            self.membership,
+            addresses,
+            self.positions,
+            self.links,
+            self._ticker.is_overloaded,
         )
         self.quorum_log = QuorumLog(node.has_quorum, self.status_reporter.why_no_leader)
         self.compactor = self.compactor_type(

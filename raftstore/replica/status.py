@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from raftstore.consensus.node import Node
 from raftstore.driver.interface import Links
 from raftstore.log.group_commit import GroupCommit
@@ -25,6 +27,7 @@ class StatusReporter:
         addresses: Addresses,
         positions: Positions,
         links: Links,
+        is_overloaded: Callable[[], bool],
     ) -> None:
         self._storage = storage
         self._node = node
@@ -33,6 +36,7 @@ class StatusReporter:
         self._addresses = addresses
         self._positions = positions
         self._links = links
+        self._is_overloaded = is_overloaded
 
     def status(self, now: float) -> Status:
         """now: in seconds of the driver's clock."""
@@ -67,6 +71,8 @@ class StatusReporter:
                 f"no quorum: of the voters {', '.join(node.voters)}, only {', '.join(reached) or 'none'} can be "
                 f"reached; try {others}, which may have one"
             )
+        if node.leader is not None and self._is_overloaded():
+            return f"{me} is overloaded, and cannot keep up with Raft; retry at another replica, or give it more CPU"
         if node.is_leader:
             return (
                 f"no majority of {', '.join(node.voters)} has confirmed in time that {me} is still the leader"

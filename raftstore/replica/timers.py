@@ -18,6 +18,8 @@ _SLACK_S = 0.002
 # A commit that follows another one within BURST_S is announced with the next entry, or else after ANNOUNCE_S.
 BURST_S = 0.01
 ANNOUNCE_S = 0.002
+# A replica is overloaded if its recent ticks have been overdue for this much longer than they were awaited.
+OVERLOADED_S = 0.5
 
 
 class Ticker:
@@ -29,20 +31,28 @@ class Ticker:
         self._idle_tick_s = idle_tick_s
         self._timer = 0  # the number of the timer that counts: a driver cannot cancel one
         self._is_idle = False
+        self._overdue_s = 0.0
+
+    def is_overloaded(self) -> bool:
+        """Return whether the event loop has lately been too busy to tick in time."""
+        return self._overdue_s >= OVERLOADED_S
 
     def schedule(self, idle_s: float) -> None:
         """Tick after TICK_S, or later if nothing is due for `idle_s` seconds."""
         delay_s = max(TICK_S, min(idle_s + _SLACK_S, self._idle_tick_s))
         self._is_idle = delay_s > TICK_S
         self._timer += 1
-        self._driver.later(delay_s, partial(self._fire, self._timer))
+        self._driver.later(delay_s, partial(self._fire, self._timer, self._driver.clock(), delay_s))
 
     def hurry(self) -> None:
         """Tick within TICK_S, because an event may have brought a deadline forward."""
         if self._is_idle:
             self.schedule(0.0)
 
-    def _fire(self, timer: int) -> None:
+    def _fire(self, timer: int, scheduled_at: float, delay_s: float) -> None:
+        late_s = self._driver.clock() - scheduled_at - delay_s
+        # Punctual ticks wear the sum off, and the cap lets them do that within a few seconds.
+        self._overdue_s = min(max(self._overdue_s + late_s - delay_s, 0.0), 4 * OVERLOADED_S)
         if timer == self._timer:
             self._is_idle = False
             self._tick()

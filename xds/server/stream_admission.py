@@ -4,8 +4,9 @@
 
 One stage is a rate limit. When a replica fails, all its proxies reconnect to the others at once. Each new stream blocks
 the event loop for some milliseconds, to authenticate and register the proxy and to derive its own part of the
-configuration. A waiting proxy keeps its connection and its last configuration. Proxies without any configuration cannot
-serve traffic yet, so they are admitted first.
+configuration. So the next one is only admitted when the worker has finished its other work (ADR 251). A waiting proxy
+keeps its connection and its last configuration. Proxies without any configuration cannot serve traffic yet, so they are
+admitted first.
 """
 
 from __future__ import annotations
@@ -16,7 +17,9 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 
+from mesh.tasks.idle import IdleQueue
 from mesh.tasks.token_bucket import TokenBucket
 from xds.config_source import Authenticator, Freshness, NodeInfo, WatchToken
 from xds.limits import ADMITTED_AT_ONCE
@@ -26,22 +29,28 @@ Waiter = asyncio.Future[None]
 
 
 class RateLimiter:
-    """A token bucket with a queue, which admits new ADS streams at a limited rate.
+    """A queue that admits new ADS streams as fast as the worker can serve them, up to a maximum rate.
 
     Args:
         rate: The streams admitted per second; 0 means no limit.
         burst: The number of streams that may be admitted at once.
         clock: Returns monotonic seconds.
+        idle: If set, streams are admitted one at a time, whenever the process is idle.
     """
 
     def __init__(
-        self, rate: float = 0.0, burst: int = 1, clock: Callable[[], float] = time.monotonic
+        self,
+        rate: float = 0.0,
+        burst: int = 1,
+        clock: Callable[[], float] = time.monotonic,
+        idle: IdleQueue | None = None,
     ) -> None:
+        self._idle = idle
         self._bucket = TokenBucket(rate, burst)
         self._clock = clock
         self._fresh: deque[Waiter] = deque()
         self._resumed: deque[Waiter] = deque()
-        self._timer: asyncio.TimerHandle | None = None
+        self._is_scheduled = False
 
     def __len__(self) -> int:
         """Return the number of waiting streams."""
@@ -54,29 +63,31 @@ class RateLimiter:
             resumed: Whether the proxy has a configuration from an earlier stream. If so, it waits behind those that
                 have none.
         """
-        if self._next() is None and self._bucket.take(self._clock()):
+        if self._idle is None and self._next() is None and self._bucket.take(self._clock()):
             return
-        loop = asyncio.get_running_loop()
-        waiter: Waiter = loop.create_future()
+        waiter: Waiter = asyncio.get_running_loop().create_future()
         (self._resumed if resumed else self._fresh).append(waiter)
-        self._admit_some(loop)
+        if not self._is_scheduled:
+            self._schedule()
         await waiter
 
-    def _admit_some(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Admit a few waiting streams if the token bucket allows it, and set a timer for the rest."""
-        if self._timer is not None:
-            return
-        for _ in range(ADMITTED_AT_ONCE):
+    def _schedule(self) -> None:
+        self._is_scheduled = True
+        if self._idle is None:
+            self._admit(ADMITTED_AT_ONCE)
+        else:
+            self._idle.submit(partial(self._admit, 1))
+
+    def _admit(self, count: int) -> None:
+        """Admit up to `count` waiting streams if the token bucket allows it, and set a timer for the rest."""
+        for _ in range(count):
             queue = self._next()
             if queue is None or not self._bucket.take(self._clock()):
                 break
             queue.popleft().set_result(None)
-        if self._next() is not None:
-            self._timer = loop.call_later(self._bucket.wait(self._clock()), self._on_time, loop)
-
-    def _on_time(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._timer = None
-        self._admit_some(loop)
+        self._is_scheduled = self._next() is not None
+        if self._is_scheduled:
+            asyncio.get_running_loop().call_later(self._bucket.wait(self._clock()), self._schedule)
 
     def _next(self) -> deque[Waiter] | None:
         """Return the queue from which to admit next, or None if no stream waits. Drop cancelled waiters."""

@@ -15,8 +15,10 @@ from collections.abc import Callable
 
 from cp.net.address_limit import PerAddress
 from cp.net.tls.alerts import CONNECTION
+from cp.net.tls.handshake_queue import HandshakeQueue
 from cp.net.tls.sockets import TlsTransport, handshake
 from cp.runtime.background_tasks import BackgroundTasks
+from mesh.tasks.idle import IdleQueue
 from raftstore.net.throttled_log import ThrottledLog
 from xds.limits import HANDSHAKE_CPU_S
 from xds.server.addresses import network_of
@@ -43,6 +45,7 @@ class TlsServer:
         shutdown_timeout_s: How long a closing TLS connection waits for its client.
         unbuffered: Whether to use the transport of sockets.py, which saves memory with thousands of idle connections.
         cpu: The budget to which handshakes are charged. A handshake waits while its address is overdrawn.
+        idle: If set, handshakes wait while the process is busy.
     """
 
     def __init__(
@@ -56,7 +59,9 @@ class TlsServer:
         shutdown_timeout_s: float | None = None,
         unbuffered: bool = False,
         cpu: CpuBudget | None = None,
+        idle: IdleQueue | None = None,
     ) -> None:
+        self._queue = HandshakeQueue(idle) if idle is not None else None
         self._cpu = cpu if cpu is not None else CpuBudget()
         self._listening = listening
         self._tls = tls
@@ -107,6 +112,8 @@ class TlsServer:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             async with asyncio.timeout(self._handshake_timeout_s):
                 await self._cpu.turn(network_of(address), HANDSHAKE_CPU_S)
+                if self._queue is not None:
+                    await self._queue.turn(connection, network_of(address))
             if self._unbuffered and self._tls is not None:
                 peer = connection.getpeername()
                 secured = await handshake(connection, self._tls, self._handshake_timeout_s)

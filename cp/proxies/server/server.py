@@ -39,6 +39,7 @@ from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
 from mesh.records.loading import Caller, Place
 from mesh.resource import Resource
+from mesh.tasks.idle import IdleQueue
 from raftstore.port import Store
 from xds.config_source import WatchToken
 from xds.envoy.proxies.mesh_sources import MeshSources
@@ -120,7 +121,8 @@ class Proxies:
         self._balancer = Balancer(
             store, connections, streams, instance, config.raft.node_id, alone=config.workers == 1
         )
-        limiter = RateLimiter(streams.admission_per_second, streams.admission_burst)
+        self._idle = IdleQueue()
+        limiter = RateLimiter(streams.admission_per_second, streams.admission_burst, idle=self._idle)
         self._catch_up = CatchUp(store, live, source.when_derived, config.raft.election_timeout)
         self.holds = Holds(live, connections, source.certificate_names, source.relearn)
         self._publish(metrics, limiter)
@@ -227,6 +229,7 @@ class Proxies:
             first_bytes_timeout=server.limits.head_timeout,
             head_timeout=server.limits.head_timeout,
             per_address=server.limits.connections_per_address or None,
+            idle=self._idle,
         )
         await self._server.start(listening)
         self._background.keep("catching up for proxies", self._catch_up.run)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from pathlib import Path
 
 import pytest
@@ -79,3 +81,16 @@ async def test_who_is_removed_learns_it_and_says_so(tmp_path: Path) -> None:
         await leader.submit(put("c"))
     finally:
         await three.close()
+
+
+@pytest.mark.slow
+async def test_a_replica_whose_event_loop_is_blocked_says_that_it_is_overloaded(tmp_path: Path) -> None:
+    one = Replicas(tmp_path, 1)
+    await one.start()
+    try:
+        reason = (await one.leader()).core.status_reporter.why_no_leader
+        asyncio.get_running_loop().call_soon(time.sleep, 1.5)
+        await eventually(lambda: "is overloaded" in reason(), "it names the overload")
+        await eventually(lambda: "is overloaded" not in reason(), "it has recovered")
+    finally:
+        await one.close()
