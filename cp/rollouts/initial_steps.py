@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from mesh.proxies.identity import PATH_BY_SERVICE
 import base64
 import re
 from collections.abc import Callable
@@ -48,7 +49,6 @@ _TYPE_OF_FIELD = {
     "to_identity": "MigrateToIdentity",
     "keep_mtls": "MigrateToIdentity",
 }
-PATH_BY_SERVICE = "/service/{{ .Service }}"
 _GENERATED = {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True}
 
 

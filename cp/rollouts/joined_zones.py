@@ -1,8 +1,8 @@
 """On Global: make all zones trust the CAs of the zones that have joined with a join token (ADR 190).
 
 This writes the MeshTrusts of `raftmesh mesh trust-zones`. Nobody reviews them, so a zone's CA is only shared for
-the trust domain with that zone's name, and for those that the cluster had when it joined. That does not fully
-confine the CA (ADR 200).
+the trust domain with that zone's name, and for those that the cluster had when it joined. Proxies confine the CA
+to these domains (ADR 257).
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from mesh.documents.codec import decode
 from mesh.formats.pem import certificates_in
 from mesh.kinds.security.meshidentity import MANAGER, MeshTrust
 from mesh.kinds.security.rollout import rollout_of
-from mesh.proxies.identity import is_cluster_domain
+from mesh.proxies.identity import TRUSTED_ZONE, is_cluster_domain
 from mesh.records import ENROLLED_ZONE
 from mesh.records.record import RECORD_KIND
 from mesh.resource import MANAGED_BY, ResourceKey
@@ -27,7 +27,6 @@ from mesh.transactions import put_of, require_unchanged
 from mesh.view import Change, View
 from raftstore.types import Delete, Exists, Key
 
-TRUSTED_ZONE = "raftmesh.io/trusted-zone"
 # Every proxy of the mesh gets these certificates.
 BUNDLE_BYTES_MAX = 32 << 10
 

@@ -20,6 +20,9 @@ from mesh.resource import ENV, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 TRUST_DOMAIN = "{{ .Mesh }}.{{ .Zone }}.mesh.local"
 PATH = "/workload/{{ .Workload }}"
 POD_PATH = "/ns/{{ .Namespace }}/sa/{{ .ServiceAccount }}"
+PATH_BY_SERVICE = "/service/{{ .Service }}"
+# On a MeshTrust that Global maintains by itself: the zone whose CA it shares.
+TRUSTED_ZONE = "raftmesh.io/trusted-zone"
 # SPIFFE-ID.md, 2.2 and 2.3.
 _PATH = re.compile(r"(/(?!\.\.?(/|$))[a-zA-Z0-9._-]+)+")
 ID_CHARS_MAX = 2048

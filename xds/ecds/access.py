@@ -158,11 +158,22 @@ def _principal(principal: Any) -> Condition:
             return negation(_principal(principal.not_id))
         case "authenticated":
             return _string("uri", principal.authenticated.principal_name) or _opaque(principal)
+        case "custom" if (uri := uri_matcher(principal)) is not None:
+            return _string("uri", uri) or _opaque(principal)
         case "url_path":
             return _string("path", principal.url_path.path) or _opaque(principal)
         case "sourced_metadata":
             return _claim_values(principal.sourced_metadata)
     return _opaque(principal)
+
+
+def uri_matcher(principal: Any) -> Any:
+    """Return the StringMatcher of a custom principal that matches a URI of the client's certificate, or None."""
+    config = principal.custom.typed_config
+    if not config.type_url.endswith(".mtls_authenticated.v3.Config"):
+        return None
+    san = unpack_any(config).san_matcher
+    return san.matcher if san.san_type == san.URI else None
 
 
 def _claim_values(sourced: Any) -> Condition:

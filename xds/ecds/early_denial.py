@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from mesh.kinds.security.revoked_instances import INSTANCE_ID
 from mesh.work import spend
-from xds.ecds.access import ALLOW, DENY, LIST_ELEMENT, NETWORK_RBAC, action_of
+from xds.ecds.access import ALLOW, DENY, LIST_ELEMENT, NETWORK_RBAC, action_of, uri_matcher
 from xds.proto import msg, msg_of_url, pack_any, serialize, unpack_any
 
 DELAYED_ROUTE_SELECTION = "envoy.reloadable_features.tcp_proxy_delay_route_selection"
@@ -200,6 +200,8 @@ class _Translator:
             case "authenticated":
                 name = _delimited(principal.authenticated.principal_name)
                 return self._test(_PRINCIPAL_NAMES, "{}.contains({})", name)
+            case "custom" if (uri := uri_matcher(principal)) is not None:
+                return self._test(_INPUTS["UriSanInput"], "{}.contains({})", _delimited(uri))
         raise _UnsupportedRule
 
     def _test(self, source: str, template: str, value: str) -> _Expression:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftmesh.cli.identity.allow import allow
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -38,6 +39,7 @@ def mesh_group() -> None:
 
 
 mesh_group.add_command(init)
+mesh_group.add_command(allow)
 mesh_group.add_command(update_defaults)
 mesh_group.add_command(rollout_group)
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from mesh.proxies.identity import new_cluster_domain
+from mesh.proxies.identity import PATH_BY_SERVICE, new_cluster_domain
 from mesh.resource import DISPLAY_NAME, ORIGIN, UNNAMED_ZONE
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
@@ -29,7 +29,7 @@ _IDENTITY_READY_S = 60.0
 _IDENTITY_SPEC: dict[str, Any] = {
     "selector": {"dataplane": {"matchLabels": {}}},
     # The default path needs the label kuma.io/workload, which many Dataplanes lack.
-    "spiffeID": {"path": "/service/{{ .Service }}"},
+    "spiffeID": {"path": PATH_BY_SERVICE},
     "provider": {
         "type": "Bundled",
         "bundled": {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True},

@@ -114,6 +114,7 @@ readmit expired-tokens  # after machines were off for too long
 encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
 encryption rotate  # encrypt all secrets with a new key
 mesh status  # which identities the proxies of the mesh "default" have
+mesh allow web@west --to backend  # let a service of another zone call one of this zone
 mesh rotate-ca --mesh shop  # replace its CA without a failed request
 mesh rollout follow --mesh shop  # watch a rotation after its terminal was closed
 mesh update-defaults --dry-run  # how the retries and timeouts of a migrated mesh would improve

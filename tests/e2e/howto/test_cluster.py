@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.support.howto.pages import in_background, readme_block
 import os
 import re
 import shlex
@@ -108,6 +109,23 @@ def test_the_page_works_and_clients_of_the_first_replica_trust_all(shell: Termin
     follow_page(shell)
     for host in (1, 2, 3):
         verify_servers(shell, host, "data-1/tls/server.pem")
+
+
+@pytest.mark.long
+def test_the_blocks_of_the_readme_form_a_cluster_and_use_any_replica(shell: Terminal) -> None:
+    first, invite, join, report = readme_block("Run a three-node cluster")
+    start(shell, 1, f"(\n{first}\n)")
+    token = token_in(run(shell, 1, invite))
+    for host in (2, 3):
+        run(shell, host, in_background(join.replace("TOKEN", token), f"host-{host}"))
+    assert "0 errors" in run(shell, 3, report)
+    wait_for_voters(shell, 1, 2, 3)
+
+    generate, export, write, read = readme_block("Use the API through any replica")
+    export = export.replace("=TOKEN", "=" + run(shell, 2, generate).strip())
+    run(shell, 2, f"{export}\n{write}")
+    power_off(shell, 2)
+    assert "staging" in run(shell, 2, f"{export}\n{read}")
 
 
 def clone(shell: Terminal, original: int) -> None:

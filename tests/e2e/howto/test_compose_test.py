@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.support.howto.pages import readme_block
 import json
 import signal
 import subprocess
@@ -91,6 +92,14 @@ async def test_all_five_weaknesses_are_found() -> None:
         await page.get_by_text("5432: no recovery").click()
         await page.locator("tr:target summary").click()
         assert "--scenario cut:vote:db:5432 --" in await page.locator("tr:target code").inner_text()
+
+
+def test_the_block_of_the_readme_ends_in_a_report() -> None:
+    as_it_is, *add_mesh, with_mesh = readme_block("Find the weaknesses")
+    # The example has weaknesses, which the exit status reports.
+    assert " passed, " in shell(as_it_is, status=1)
+    shell("\n".join(add_mesh))
+    assert shell(with_mesh).endswith(" passed, 0 failed")
 
 
 def test_none_is_reported_for_the_mended_twin() -> None:

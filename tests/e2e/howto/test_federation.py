@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.support.howto.pages import block_in, in_background, readme_block
 import contextlib
 import re
 from collections.abc import AsyncIterator
@@ -81,3 +82,25 @@ def test_two_running_clusters_join_and_call_each_other(hosts: dict[str, Terminal
     lose_the_first_replica_of_global(hosts)
     for zone in ZONES:
         assert set(run(hosts[zone], "cat statuses").split()) == {"200"}
+
+
+def test_the_block_of_the_readme_ends_in_a_call(hosts: dict[str, Terminal]) -> None:
+    invite, join, ingress, allow, caller, call = readme_block("Connect running clusters")
+    east, west = (hosts[zone] for zone in ZONES)
+    run(hosts["global"], block_in("howto/federation.md", "MODE=global").partition("raftmesh zone")[0])
+    for zone in ZONES:
+        run(hosts[zone], block_in("howto/federation.md", "mesh init"))
+        (token,) = re.findall(r"^rmj2\.\S+", run(hosts["global"], invite.replace("east", zone)), re.MULTILINE)
+        run(hosts[zone], join.replace("TOKEN", token))
+    run(east, in_background(ingress, "ingress"))
+    print(run(east, allow))
+    run(west, in_background(caller, "probe"))
+    assert '"version": "east"' in run(west, call)
+
+    # Another service of that zone is denied, and its own zone knows the remedy.
+    run(west, in_background("raftmesh dp run guest --outbound 10003=backend@east:8080", "guest"))
+    west.follow(Step("curl -s localhost:10003", "RBAC: access denied"))
+    remedy = "raftmesh mesh allow guest@west --to backend --mesh default"
+    west.follow(Step("raftmesh doctor | tr -s ' \\n' ' '", f"…is denying calls…{remedy}…"))
+    run(east, remedy)
+    west.follow(Step("curl -s localhost:10003", '…"version": "east"…'))

@@ -153,3 +153,14 @@ def terminal(directory: Path) -> Iterator[Terminal]:
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdout and holder.stdout.readline() == b"ready\n"
         yield Terminal(holder.pid, directory)
+
+
+def readme_block(title: str) -> list[str]:
+    """Return the lines of the README's block for the main use whose title begins with these words."""
+    _, block, *_ = (ROOT / "README.md").read_text().partition(f"**[{title}")[2].split("\n\n")
+    return [line.strip() for line in block.splitlines()]
+
+
+def in_background(line: str, log_name: str) -> str:
+    """Return a script that leaves a command running, as in a terminal of its own."""
+    return f"(\n{line}\n) >> {log_name}.log 2>&1 &"

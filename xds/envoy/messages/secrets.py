@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from xds.model.identity.name_constraints import constrained_anchors
 from functools import lru_cache
 
 from xds.encode import encode
@@ -43,9 +44,12 @@ def authorities(ctx: Context, name: str, mesh: str) -> Encoded | None:
 @derivation
 def trust_bundle(ctx: Context, mesh: str, name: str) -> Encoded | None:
     """Return the secret with the CAs of each trust domain; None if there are none, so that no peer is accepted."""
-    domains = [
-        {"name": domain, "trust_bundle": {"inline_bytes": pem}} for domain, pem in trusts(ctx, mesh) if pem
-    ]
+    domains = []
+    for domain, bundle in trusts(ctx, mesh):
+        # Certificates of `Mesh.mtls` also have their tags as URIs, which a constraint would refuse.
+        anchors = bundle if domain == mesh else constrained_anchors(domain, bundle)
+        if anchors:
+            domains.append({"name": domain, "trust_bundle": {"inline_bytes": anchors}})
     if not domains:
         return None
     validator = named_extension("envoy.tls.cert_validator.spiffe", VALIDATOR, {"trust_domains": domains})

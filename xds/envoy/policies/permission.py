@@ -7,6 +7,9 @@ of the mesh's own CA), `rules` by identity; there, denials take precedence over 
 
 from __future__ import annotations
 
+from typing import Any
+from functools import partial
+from collections.abc import Callable
 import re
 from collections.abc import Sequence
 from functools import lru_cache
@@ -38,6 +41,7 @@ MATCHER = "xds.type.matcher.v3.Matcher"
 ACTION = "envoy.config.rbac.v3.Action"
 URI_SAN = "envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput"
 SERVER_NAME = "envoy.extensions.matching.common_inputs.network.v3.ServerNameInput"
+MTLS_PRINCIPAL = "envoy.extensions.rbac.principals.mtls_authenticated.v3.Config"
 TAG_SCHEME = "kuma://"
 
 
@@ -99,11 +103,15 @@ def _rbac_configs(text: str, mesh: str, has_id: bool, has_mesh_ca: bool, trusts_
     permissions = _decoded(text)
     filters = []
     if permissions.rules is not None or (not text and has_id):
-        fields = by_identity(permissions.rules or (), mesh if has_mesh_ca else "", permissions.limits)
+        condition = _issued_predicate if has_mesh_ca and trusts_ids else predicate
+        of_match = partial(condition, mesh=mesh if has_mesh_ca else "")
+        fields = by_identity(permissions.rules or (), of_match, permissions.limits)
         filters.append({name: message(MATCHER, draft) for name, draft in fields.items()})
     if permissions.by_tags is not None or not filters:
         decided = permissions.by_tags or ByTags()
         fields = by_tags(decided, mesh, needs_tags=decided.denies and trusts_ids)
+        if trusts_ids:
+            fields = _with_uri_principals(fields)
         filters.append({name: message(RULES, draft) for name, draft in fields.items()})
     return tuple(filters)
 
@@ -162,6 +170,19 @@ def by_tags(decided: ByTags, mesh: str, *, needs_tags: bool) -> Draft:
     return fields
 
 
+def _with_uri_principals(draft: Any) -> Any:
+    """Return RBAC rules whose principals match only URIs, the names by which other CAs are constrained (ADR 257)."""
+    match draft:
+        case {"authenticated": {"principal_name": name}}:
+            config = {"san_matcher": {"san_type": "URI", "matcher": name}}
+            return {"custom": named_extension("envoy.rbac.principals.mtls_authenticated", MTLS_PRINCIPAL, config)}
+        case dict():
+            return {field: _with_uri_principals(value) for field, value in draft.items()}
+        case list():
+            return list(map(_with_uri_principals, draft))
+    return draft
+
+
 def _policies(
     conditions: Sequence[Clients], mesh: str, needs_tags: bool, limits: Sequence[Sequence[Clients]] = ()
 ) -> Draft:
@@ -213,15 +234,15 @@ def _tag_principal(tag: Tag, mesh: str) -> Draft:
 # --- by identity ---------------------------------------------------------------------------------
 
 
-def by_identity(rules: Sequence[Rule], mesh: str = "", limits: Sequence[Rule] = ()) -> Draft:
-    """RBAC for `rules`: first all denials, then all permissions; everything else is denied. mesh: see `predicate`."""
-    denied = [_matcher(rule.kri, rule.deny, "DENY", mesh) for rule in rules if rule.deny]
+def by_identity(rules: Sequence[Rule], of_match: Callable[[Match], Draft], limits: Sequence[Rule]) -> Draft:
+    """RBAC for `rules`: first all denials, then all permissions; everything else is denied."""
+    denied = [_matcher(rule.kri, rule.deny, "DENY", of_match) for rule in rules if rule.deny]
     for limit in limits:
-        within = _matcher(limit.kri, limit.allowed, "DENY", mesh)
+        within = _matcher(limit.kri, limit.allowed, "DENY", of_match)
         denied.append(within | {"predicate": {"not_matcher": within["predicate"]}})
-    allowed = [_matcher(rule.kri, matches, "ALLOW", mesh) for rule in rules if (matches := rule.allowed)]
+    allowed = [_matcher(rule.kri, matches, "ALLOW", of_match) for rule in rules if (matches := rule.allowed)]
     shadow = [
-        _matcher(rule.kri, matches, "DENY", mesh)
+        _matcher(rule.kri, matches, "DENY", of_match)
         for rule in rules
         if (matches := rule.allow_with_shadow_deny)
     ]
@@ -240,8 +261,8 @@ def _action(name: str, action: str) -> Draft:
     return named_extension("envoy.filters.rbac.action", ACTION, {"name": name, "action": action})
 
 
-def _matcher(kri: str, matches: Sequence[Match], action: str, mesh: str) -> Draft:
-    predicates = [predicate(match, mesh) for match in matches]
+def _matcher(kri: str, matches: Sequence[Match], action: str, of_match: Callable[[Match], Draft]) -> Draft:
+    predicates = list(map(of_match, matches))
     combined = predicates[0] if len(predicates) == 1 else {"or_matcher": {"predicate": predicates}}
     return {"predicate": combined, "on_match": {"action": _action(kri, action)}}
 
@@ -264,6 +285,16 @@ def predicate(match: Match, mesh: str = "") -> Draft:
     if sni := match.sni:
         predicates.append(_single("envoy.matching.inputs.server_name", SERVER_NAME, {"exact": sni.value}))
     return predicates[0] if len(predicates) == 1 else {"and_matcher": {"predicate": predicates}}
+
+
+def _issued_predicate(match: Match, mesh: str) -> Draft:
+    """Like `predicate`, but an ID of `Mesh.mtls` counts only in a certificate of that trust domain."""
+    condition = predicate(match, mesh)
+    own = domain_prefix(mesh)
+    if not match.spiffe_id or not match.spiffe_id.value.startswith(own):
+        return condition
+    of_domain = _single("envoy.matching.inputs.uri_san", URI_SAN, {"prefix": own})
+    return {"and_matcher": {"predicate": [of_domain, condition]}}
 
 
 def _single(name: str, input_type: str, value: Draft) -> Draft:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from http import HTTPStatus
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -104,6 +105,8 @@ def _if_mostly_refused(symptom: Symptom) -> Severity | None:
     """Judge refusals that have displaced no known successes, such as those of a service that has never worked."""
     edge = symptom.source, symptom.target
     now, before = splits_of(flow_of(symptom.evidence, edge), _refused_rate)
+    if _is_denied_elsewhere(symptom):
+        return "warning"  # permissions do not depend on chance, so one call is enough
     if not now.is_mostly_bad:
         return "unknown" if now.is_total and before.good > before.bad else None
     if is_throttled(symptom.failure):
@@ -112,7 +115,28 @@ def _if_mostly_refused(symptom: Symptom) -> Severity | None:
     return None if now.good else "warning"
 
 
+def _is_denied_elsewhere(symptom: Symptom) -> bool:
+    """Return whether another zone has responded to all calls of a service as a proxy does that denies it."""
+    if not (symptom.is_remote and symptom.evidence.zone and symptom.source.kind == "Service"):
+        return False
+    failure = symptom.failure
+    if failure.status != HTTPStatus.FORBIDDEN and grpc_name(failure.grpc_status) != "PERMISSION_DENIED":
+        return False
+    now, before = splits_of(flow_of(symptom.evidence, (symptom.source, symptom.target)), _refused_rate)
+    return not now.good and not before.good
+
+
+def _denied_elsewhere(symptom: Symptom) -> ProbableCause:
+    caller = f"{symptom.source.name}@{symptom.evidence.zone}"
+    detail = f"no {PERMISSION} in zone {symptom.zone} allows {caller}, unless the application itself refuses it"
+    problem = symptom.problem("permission-denied", "is denying calls", detail)
+    command = f"raftmesh mesh allow {caller} --to {symptom.name} --mesh {problem.mesh}"
+    return ProbableCause(replace(problem, remedy=f"run {command} on Global or in zone {symptom.zone}"))
+
+
 def _refused(symptom: Symptom) -> ProbableCause:
+    if _is_denied_elsewhere(symptom):
+        return _denied_elsewhere(symptom)
     failure = symptom.failure
     share = Proportion(_refused_rate(symptom.values), symptom.values.rate).share
     status = f"gRPC status {grpc_name(failure.grpc_status)}" if failure.grpc_status else failure.status

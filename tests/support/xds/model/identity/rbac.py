@@ -23,6 +23,10 @@ def passes(rbac: Json, uris: Sequence[str], field: str = "rules") -> bool:
             return any(map(holds, inner["ids"]))
         if kind == "orMatcher":
             return any(map(holds, inner["predicate"]))
+        if kind == "andMatcher":
+            return all(map(holds, inner["predicate"]))
+        if kind == "custom":
+            return any(_matches(inner["typedConfig"]["sanMatcher"]["matcher"], uri) for uri in uris)
         if kind == "singlePredicate":
             return _matches(inner["valueMatch"], ",".join(uris))
         if kind == "authenticated":

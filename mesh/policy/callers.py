@@ -1,0 +1,92 @@
+"""Build the permission for a caller that is known by its service and zone, instead of its SPIFFE ID. Pure."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
+from mesh.kinds.services.meshservice import MESH_SERVICE, MeshService
+from mesh.naming import domain_prefix
+from mesh.proxies.identity import PATH_BY_SERVICE, TRUSTED_ZONE, shared_trust_name
+from mesh.reader import Reader
+from mesh.resource import Resource
+
+
+class UnknownService(Exception):
+    """A service has no known identity or no selector. The message has the remedy."""
+
+
+def caller_ids(reader: Reader, mesh: str, service: str, zone: str) -> list[str]:
+    """Return the SPIFFE IDs of a service in a zone, which need not run yet. Raises UnknownService."""
+    domains = sorted(_domains_of(reader, mesh, zone))
+    if not domains:
+        raise UnknownService(
+            f"mesh {mesh!r} trusts no CA of zone {zone!r}; check the name and that the zone has a MeshIdentity, "
+            "and run `raftmesh mesh trust-zones` on Global"
+        )
+    # A zone writes its own MeshServices, and could list the ID of another zone's service.
+    prefixes = tuple(map(domain_prefix, domains))
+    listed = {
+        identity.value
+        for resource in _services_named(reader, mesh, service)
+        for identity in resource.spec.identities or ()
+        if resource.zone == zone and identity.value.startswith(prefixes)
+    }
+    if listed:
+        return sorted(listed)
+    # A caller without a port has no MeshService.
+    templates = [identity.spec.spiffe_id for identity in MESH_IDENTITY.list(reader, mesh)]
+    if not all(template and template.path == PATH_BY_SERVICE for template in templates):
+        raise UnknownService(
+            f"zone {zone!r} has no MeshService {service!r} with an identity; start it, or allow its SPIFFE ID, "
+            f"which begins with {prefixes[0]}, in a MeshTrafficPermission"
+        )
+    return [f"{prefix}service/{service}" for prefix in prefixes]
+
+
+def server_target(reader: Reader, mesh: str, service: str, zone: str) -> dict[str, Any]:
+    """Return the targetRef for the proxies of a service in one zone, or for "" in all. Raises UnknownService."""
+    named = _services_named(reader, mesh, service)
+    targets = [_target_of(resource.spec) for resource in named if zone in ("", resource.zone)]
+    if not targets or not all(targets):
+        raise UnknownService(
+            f"no MeshService {service!r} selects proxies here; start the service, and run this in its zone"
+        )
+    if any(target != targets[0] for target in targets):
+        raise UnknownService(f"the zones select the proxies of {service!r} differently; run this in each zone")
+    return targets[0]
+
+
+def _domains_of(reader: Reader, mesh: str, zone: str) -> set[str]:
+    """Return the trust domains that Global shares for a zone. What zones claim for themselves does not count."""
+    domains = set()
+    for trust in MESH_TRUST.list(reader, mesh):
+        domain = trust.spec.trust_domain
+        is_of_zone = (
+            trust.labels.get(TRUSTED_ZONE) == zone
+            or trust.display_name == shared_trust_name(domain, zone)
+            or domain == f"{mesh}.{zone}.mesh.local"
+        )
+        if is_of_zone and trust.origin == "global":
+            domains.add(domain)
+    return domains
+
+
+def _services_named(reader: Reader, mesh: str, name: str) -> list[Resource[MeshService]]:
+    """Return the MeshServices of all zones with a name, which on Kubernetes is NAME.NAMESPACE."""
+    return [
+        service
+        for service in MESH_SERVICE.list(reader, mesh)
+        if name == ".".join(filter(None, (service.display_name, service.namespace)))
+    ]
+
+
+def _target_of(service: MeshService) -> dict[str, Any]:
+    selector = service.selector
+    if selector and selector.dataplane_labels and selector.dataplane_labels.match_labels:
+        return {"kind": "Dataplane", "labels": dict(selector.dataplane_labels.match_labels)}
+    if selector and selector.dataplane_tags:
+        return {"kind": "MeshSubset", "tags": dict(selector.dataplane_tags)}
+    if selector and selector.dataplane_ref:
+        return {"kind": "Dataplane", "name": selector.dataplane_ref.name}
+    return {}
