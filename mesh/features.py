@@ -42,6 +42,7 @@ class Feature(Gate):
     """The features. A member is deleted, with its checks, when OLDEST reaches its version."""
 
     WATERMARKS = 4, "noticing reverted disks"
+    ZONE_REVOCATIONS = 4, "revoking an instance in a zone"
 
 
 FEATURE_OF_KIND: dict[str, Feature] = {}

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 NAMED_MAX = 5
 
 
-def some_of(names: Sequence[str]) -> str:
+def some_of(names: Sequence[str], limit: int = NAMED_MAX) -> str:
     """Abbreviate a list of names for a message, as in "a, b, c, d, e and 3 more"."""
-    listed = ", ".join(names[:NAMED_MAX])
-    omitted = len(names) - NAMED_MAX
+    listed = ", ".join(names[:limit])
+    omitted = len(names) - limit
     return f"{listed} and {omitted} more" if omitted > 0 else listed

@@ -88,7 +88,8 @@ class TokenRevocation(Model, frozen=True, forbid_unknown_fields=True, omit_defau
     """The tokens to revoke: the one with an `id`, or all that were issued for a `name` or by a user so far.
 
     Attributes:
-        keep_issued: When a user is revoked, do not revoke the tokens that this user issued.
+        keep_issued: For a user's tokens, do not revoke the tokens and instances that were obtained with them.
+        with_issued: Revoke those for any other type of token, too.
     """
 
     type: TokenType = ""
@@ -97,6 +98,7 @@ class TokenRevocation(Model, frozen=True, forbid_unknown_fields=True, omit_defau
     name: Annotated[str, Meta(max_length=512)] = ""
     issued_by: Annotated[str, Meta(max_length=512)] = ""
     keep_issued: bool = False
+    with_issued: bool = False
 
     @property
     def user(self) -> str:
@@ -110,10 +112,12 @@ class RevokedTokens(Model, frozen=True, omit_defaults=True):
     Attributes:
         warnings: Descriptions of any access that the revocation does not end.
         issued: The IDs of the revoked tokens that a user had issued; None if the request did not concern them.
+        instances: The revoked instances that had used the tokens, as MESH/NAME.
     """
 
     warnings: list[str]
     issued: list[str] | None = None
+    instances: list[str] = []
 
 
 class InstanceRevocation(Model, frozen=True, forbid_unknown_fields=True):

@@ -72,15 +72,20 @@ class TokenWatch:
         return len(set(self._expiries).union(self._unchecked, *self._open.values(), *self._by_proxy.values()))
 
     def add(
-        self, keys: Keys, token: str, check: Callable[[], None], proxy: ResourceKey | None = None
+        self,
+        keys: Keys,
+        token: str | Mapping[str, Any],
+        check: Callable[[], None],
+        proxy: ResourceKey | None = None,
     ) -> WatchedToken:
         """Start watching an open stream's token, and return the handle for `remove`.
 
         Args:
+            token: The token, or its claims.
             check: Verifies the token, and closes the stream if it is invalid. It must not block.
             proxy: The resource of the stream's proxy. The token is also checked whenever this resource changes.
         """
-        claims = unverified_claims(token)
+        claims = unverified_claims(token) if isinstance(token, str) else token
         watched = WatchedToken(
             keys, {name: claims[name] for name in _REVOKED_BY if name in claims}, check, proxy
         )

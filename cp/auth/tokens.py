@@ -28,7 +28,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from cp.auth.private_keys import load_private_key
 from cp.auth.revocations import Revocations, name_in, parse
-from mesh.kinds.security.revoked_instances import revocation_list_name
+from mesh.kinds.security.revoked_instances import revocation_list_name, zone_list_name
 from mesh.reader import Reader
 from mesh.resource import ResourceKey
 from mesh.signing_secrets import KNOWN_TO_ZONE, LOCAL, ZONE_TOKEN_KEY, token_key_prefix
@@ -86,7 +86,8 @@ class Keys:
     @property
     def revocation_lists(self) -> tuple[ResourceKey, ...]:
         """The resource keys of all secrets that can list revoked tokens of this type."""
-        return (*self.kuma_revocation_lists, LOCAL_REVOCATIONS)
+        of_zone = [ResourceKey("GlobalSecret", "", zone_list_name(self.mesh))] if self.mesh else []
+        return (*self.kuma_revocation_lists, LOCAL_REVOCATIONS, *of_zone)
 
     @property
     def kuma_revocation_lists(self) -> tuple[ResourceKey, ...]:

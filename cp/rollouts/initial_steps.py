@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from mesh.proxies.identity import PATH_BY_SERVICE
 import base64
 import re
 from collections.abc import Callable
@@ -29,6 +28,7 @@ from mesh.kinds.security.rollout import BACK, MIGRATE, ROTATE, Issuer, Rollout, 
 from mesh.kinds.security.secrets import SECRET
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import intended_identity, needs_identity
+from mesh.proxies.identity import PATH_BY_SERVICE
 from mesh.records import LINK_STATUS
 from mesh.resource import DISPLAY_NAME, WORKLOAD, Resource
 from raftmesh_api.rollouts import NewCA, RolloutType, StartRollout

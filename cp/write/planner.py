@@ -151,6 +151,7 @@ class _Checker:
             for edit in rollouts.implied_edits(view, update):
                 self._authorize_secrets(edit)
         if is_of_tenant:
+            namespaces.check_membership(resource, view)
             namespaces.check_namespace(resource, self._config)
         return update
 

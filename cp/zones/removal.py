@@ -10,9 +10,9 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Iterator
-from functools import partial
 from itertools import islice
 
+from cp.runtime import audit
 from cp.runtime.reconciliation.controller import Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Writes
 from cp.zones.enrollment.withdrawal import withdraw_enrollment
@@ -68,7 +68,11 @@ def remove_zone(removals: dict[str, _Removal], zone: str, view: View, now: float
     while removal.left and view.get(*removal.left[0]) is None:
         removal.left.popleft()
     batch = list(islice(removal.left, DELETED_PER_TXN))
-    done = partial(log.info, "zone %s: deleted, with %d resources that came from it", zone, removal.total)
+
+    def done() -> None:
+        log.info("zone %s: deleted, with %d resources that came from it", zone, removal.total)
+        audit.record("zone-removed", name=zone)
+
     return Writes(
         tuple(Delete(Key(*key)) for key in batch or [record.key]),
         (VersionIs(Key(*record.key), record.version),),

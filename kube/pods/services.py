@@ -18,6 +18,7 @@ from kube.pods.unmeshed import PODS_MAX, grouped, has_proxies, left_out
 from kube.resources.conversion import NO_ZONE_PROXIES, allows_zone_proxies
 from mesh.kinds import checks
 from mesh.kinds.common import LabelSelector, Vip
+from mesh.kinds.proxies.dataplane import excludes_namespace
 from mesh.kinds.proxies.pods import HEADLESS, MANAGER, SERVICE_NAME, is_of_service
 from mesh.kinds.services.meshservice import (
     MESH_SERVICE,
@@ -208,7 +209,9 @@ def public_address(context: Context, service: Service, *, prefers_name: bool) ->
 def _has_mesh_service(context: Context, service: Service) -> bool:
     mesh = context.mesh(service)
     is_wanted = (context.injects or MESH in service.labels) and GATEWAY not in service.annotations
-    return is_wanted and mesh is not None and mesh.mesh_services_mode != "Disabled"
+    if mesh is None or excludes_namespace(mesh, service.namespace):
+        return False
+    return is_wanted and mesh.mesh_services_mode != "Disabled"
 
 
 def _selector(context: Context, service: Service) -> Selector:

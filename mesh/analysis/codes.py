@@ -480,3 +480,9 @@ CODES: dict[str, Code] = {
     "tokens": Code("warning", ""),
 }
 """The severity and remedy of each problem, the most urgent first. Failing calls can change the severity."""
+
+SECURITY_CODES = frozenset({
+    "proxy-duplicated", "proxy-refused", "enrollment-refused", "revoked-proxy-connects", "revoked-caller",
+    "unbound-token", "zone-token-on-proxy", "weakens-binding", "redirection-broken", "tokens",
+})  # fmt: skip
+"""The possible signs of a stolen credential or an evaded policy. Only an administrator can silence them."""

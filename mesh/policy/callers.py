@@ -53,7 +53,9 @@ def server_target(reader: Reader, mesh: str, service: str, zone: str) -> dict[st
             f"no MeshService {service!r} selects proxies here; start the service, and run this in its zone"
         )
     if any(target != targets[0] for target in targets):
-        raise UnknownService(f"the zones select the proxies of {service!r} differently; run this in each zone")
+        raise UnknownService(
+            f"the zones select the proxies of {service!r} differently; run this in each zone"
+        )
     return targets[0]
 
 

@@ -6,6 +6,8 @@ from typing import Any
 
 import msgspec
 
+TOKEN_TYPES = ("user", "dataplane", "zone", "join", "zone-join", "replica")
+
 
 class IssuedToken(msgspec.Struct, frozen=True, omit_defaults=True):
     """A token and all its renewals, without a signature. Times are Unix seconds.

@@ -14,11 +14,13 @@ from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Reply, read_body, route
 from cp.api.schemas import READ, TEXT, WRITE, query
+from cp.auth.access import access_denied
 from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
 from cp.auth.roles import Edit
 from cp.http_errors import Problem, not_valid
 from cp.write.plan import Plan
+from mesh.analysis.codes import SECURITY_CODES
 from mesh.analysis.diagnostic import problem_id
 from mesh.errors import FieldError
 from mesh.kinds.observability.meshserviceprofile import MESH_SERVICE_PROFILE, MeshServiceProfile
@@ -150,6 +152,10 @@ def _authorize(
     """Raise Problem unless the user may write silences in this mesh, or the profile of the problem's service."""
     if context.config.api_server.read_only:
         raise Problem(405, "Method Not Allowed", "the API of this replica is read-only; use another replica")
+    if is_new and silence.spec.code in SECURITY_CODES and not context.access.is_administrator(requester.user):
+        raise access_denied(
+            requester.user, f"silence {silence.spec.code}, which concerns security; ask an administrator"
+        )
 
     def check(resource: Resource) -> None:
         edit = Edit(None, resource) if is_new else Edit(resource, None)

@@ -8,6 +8,7 @@ from typing import get_args
 
 from msgspec.structs import replace
 
+from mesh.analysis.codes import SECURITY_CODES
 from mesh.analysis.diagnostic import Diagnostic, by_urgency
 from mesh.documents.codec import rfc3339
 from mesh.kinds.observability.silences import GLOBAL_SILENCE, MESH_SILENCE, SilenceSpec
@@ -62,11 +63,11 @@ def with_silences(
     candidates = defaultdict(list)
     for silence in active_silences(reader, now_s):
         spec = silence.spec
-        # A zone must not mute the problems of other zones, nor Global's view of the zone itself.
+        # A zone must not mute the problems of other zones, nor Global's view of the zone itself and its security.
         if (
             is_global
             and silence.origin == "zone"
-            and (spec.subject_zone != silence.zone or spec.type == "Zone")
+            and (spec.subject_zone != silence.zone or spec.type == "Zone" or spec.code in SECURITY_CODES)
         ):
             continue
         candidates[silence.mesh, spec.code, spec.type, spec.subject].append(silence)

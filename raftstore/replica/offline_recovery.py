@@ -81,6 +81,13 @@ def verify(path: Path | str) -> Found:
     return Found(meta.node_id, meta.cluster_id, meta.recovering, log, tuple(headers))
 
 
+def read_state(path: Path) -> State:
+    """Return the state after all entries of a stopped replica, committed or not. Raises the errors of `verify`."""
+    verify(path)
+    state, _ = _replayed(path)
+    return state
+
+
 def prepare_rebuild(path: Path | str, *, cluster_id: str, node_id: str) -> str:
     """Prepare a start with --recover-from-peers. Returns a description of what was found and done.
 
@@ -120,7 +127,7 @@ def new_cluster(path: Path | str) -> Found:
             "set-aside directory. Use another replica's directory"
         )
     with DataDir.open(path, cluster_id=report.cluster_id, node_id=report.node_id) as directory:
-        state, term = _replayed(directory)
+        state, term = _replayed(path)
         state = _alone(state, report.node_id)
         header = header_of(
             state,
@@ -196,9 +203,9 @@ def _move_aside(path: Path, name: str) -> None:
     sync_dir(path)
 
 
-def _replayed(directory: DataDir) -> tuple[State, int]:
+def _replayed(path: Path) -> tuple[State, int]:
     """The state after all entries of the log, and the current term."""
-    logs, snapshots = RealDisk(directory.wal_path), RealDisk(directory.snapshot_path)
+    logs, snapshots = RealDisk(path / _WAL), RealDisk(path / _SNAPSHOTS)
     try:
         snapshot, recovered = load_latest(snapshots), recover(logs)
         machine = StateMachine(snapshot.state) if snapshot else StateMachine()

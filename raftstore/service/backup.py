@@ -28,7 +28,7 @@ from raftstore.state.cluster_version import VERSION_KEY
 from raftstore.state.membership_record import OWN_KIND
 from raftstore.state.records import State
 from raftstore.state.snapshot import Header, Snapshot, SnapshotReader, encode, header_of
-from raftstore.types import Key, Scope
+from raftstore.types import Key, Record, Scope
 
 if TYPE_CHECKING:
     from raftstore.replica.asyncio_replica import Replica
@@ -105,6 +105,7 @@ def restore(
     node_id: str,
     voters: Iterable[str],
     without: Iterable[Key] = (),
+    replacements: Iterable[Record] = (),
 ) -> Header:
     """Create one replica's data directory for a new cluster that starts from a backup. This blocks on disk I/O.
 
@@ -116,6 +117,7 @@ def restore(
             without TLS.
         voters: The node IDs of all voters of the new cluster.
         without: The keys of the records that are not restored.
+        replacements: Records that are added, or take the place of those in the backup.
 
     Returns:
         The header of the new cluster's first snapshot.
@@ -140,6 +142,8 @@ def restore(
     state = _without_members(snapshot.state)
     for key in without:
         state = replace(state, records=state.records.delete(key))
+    for record in replacements:
+        state = replace(state, records=state.records.put(record))
     index = snapshot.header.index + limits.RESTORE_EPOCH_GAP
     header = header_of(state, term=snapshot.header.term, voters=voters, cluster_id=cluster_id, index=index)
     try:

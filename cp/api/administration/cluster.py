@@ -151,9 +151,11 @@ async def promote_member(context: Context, id: str) -> Reply[ClusterStatus]:
 
 
 @route(REMOVE_MEMBER, right=Right.OPERATE, tag="cluster", responses=_CHANGED)
-async def remove_member(context: Context, id: str) -> Reply[ClusterStatus]:
+async def remove_member(request: web.Request, context: Context, id: str) -> Reply[ClusterStatus]:
     """Remove a replica."""
-    return await _status_after(context, await operable_store(context).remove(id))
+    pending = await operable_store(context).remove(id)
+    audit_request(request, "replica-removed", name=id)
+    return await _status_after(context, pending)
 
 
 @route(TAKE_SNAPSHOT, right=Right.OPERATE, tag="cluster")

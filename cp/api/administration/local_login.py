@@ -14,7 +14,7 @@ from cp.api.routing import Json, Reply, gui_path, route
 from cp.api.schemas import FLAG, TEXT, obj, query
 from cp.auth.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
 from cp.auth.rights import Right, Scope
-from cp.auth.tokens import unverified_claims
+from cp.auth.tokens import USER, read_revocations, unverified_claims
 from cp.auth.users import ADMIN
 from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_json
@@ -66,8 +66,13 @@ async def create_sign_in_link(request: web.Request, context: Context) -> Reply[S
     if not token or token.startswith(SESSION_PREFIX):  # a session must not prolong itself
         raise bad_request("a sign-in link needs a user token or the local token", TITLE)
     valid_s = SESSION_S if reusable == "true" else LINK_S
+    # A session is as old as its link, so that revoking the administrator also ends a reusable link.
+    issued_s = read_revocations(context.live.view, USER).issue_time(ADMIN.name, int(context.live.clock.now()))
     code = context.local_admin.new_code(
-        "" if is_local(token) else token, int(time.time()) + valid_s, is_reusable=reusable == "true"
+        "" if is_local(token) else token,
+        int(time.time()) + valid_s,
+        is_reusable=reusable == "true",
+        iat=issued_s,
     )
     path = f"{gui_path(context)}#/?sign-in={code}"
     return Reply(SignInLink(path, valid_s), with_keys=True)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from dataclasses import replace
 
 from aiohttp import web
 
-from cp.api.administration.revocations import TITLE, change_mesh_list
+from cp.api.administration.revocation_lists import TITLE, ListWriter, free_places, without_instance, zone_list
 from cp.api.context import Context
+from cp.api.requests.auditing import audit_request
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
@@ -18,7 +18,7 @@ from cp.api.schemas import READ
 from cp.auth.access import access_denied
 from cp.auth.revocations import ID, Revocations
 from cp.auth.rights import Right, Scope
-from cp.auth.tokens import of_proxies
+from cp.auth.tokens import of_proxies, read_lists
 from cp.enrollment.join_tokens import join_tokens_for
 from cp.enrollment.readmission import WINDOW_S_MAX, expired_tokens, readmission_record
 from cp.http_errors import Problem, bad_request
@@ -27,7 +27,6 @@ from cp.proxies.lifecycle.presence import insight_key
 from cp.restore.reconnections import HoldReason, held_proxies
 from cp.runtime.provenance import request_id
 from cp.runtime.settings.external_services import external_backends
-from cp.runtime.settings.federation import is_federated
 from mesh.documents.codec import rfc3339
 from mesh.formats.durations import parse_lifetime_s
 from mesh.kinds.mesh import MESH
@@ -35,6 +34,7 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import is_pod, name_in_zone
 from mesh.kinds.security.revoked_instances import (
     INSTANCE_ID,
+    OF_OWNERS_MAX,
     REVOKED_INSTANCES_MAX,
     Instance,
     RevokedInstance,
@@ -78,29 +78,29 @@ async def list_revoked_instances(request: web.Request, context: Context, mesh: s
 async def revoke_instance(request: web.Request, context: Context, mesh: str) -> InstanceRevoked:
     """Revoke all certificates of a Dataplane, and its token unless others may share that."""
     asked = await read_body(request, REVOKE_INSTANCE, TITLE)
-    _authorize_list(request, context, mesh, TITLE)
+    _authorize(request, context, mesh, TITLE)
     view = await view_for(request, context)
     instance, dataplane = _resolve(context, view, mesh, asked)
-    is_by_owner = not context.access.is_administrator(user_of(request, context))
-    entry = RevokedInstance(instance, asked.keep_connections, is_by_owner)
+    writer = ListWriter.of(request, context)
+    entry = RevokedInstance(instance, asked.keep_connections, is_by_owner=not writer.is_administrator)
     token = credential_in(view.get(*insight_key(dataplane.key))) if dataplane else Credential()
 
     def added_to(known: Revocations) -> Revocations:
         _authorize_change(request, context, parse_instances(mesh, known.encode()).get(instance.id))
-        known = _without(known, mesh, instance.id)
-        if len(parse_instances(mesh, known.encode())) >= REVOKED_INSTANCES_MAX:
+        known = without_instance(known, mesh, instance.id)
+        listed = list(parse_instances(mesh, known.encode()).values())
+        if not free_places(listed, is_administrator=writer.is_administrator):
             raise Problem(
                 409,
                 TITLE,
-                f"the mesh has {REVOKED_INSTANCES_MAX} revoked instances, the maximum; remove those whose "
-                "certificates have expired with `raftmesh readmit dataplane`",
+                f"the mesh has its maximum of {REVOKED_INSTANCES_MAX} revoked instances, or of {OF_OWNERS_MAX} from "
+                "its owners; remove those whose certificates have expired with `raftmesh readmit dataplane`",
             )
         known = known.with_id(entry.encode())
         return known.with_id(token.id) if _is_own(token, instance) else known
 
-    await change_mesh_list(
-        context, origin_of(request, context), mesh, added_to, f"revoke the instance {instance.name[:200]}"
-    )
+    await writer.change_instances(mesh, added_to, f"revoke the instance {instance.name[:200]}")
+    audit_request(request, "instance-revoked", mesh=mesh, zone=instance.zone, name=instance.name)
     warnings = [
         *_token_warnings(token, instance),
         *_join_token_warnings(context, view, instance),
@@ -108,6 +108,8 @@ async def revoke_instance(request: web.Request, context: Context, mesh: str) -> 
     ]
     if context.config.mode == "global":
         warnings.append("zones that run Kuma or an earlier release do not refuse revoked instances")
+    elif writer.is_federated:
+        warnings.append("other zones still accept it; run this command on Global, too")
     return InstanceRevoked(_document(entry), warnings)
 
 
@@ -116,21 +118,27 @@ async def readmit_instance(request: web.Request, context: Context, mesh: str, na
     """End the revocation of the instance with this ID. Its token stays revoked."""
     if not INSTANCE_ID.fullmatch(name):
         raise bad_request("name: must be the ID of an instance in the list", READMIT_TITLE)
-    stored = context.live.view.get(*of_proxies(mesh).revocation_lists[0])
-    if stored is not None and stored.origin == "zone":
-        # A zone keeps the list that it had before it joined, and Global can only add to that.
-        _authorize(request, context, mesh, READMIT_TITLE)
-    else:
-        _authorize_list(request, context, mesh, READMIT_TITLE)
+    _authorize(request, context, mesh, READMIT_TITLE)
+    writer = ListWriter.of(request, context)
+    view = context.live.view
+    lists = of_proxies(mesh).kuma_revocation_lists
+    stored = view.get(*lists[0])
+    if name in parse_instances(mesh, read_lists(view, [zone_list(mesh)]).encode()):
+        lists = (zone_list(mesh),)
+    # A zone keeps the list that it had before it joined, and Global can only add to that.
+    elif writer.is_federated and (stored is None or stored.origin != "zone"):
+        raise Problem(405, READMIT_TITLE, "this zone has not revoked the instance; run the command on Global")
 
     def removed_from(known: Revocations) -> Revocations:
         _authorize_change(request, context, parse_instances(mesh, known.encode()).get(name))
-        others = _without(known, mesh, name)
+        others = without_instance(known, mesh, name)
         if others == known:
             raise Problem(404, READMIT_TITLE, f"no revoked instance of mesh {mesh!r} has the ID {name!r}")
         return others
 
-    await change_mesh_list(context, origin_of(request, context), mesh, removed_from, f"readmit {name[:200]}")
+    await writer.change(lists, removed_from, f"readmit {name[:200]}")
+    entry = revoked_instances(view, mesh).get(name)
+    audit_request(request, "instance-readmitted", mesh=mesh, id=name, name=entry and entry.instance.name)
     return Empty()
 
 
@@ -160,6 +168,8 @@ async def readmit_tokens(request: web.Request, context: Context) -> Readmission:
         if not outcome.applied:
             raise Problem(409, READMIT_TITLE, "write conflict: another user has readmitted tokens; retry")
         await context.live.wait_for(outcome.index, INDEX_WAIT_S)
+        for token_id in sorted(ids):
+            audit_request(request, "token-readmitted", mesh=asked.mesh, id=token_id)
     listed = [ExpiredProxyToken(token.id, token.name, token.address) for token in expired]
     return Readmission(listed, rfc3339(until_s * 1000))
 
@@ -170,13 +180,6 @@ def _authorize(request: web.Request, context: Context, mesh: str, title: str) ->
     context.access.authorize_resource(user_of(request, context), KINDS[keys.kind], keys.revocation_lists[0])
     if context.config.api_server.read_only:
         raise Problem(405, title, "apiServer.readOnly is true: this control plane accepts no writes")
-
-
-def _authorize_list(request: web.Request, context: Context, mesh: str, title: str) -> None:
-    """Also check that this control plane owns the list of revoked instances. Raises Problem."""
-    _authorize(request, context, mesh, title)
-    if is_federated(context.config, context.live.view):
-        raise Problem(405, title, "all zones get the revoked instances from Global; run the command there")
 
 
 def _authorize_change(request: web.Request, context: Context, stored: RevokedInstance | None) -> None:
@@ -229,12 +232,6 @@ def _resolve(
             f"--zone {'ZONE' if is_global else own_zone}, and for a pod also --pod-uid",
         )
     return Instance(mesh, asked.zone, asked.name, asked.pod_uid), None
-
-
-def _without(known: Revocations, mesh: str, instance_id: str) -> Revocations:
-    entries = (entry for entry in known.ids if entry.startswith("instance:"))
-    own = {entry for entry in entries if instance_id in parse_instances(mesh, entry.encode())}
-    return replace(known, ids=known.ids - own)
 
 
 def _is_own(token: Credential, instance: Instance) -> bool:

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-import base64
-from collections.abc import Callable
+import contextlib
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
+import msgspec
 from aiohttp import web
 
+from cp.api.administration.revocation_lists import TITLE, ListWriter, free_places
 from cp.api.context import Context
-from cp.api.requests.auth import token_of, user_of
+from cp.api.requests.auditing import audit_request
+from cp.api.requests.auth import claims_of, token_of, user_of
 from cp.api.requests.kinds import may_see
-from cp.api.resources.crud import origin_of
 from cp.api.routing import read_body, route
 from cp.auth.builtin_roles import MESH_OWNER, PREFIX
-from cp.auth.issued.records import keys_of, usable_tokens_of
+from cp.auth.issued.obtained import Commits, descendants, instances_with, written_by
+from cp.auth.issued.records import descends_from, keys_of, usable
+from cp.auth.login.local_admin import SESSION_PREFIX
 from cp.auth.revocations import ID, Revocations, qualified_issuer
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import (
@@ -26,41 +30,42 @@ from cp.auth.tokens import (
     ZONE,
     Keys,
     of_dataplanes,
-    read_lists,
-    unverified_claims,
 )
 from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.http_errors import Problem, bad_request
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.runtime.settings.federation import is_federated
-from cp.write.operations import Expect, PutOp
-from cp.write.writer import Origin
+from cp.zones.claims import is_connected
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.pods import is_pod
+from mesh.kinds.security.revoked_instances import (
+    Instance,
+    RevokedInstance,
+    parse_instances,
+    revoked_instances,
+)
 from mesh.records import ISSUED_TOKEN, STRICT_PROFILE
+from mesh.records.tokens import IssuedToken
 from mesh.registry import KINDS
-from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from mesh.wording import some_of
 from raftmesh_api.tokens import LOG_OUT, LOGIN, REVOKE_TOKENS, RevokedTokens, TokenRevocation
 
-TITLE = "Could not revoke"
-# Some 13,000 ids; in base64, this fits a value of the log.
-LIST_BYTES_MAX = 500_000
 # Every user can log out, and must not be able to fill the list.
 LOGOUTS_MAX = 2_000
+# A user with many proxies must not take the last places from `revoke dataplane`.
+_SPARE_PLACES = 10
+_NAMES_SHOWN = 50
 # Stands for the list that applies to all types of tokens in this cluster.
 _ALL_TYPES = replace(USER, revocations=LOCAL_REVOCATIONS.name)
-
-
-class _WriteLock(asyncio.Lock):
-    """Keeps the requests to one worker from conflicting with each other."""
 
 
 @route(REVOKE_TOKENS, right=Right.WRITE, scope=Scope.MESH, tag="tokens")
 async def revoke_tokens(request: web.Request, context: Context) -> RevokedTokens:
     """Revoke the token with an id, or all that were issued for a name or by a user so far.
 
-    Revoking a user also revokes the tokens that the user issued. The response has their IDs in `issued`.
+    For a user, or with `withIssued`, this also revokes the tokens and instances that were obtained with them.
+    The warnings list what stays.
     """
     asked = await read_body(request, REVOKE_TOKENS, TITLE)
     _validate(asked)
@@ -81,16 +86,112 @@ async def revoke_tokens(request: web.Request, context: Context) -> RevokedTokens
         raise Problem(
             409, TITLE, f'name: "{asked.name}" has the token of its pod; delete the pod to revoke it'
         )
-    origin = origin_of(request, context)
+    writer = ListWriter.of(request, context)
     if not asked.issued_by:
         # The user is revoked first, and so cannot issue further tokens meanwhile.
         change = partial(_with_revocation, asked, now_s=context.live.clock.latest())
-        await _change(context, origin, keys, change, f"revoke {(asked.id or asked.name)[:200]}")
+        await writer.change_tokens(keys, change, f"revoke {(asked.id or asked.name)[:200]}")
+    audit_request(request, "token-revoked", **msgspec.to_builtins(asked))
+    return await _end_obtained(request, writer, asked, keys)
+
+
+async def _end_obtained(
+    request: web.Request, writer: ListWriter, asked: TokenRevocation, keys: Keys
+) -> RevokedTokens:
+    """Revoke or list all that was obtained with the revoked tokens. Raises Problem, StoreError."""
+    context = writer.context
+    view = await _current_view(context)
+    user = _user_of(asked, keys, view)
     # The local token has the administrator's name, too. Retiring the shared token must not stop every proxy.
-    keeps_issued = asked.keep_issued or asked.user == ADMIN.name
-    issuer = asked.issued_by or ("" if keeps_issued else asked.user)
-    issued = await _revoke_issued(context, origin, issuer) if issuer else None
-    return RevokedTokens(_warnings(request, context, asked, keys), issued)
+    is_default = bool(asked.issued_by) or (keys == USER and user != ADMIN.name)
+    cascades = asked.with_issued or (is_default and not asked.keep_issued)
+    issued = await _revoke_issued(request, writer, asked, keys) if cascades else None
+
+    view = context.live.view
+    history = context.live.history
+    commits = list(history.oldest_first(history.base_index))
+    obtained = _obtained(asked, keys, view)
+    tokens = {keys.mesh: _with_revocation(asked, Revocations(), context.live.clock.latest())}
+    for mesh in {token.mesh for token in obtained}:
+        ids = (token.id for token in obtained if token.mesh == mesh)
+        tokens[mesh] = tokens.get(mesh, Revocations()).with_ids(ids)
+    tokens = {mesh: covered for mesh, covered in tokens.items() if MESH.get(view, "", mesh)}
+    zone = "" if context.config.mode == "global" else context.zone
+    instances = await asyncio.to_thread(instances_with, view, commits, tokens, zone)
+    if cascades:
+        await _revoke_instances(request, writer, instances)
+
+    view = context.live.view
+    revoked = [instance for instance in instances if instance.id in revoked_instances(view, instance.mesh)]
+    kept = [instance for instance in instances if instance not in revoked]
+    warnings = _warnings(request, context, asked, keys)
+    warnings += _remaining_tokens(usable(view, obtained, context.live.clock.now()))
+    warnings += _remaining_instances(writer, kept, revoked, cascades=cascades and bool(tokens))
+    warnings += _remaining_members(view, [*_named(asked, keys, view), *obtained])
+    users = {user, *(token.name for token in obtained if token.type == "user")} - {"", ADMIN.name}
+    warnings += await _remaining_resources(request, context, commits, users)
+    return RevokedTokens(warnings, issued, [f"{instance.mesh}/{instance.name}" for instance in revoked])
+
+
+async def _current_view(context: Context) -> View:
+    index = await context.store.read_index(timeout_s=INDEX_WAIT_S)
+    if not await context.live.wait_for(index, INDEX_WAIT_S):
+        raise Problem(503, TITLE, "this replica is behind its cluster, and may miss tokens; retry")
+    return context.live.view
+
+
+def _named(asked: TokenRevocation, keys: Keys, view: View) -> list[IssuedToken]:
+    """Return the records of the tokens that a request names. The requester may revoke only those of `keys`."""
+    if asked.name:
+        named = [token for token in ISSUED_TOKEN.values(view) if token.name == asked.name]
+    else:
+        named = list(filter(None, [ISSUED_TOKEN.get(view, asked.id)]))
+    return [token for token in named if keys_of(token) == keys]
+
+
+def _user_of(asked: TokenRevocation, keys: Keys, view: View) -> str:
+    """Return the user whose token is revoked, or ""."""
+    return asked.user or next((token.name for token in _named(asked, keys, view) if token.type == "user"), "")
+
+
+def _obtained(asked: TokenRevocation, keys: Keys, view: View) -> list[IssuedToken]:
+    """Return the recorded tokens, revoked or not, that descend from those that a request names."""
+    if issuer := asked.issued_by or asked.user:
+        return [token for token in ISSUED_TOKEN.values(view) if descends_from(token, issuer)]
+    # The record of an expired token may be gone. "local" stands for all local tokens, which are not revoked.
+    is_unrecorded = asked.id not in ("", "local") and ISSUED_TOKEN.get(view, asked.id) is None
+    parents = [asked.id] if is_unrecorded else [token.id for token in _named(asked, keys, view)]
+    # A mesh owner must not reach the tokens of other lists by naming the ID of their issuer.
+    return [token for token in descendants(view, parents) if keys in (USER, keys_of(token))]
+
+
+async def _revoke_instances(request: web.Request, writer: ListWriter, instances: Sequence[Instance]) -> None:
+    """Revoke as many of the instances as the lists have room for."""
+
+    def added_to(known: Revocations, mesh: str) -> Revocations:
+        listed = parse_instances(mesh, known.encode())
+        free = free_places(list(listed.values()), is_administrator=writer.is_administrator)
+        own = [instance for instance in instances if instance.mesh == mesh]
+        new = [instance for instance in own if instance.id not in listed][: max(free - _SPARE_PLACES, 0)]
+        # An owner could take its own entry back, so an administrator's is added to it.
+        again = [instance for instance in own if instance.id in listed and listed[instance.id].is_by_owner]
+        entries = (
+            RevokedInstance(instance, is_by_owner=not writer.is_administrator) for instance in new + again
+        )
+        return known.with_ids(entry.encode() for entry in entries)
+
+    for mesh in sorted({instance.mesh for instance in instances}):
+        # The response lists the instances that are not revoked.
+        with contextlib.suppress(Problem):
+            await writer.change_instances(
+                mesh, partial(added_to, mesh=mesh), "revoke the instances of revoked tokens"
+            )
+    view = await _current_view(writer.context)
+    for instance in instances:
+        if instance.id in revoked_instances(view, instance.mesh):
+            audit_request(
+                request, "instance-revoked", mesh=instance.mesh, zone=instance.zone, name=instance.name
+            )
 
 
 def _validate(asked: TokenRevocation) -> None:
@@ -103,8 +204,8 @@ def _validate(asked: TokenRevocation) -> None:
         raise bad_request("type: must be set with name, and cannot be combined with issuedBy", TITLE)
     if bool(asked.mesh) != (asked.type == "dataplane"):
         raise bad_request("mesh: must be set for the type dataplane, and only for it", TITLE)
-    if asked.keep_issued and not asked.user:
-        raise bad_request("keepIssued: requires the type user and a name", TITLE)
+    if asked.keep_issued and (asked.issued_by or asked.with_issued or asked.type not in ("", "user")):
+        raise bad_request("keepIssued: requires the type user, and excludes issuedBy and withIssued", TITLE)
 
 
 def _keys_to_revoke(asked: TokenRevocation, view: View) -> Keys:
@@ -123,21 +224,21 @@ def _with_revocation(asked: TokenRevocation, known: Revocations, now_s: float) -
     return known.with_id(asked.id) if asked.id else known.with_name(asked.name, int(now_s) + SKEW_S)
 
 
-async def _revoke_issued(context: Context, origin: Origin, issuer: str) -> list[str]:
-    """Revoke the tokens that descend from a user, and return their IDs. Raises Problem, StoreError.
+async def _revoke_issued(
+    request: web.Request, writer: ListWriter, asked: TokenRevocation, own_keys: Keys
+) -> list[str]:
+    """Revoke the tokens that descend from a user or a token, and return their IDs. Raises Problem, StoreError.
 
     Their holders may issue further tokens until they are revoked, so this repeats until none is left.
     """
+    context = writer.context
+    issuer = asked.issued_by or asked.name or asked.id
     revoked: list[str] = []
-    unwritten = await _revoke_unrecorded(context, origin, issuer)
+    unwritten = await _revoke_unrecorded(writer, issuer) if asked.issued_by or asked.user else []
     for _ in range(WRITE_RACES_MAX):
-        if not await context.live.wait_for(
-            await context.store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S
-        ):
-            raise Problem(503, TITLE, "this replica is behind its cluster, and may miss tokens; retry")
-        view = context.live.view
+        view = await _current_view(context)
         ids_by_keys: dict[Keys, set[str]] = {}
-        for token in usable_tokens_of(view, issuer, context.live.clock.now()):
+        for token in usable(view, _obtained(asked, own_keys, view), context.live.clock.now()):
             # A deleted mesh has neither signing keys nor a list.
             if not token.mesh or MESH.get(view, "", token.mesh) is not None:
                 ids_by_keys.setdefault(keys_of(token), set()).add(token.id)
@@ -145,23 +246,26 @@ async def _revoke_issued(context: Context, origin: Origin, issuer: str) -> list[
             raise _still_valid(issuer, unwritten)
         if not ids_by_keys:
             return revoked
-        # The owner of a mesh can fill its list, which must not save the tokens of other lists.
+        # A full list must not save the tokens of other lists.
         failures: list[Problem] = []
         for keys in sorted(ids_by_keys, key=lambda keys: keys.mesh):
             change = partial(Revocations.with_ids, token_ids=ids_by_keys[keys])
             try:
-                await _change(context, origin, keys, change, f"revoke the tokens issued by {issuer[:200]}")
+                await writer.change_tokens(keys, change, f"revoke the tokens issued by {issuer[:200]}")
             except Problem as problem:
                 failures.append(problem)
             else:
-                revoked += sorted(ids_by_keys[keys])
+                for token_id in sorted(ids_by_keys[keys]):
+                    audit_request(request, "token-revoked", mesh=keys.mesh, id=token_id, issuedBy=issuer)
+                    revoked.append(token_id)
         if failures:
             raise _still_valid(issuer, failures)
     raise Problem(409, TITLE, f'"{issuer}" keeps issuing tokens; revoke that user by name')
 
 
-async def _revoke_unrecorded(context: Context, origin: Origin, issuer: str) -> list[Problem]:
+async def _revoke_unrecorded(writer: ListWriter, issuer: str) -> list[Problem]:
     """Revoke a user's tokens by their claim, in case a restore has lost their records. Returns the failed writes."""
+    context = writer.context
     # The tokens of the last seconds have records. Leaving them out lets the user's next token be valid at once.
     until_s = int(context.live.clock.now()) - SKEW_S - 1
     entry = qualified_issuer(context.config.mode, issuer)
@@ -173,7 +277,7 @@ async def _revoke_unrecorded(context: Context, origin: Origin, issuer: str) -> l
     failures = []
     for keys in token_types:
         try:
-            await _change(context, origin, keys, change, f"revoke the issuer {issuer[:200]}")
+            await writer.change_tokens(keys, change, f"revoke the issuer {issuer[:200]}")
         except Problem as problem:
             failures.append(problem)
     return failures
@@ -198,21 +302,16 @@ def _warnings(request: web.Request, context: Context, asked: TokenRevocation, ke
                 f"run `raftmesh revoke token --id {token.id}`"
             )
         return warnings
-    user = token.name if token and token.type == "user" else asked.user
-    if user and (remaining := usable_tokens_of(view, user, context.live.clock.now())):
-        warnings.append(
-            f'tokens that "{user}" issued are not revoked ({len(remaining)}); '
-            "see `raftmesh get tokens --issued-by` and `raftmesh revoke token --issued-by`"
-        )
+    user = _user_of(asked, keys, view)
     # A cluster that was upgraded or migrated lacks this record, whichever profile it uses now.
     if (issuer := asked.issued_by or asked.user) and STRICT_PROFILE.stored(view) is None:
         warnings.append(
             f'any tokens that "{issuer}" generated under Kuma or an earlier release stay valid, because they '
             "name no issuer; revoke them by name, or replace the signing keys"
         )
-    if asked.user and _could_read_keys(view, asked.user):
+    if user and _could_read_keys(view, user):
         warnings.append(
-            f'"{asked.user}" could read signing keys and CAs; replace those that the audit log shows as read'
+            f'"{user}" could read signing keys and CAs; replace those that the audit log shows as read'
             ", and those that the history shows as written by that user"
         )
     if asked.user and context.config.api_server.authn.type == "adminClientCerts":
@@ -230,6 +329,60 @@ def _warnings(request: web.Request, context: Context, asked: TokenRevocation, ke
     return warnings
 
 
+def _remaining_tokens(tokens: Sequence[IssuedToken]) -> Iterator[str]:
+    if tokens:
+        names = some_of([f"{token.name or token.type} ({token.id})" for token in tokens], _NAMES_SHOWN)
+        yield f"tokens that it issued are not revoked ({len(tokens)}): {names}; to end them, add --with-issued"
+
+
+def _remaining_instances(
+    writer: ListWriter, kept: Sequence[Instance], revoked: Sequence[Instance], *, cascades: bool
+) -> Iterator[str]:
+    if kept:
+        names = some_of([f"{instance.mesh}/{instance.name}" for instance in kept], _NAMES_SHOWN)
+        remedy = (
+            "run `raftmesh revoke dataplane` or `raftmesh mesh rotate-ca`"
+            if cascades
+            else "add --with-issued"
+        )
+        yield f"these instances can call until their certificates expire: {names}; to end that, {remedy}"
+    if revoked and writer.is_federated:
+        yield "other zones still accept the revoked instances; run `raftmesh revoke dataplane` for each on Global"
+    if cascades:
+        yield "an instance that left before the retained history can call until its certificate expires"
+    view = writer.context.live.view
+    zones = view.list("Zone") if writer.context.config.mode == "global" else ()
+    if away := [zone.name for zone in zones if not is_connected(view, zone.name)]:
+        yield (
+            f"these zones learn of it only when they reconnect: {some_of(away, _NAMES_SHOWN)}; "
+            "run `raftmesh revoke dataplane` there, or repeat this command then"
+        )
+
+
+def _remaining_members(view: View, tokens: Sequence[IssuedToken]) -> Iterator[str]:
+    """Yield the zones and replicas that have joined with these tokens."""
+    for zone in sorted({token.name for token in tokens if "cp" in token.claims.get("Scope", ())}):
+        if view.get("Zone", "", zone) is not None:
+            yield f"zone {zone} keeps its Secrets, and its services and CA stay in use; see `raftmesh zone remove`"
+    for token in tokens:
+        if token.type == "replica":
+            yield (
+                f"replicas that joined with the token {token.id} stay members, and have all keys; the audit log "
+                "names them, for `raftmesh cluster remove`"
+            )
+
+
+async def _remaining_resources(
+    request: web.Request, context: Context, commits: Commits, users: set[str]
+) -> list[str]:
+    written = await asyncio.to_thread(written_by, context.live.view, commits, users) if users else []
+    visible = [key for key in written if may_see(request, context, KINDS[key.kind], key)]
+    if not visible:
+        return []
+    names = some_of([f"{key.kind} {key.name}" for key in visible], _NAMES_SHOWN)
+    return [f"the resources that it wrote stay: {names}; see `raftmesh history --actor`"]
+
+
 def _could_read_keys(view: View, user: str) -> bool:
     """Return whether a recorded token made the user an administrator or the owner of a mesh."""
     tokens = (token for token in ISSUED_TOKEN.values(view) if token.name == user)
@@ -239,10 +392,11 @@ def _could_read_keys(view: View, user: str) -> bool:
 
 @route(LOG_OUT, right=Right.READ, scope=Scope.SHARED, tag="tokens")
 async def log_out(request: web.Request, context: Context) -> RevokedTokens:
-    """Revoke this request's token of a login."""
+    """Revoke this request's token of a login, or its session of the web UI."""
     user_of(request, context)  # verifies the token
-    claims = unverified_claims(token_of(request) or "")
-    if claims.get("iss") != LOGIN or not ID.fullmatch(str(claims.get("jti", ""))):
+    claims = claims_of(request, context)
+    is_session = (token_of(request) or "").startswith(SESSION_PREFIX)
+    if not (is_session or claims.get("iss") == LOGIN) or not ID.fullmatch(str(claims.get("jti", ""))):
         detail = (
             "the token is not from `raftmesh login`; other tokens may be shared, so use `raftmesh revoke`"
         )
@@ -253,78 +407,6 @@ async def log_out(request: web.Request, context: Context) -> RevokedTokens:
             raise Problem(429, TITLE, f"there are {LOGOUTS_MAX} recent logouts; use `raftmesh revoke`")
         return known.with_id(str(claims["jti"]), int(claims["exp"]))
 
-    await _change(context, origin_of(request, context), USER, added_to, "logout")
+    await ListWriter.of(request, context).change_tokens(USER, added_to, "logout")
+    audit_request(request, "sign-out")
     return RevokedTokens(warnings=[])
-
-
-async def _change(
-    context: Context,
-    origin: Origin,
-    keys: Keys,
-    change: Callable[[Revocations], Revocations],
-    cause: str,
-    *,
-    of_instances: bool = False,
-) -> None:
-    """Write the changed list, without losing what another replica adds meanwhile. Raises Problem, StoreError.
-
-    Args:
-        of_instances: Whether the change concerns revoked instances, which are only read from their mesh's list.
-    """
-    # Without the request id: each attempt writes another list, a repetition is harmless, and back-pressure
-    # must not delay a revocation.
-    origin = replace(origin, cause=origin.cause or cause, request_id="", retry=False)
-    async with context.services.get_or_create(_WriteLock):
-        for _ in range(WRITE_RACES_MAX):
-            await context.live.wait_for(await context.store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S)
-            try:
-                await context.resources.write(_operations(context, keys, change, of_instances), origin)
-            except Problem as problem:
-                if problem.status != 412:
-                    raise
-            else:
-                return
-    raise Problem(
-        409, TITLE, f"write conflict: the list changed during all {WRITE_RACES_MAX} attempts; retry"
-    )
-
-
-def _operations(
-    context: Context, keys: Keys, change: Callable[[Revocations], Revocations], of_instances: bool
-) -> list[PutOp]:
-    view = context.live.view
-    # Global would overwrite its own lists in a zone.
-    is_local = keys != USER and is_federated(context.config, view) and not of_instances
-    lists = (LOCAL_REVOCATIONS,) if is_local else keys.kuma_revocation_lists
-    known = read_lists(view, lists)
-    # Under earlier releases, a mesh owner could write any expiry into its list, which would end a revocation.
-    if not keys.mesh:
-        known = known.pruned(context.live.clock.now())
-    value = change(known).encode()
-    if len(value) > LIST_BYTES_MAX:
-        raise Problem(409, TITLE, f"{lists[0].name} is full; rotate the signing key, then delete this secret")
-    # Global writes both secrets of a mesh, for zones that run Kuma.
-    lists = lists if context.config.mode == "global" else lists[:1]
-    return [_replacing(key, view.get(*key), value) for key in lists]
-
-
-def _replacing(key: ResourceKey, stored: Resource | None, value: bytes) -> PutOp:
-    document = {
-        "type": key.kind,
-        "name": key.name,
-        "labels": dict(stored.labels) if stored else {},
-        "data": base64.b64encode(value).decode(),
-    }
-    expect = Expect(version=stored.version) if stored else Expect(absent=True)
-    return PutOp(document | {"mesh": key.mesh} if key.mesh else document, expect=expect)
-
-
-async def change_mesh_list(
-    context: Context,
-    origin: Origin,
-    mesh: str,
-    change: Callable[[Revocations], Revocations],
-    cause: str,
-) -> None:
-    """Change the revoked instances of a mesh, for a request that is authorized. Raises Problem, StoreError."""
-    await _change(context, origin, of_dataplanes(mesh), change, cause, of_instances=True)

@@ -19,11 +19,11 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.cors import Cors
 from cp.api.requests.local_requests import ends_on_this_machine, foreign_page, not_local, within_replica
-from cp.auth.login.local_admin import is_local
+from cp.auth.login.local_admin import SESSION_ENDED, is_local
 from cp.auth.requester import Requester
 from cp.auth.rights import Right
 from cp.auth.tokens import USER as USER_KEYS
-from cp.auth.tokens import InvalidToken, time_for, unverified_claims
+from cp.auth.tokens import InvalidToken, read_revocations, time_for, unverified_claims
 from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
 from cp.http_errors import Problem
 from mesh.records.guards import Author
@@ -90,6 +90,12 @@ def token_id_of(request: web.Request) -> str:
     return "local" if is_local(token) else str(unverified_claims(token).get("jti", ""))
 
 
+def claims_of(request: web.Request, context: Context) -> dict[str, Any]:
+    """Return the claims of an authenticated request's user token or session; {} if it has neither."""
+    token = token_of(request) or ""
+    return context.local_admin.session_claims(token) if is_local(token) else unverified_claims(token)
+
+
 def author_of(request: web.Request, context: Context) -> Author:
     """Return the request's user and token, for a controller that will write with this user's rights."""
     user = user_of(request, context)  # verifies the token
@@ -128,7 +134,8 @@ async def while_authenticated(request: web.Request, context: Context) -> AsyncIt
     """Interrupt the block with Problem (401) as soon as the request's token expires or is revoked. For streams."""
     token, task = token_of(request), asyncio.current_task()
     assert task is not None
-    if token is None or is_local(token):  # the latter cannot be revoked while the replica runs
+    claims = claims_of(request, context)
+    if token is None or (is_local(token) and not claims):  # the local token cannot be revoked
         yield
         return
     refusals: list[Problem] = []
@@ -136,13 +143,13 @@ async def while_authenticated(request: web.Request, context: Context) -> AsyncIt
     def check() -> None:
         try:
             if not refusals:
-                _of_token(token, context)
+                _authenticate(request, context)
         except Problem as refused:
             refusals.append(refused)
             task.cancel()  # now: the task may be about to send a change that followed the revocation
 
-    _of_token(token, context)
-    watched = context.tokens.add(USER_KEYS, token, check)
+    _authenticate(request, context)
+    watched = context.tokens.add(USER_KEYS, claims, check)
     try:
         yield
     except asyncio.CancelledError:
@@ -155,7 +162,11 @@ async def while_authenticated(request: web.Request, context: Context) -> AsyncIt
 
 def _of_local_token(token: str, request: web.Request, context: Context) -> User:
     is_same_machine = ends_on_this_machine(request) is not None
-    if refusal := context.local_admin.refusal(token, time.time(), is_same_machine=is_same_machine):
+    refusal = context.local_admin.refusal(token, time.time(), is_same_machine=is_same_machine)
+    session = context.local_admin.session_claims(token)
+    if session and read_revocations(context.live.view, USER_KEYS).covers(session):
+        refusal = SESSION_ENDED
+    if refusal:
         raise Problem(401, "Invalid authentication data", refusal, headers={"WWW-Authenticate": "Bearer"})
     return ADMIN
 

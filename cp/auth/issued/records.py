@@ -25,7 +25,7 @@ from cp.runtime import audit
 from mesh.documents.codec import rfc3339
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN
-from mesh.records.tokens import IssuedToken
+from mesh.records.tokens import TOKEN_TYPES, IssuedToken
 
 # The first claim that a token has decides.
 _TYPE_BY_CLAIM = {"Replica": "replica", "Join": "join", "Groups": "user", "Mesh": "dataplane"}
@@ -44,6 +44,7 @@ def record_of(claims: Mapping[str, Any], issuers: tuple[str, ...] = (), issued_w
     token_type = next((name for claim, name in _TYPE_BY_CLAIM.items() if claim in claims), "zone")
     if token_type == "join" and "Zone" in claims:
         token_type = "zone-join"
+    assert token_type in TOKEN_TYPES, "the tests of revocations are generated from this list"
     return IssuedToken(
         id=str(claims["jti"]),
         type=token_type,
@@ -118,13 +119,19 @@ def descends_from(token: IssuedToken, user: str) -> bool:
 
 
 def usable_tokens_of(reader: Reader, issuer: str, now_s: float) -> list[IssuedToken]:
-    """Return the unrevoked tokens that a user issued, directly or indirectly, and that may still be valid.
+    """Return the usable tokens that a user issued, directly or indirectly."""
+    return usable(
+        reader, (token for token in ISSUED_TOKEN.values(reader) if descends_from(token, issuer)), now_s
+    )
+
+
+def usable(reader: Reader, tokens: Iterable[IssuedToken], now_s: float) -> list[IssuedToken]:
+    """Return those of the tokens that are not revoked, and may still be valid.
 
     Renewable tokens are included beyond their recorded expiry, because not every renewal is recorded.
     """
-    issued = (token for token in ISSUED_TOKEN.values(reader) if descends_from(token, issuer))
     return [
-        token for token in unrevoked(reader, issued) if token.is_renewable or now_s < token.expires_s + KEPT_S
+        token for token in unrevoked(reader, tokens) if token.is_renewable or now_s < token.expires_s + KEPT_S
     ]
 
 

@@ -13,10 +13,12 @@ import logging
 import os
 import tempfile
 from pathlib import Path
+from typing import Any
 
 import msgspec
 from cryptography.fernet import Fernet, InvalidToken
 
+from cp.auth.users import ADMIN
 from raftmesh_api.transport.local_token import FILE_NAME, PREFIX, new_token
 from raftstore.private_files import write_private
 
@@ -24,6 +26,7 @@ log = logging.getLogger(__name__)
 
 SESSION_PREFIX = "raftmesh-session-"
 SESSION_S = 12 * 3600
+SESSION_ENDED = "the session has ended; run `raftmesh gui` to sign in again"
 _USED = "used-links"
 
 
@@ -38,11 +41,13 @@ class _Link(msgspec.Struct, array_like=True):
         token: The user token that the browser gets, or "" for an administrator session.
         expires_s: When the link expires, in Unix seconds.
         id: A random ID that limits the link to one use, or "" if it is reusable.
+        claims: Further claims of the session.
     """
 
     token: str
     expires_s: int
     id: str
+    claims: dict[str, Any]
 
 
 class LocalAdmin:
@@ -90,24 +95,28 @@ class LocalAdmin:
             is_same_machine: Whether the request comes from this replica's machine. Only a session may come from others.
         """
         if token.startswith(SESSION_PREFIX):
-            expires = _decrypted(self._sessions, token.removeprefix(SESSION_PREFIX))
-            is_valid = expires is not None and now_s < int(expires)
-            return "" if is_valid else "the session has ended; run `raftmesh gui` to sign in again"
+            return "" if now_s < self.session_claims(token).get("exp", 0) else SESSION_ENDED
         if not is_same_machine:
             return "a local token is valid only on the machine of its replica; use a user token"
         if not (token.isascii() and hmac.compare_digest(token, self.token)):
             return "this is not the local token of this replica, which changes at each start; read the file again"
         return ""
 
-    def new_code(self, token: str, expires_s: int, *, is_reusable: bool) -> str:
+    def session_claims(self, token: str) -> dict[str, Any]:
+        """Return the claims by which a session expires and is revoked, like a user token; {} if it is no session."""
+        content = _decrypted(self._sessions, token.removeprefix(SESSION_PREFIX))
+        return msgspec.json.decode(content, type=dict[str, Any]) if content else {}
+
+    def new_code(self, token: str, expires_s: int, *, is_reusable: bool, **claims: Any) -> str:
         """Return the encrypted code for a link that signs a browser in to the web UI.
 
         Args:
             token: The user token that the browser will get, or "" for an administrator session.
             expires_s: When the link expires.
             is_reusable: Whether the link works more than once.
+            claims: Further claims of the session, such as `iat`.
         """
-        link = _Link(token, expires_s, "" if is_reusable else os.urandom(16).hex())
+        link = _Link(token, expires_s, "" if is_reusable else os.urandom(16).hex(), claims)
         # Terminals do not treat trailing padding as part of a link.
         return self._links.encrypt(msgspec.json.encode(link)).decode().rstrip("=")
 
@@ -126,7 +135,12 @@ class LocalAdmin:
             raise InvalidLink("the link has expired")
         if link.id:
             self._mark_used(link, now_s)
-        return link.token or SESSION_PREFIX + self._sessions.encrypt(b"%d" % (now_s + SESSION_S)).decode()
+        claims = link.claims | {
+            "Name": ADMIN.name,
+            "jti": os.urandom(16).hex(),
+            "exp": int(now_s + SESSION_S),
+        }
+        return link.token or SESSION_PREFIX + self._sessions.encrypt(msgspec.json.encode(claims)).decode()
 
     def _mark_used(self, link: _Link, now_s: float) -> None:
         """Mark a single-use sign-in link as used, or raise InvalidLink if it already is.

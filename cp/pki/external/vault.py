@@ -7,6 +7,7 @@ is only sent to the address in the settings.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ssl
 from pathlib import Path
 from typing import Any, TypeVar
@@ -16,17 +17,25 @@ import msgspec
 from msgspec import Struct
 
 from cp.net.fetch import FetchError, fetch_json, open_session
+from cp.pki.certificates.x509 import new_key
+from cp.pki.external.chains import signing_request
 from cp.pki.external.interface import RESPONSE_BYTES_MAX, ExternalError
 from cp.runtime.settings.schema import VaultPki, VaultServer
+from mesh.naming import service_id
 from mesh.redaction import HIDDEN
 
 T = TypeVar("T")
 CREDENTIAL_BYTES_MAX = 16 << 10
 TIMEOUT_S = 300.0  # a last resort: callers have shorter limits
+PROBE_LIFETIME_S = 60
 
 
 class _Denied(ExternalError):
     """Status 403: the token has expired, or lacks a right."""
+
+
+class _Rejected(ExternalError):
+    """Status 400: the request does not fit the role."""
 
 
 class _Auth(Struct):
@@ -101,7 +110,7 @@ class Vault:
         reason = "; ".join(response.errors)
         for secret in filter(None, (token, *map((body or {}).get, ("secret_id", "plaintext")))):
             reason = reason.replace(secret, HIDDEN)
-        raise (_Denied if status == 403 else ExternalError)(f"{url}: status {status}: {reason}")
+        raise {400: _Rejected, 403: _Denied}.get(status, ExternalError)(f"{url}: status {status}: {reason}")
 
     def _open_session(self) -> aiohttp.ClientSession:
         if self._session is None:
@@ -143,6 +152,14 @@ class VaultCa:
         self._vault = Vault(settings)
 
     async def chain(self, mesh: str) -> bytes:
+        # A role can have another issuer than the default. A certificate shows which, and needs no further right.
+        for key_type in ("ecdsa", "rsa"):
+            request = signing_request(
+                await asyncio.to_thread(new_key, key_type), [service_id(mesh, "chain-probe")]
+            )
+            with contextlib.suppress(_Rejected):
+                return await self.sign(mesh, request, PROBE_LIFETIME_S)
+        # The role allows only certain services.
         response = await self._vault.call(f"{self._settings.mount}/cert/ca_chain", None, _Chain)
         return response.certificate.encode()
 

@@ -92,7 +92,7 @@ function account(user = "") {
   ];
 }
 
-/** Forget the token. One of a login is revoked, too; the API leaves others valid. */
+/** Forget the token. A session, or the token of a login, is revoked, too; the API leaves others valid. */
 async function signOut() {
   await call("/logout", {}, { method: "POST", signal: AbortSignal.timeout(SIGN_OUT_MS) }).catch(() => {});
   useToken(null);

@@ -12,10 +12,13 @@ from cp.runtime.settings.schema import Config
 from mesh.confinement.effects import KEYS, Owner
 from mesh.confinement.uses import NotConfined, forbidden_use
 from mesh.documents.json_form import plain
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.dataplane import excludes_namespace
 from mesh.kinds.security import meshopa
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.metadata import Meta, Role
 from mesh.policy.producers import foreign_backends
+from mesh.reader import Reader
 from mesh.redaction import secret_references
 from mesh.resource import Resource
 
@@ -46,6 +49,14 @@ def with_trust_label(resource: Resource, config: Config) -> Resource:
     if meshopa.KIND.owns(resource) and KEYS.allows(namespace_owner(resource.namespace, config)):
         return replace(resource, labels={**resource.labels, meshopa.TRUSTED: "true"})
     return resource
+
+
+def check_membership(resource: Resource, reader: Reader) -> None:
+    """Raise Problem (403) if the constraints of a resource's mesh exclude its namespace."""
+    mesh = MESH.get(reader, "", resource.mesh)
+    if mesh is not None and excludes_namespace(mesh.spec, resource.namespace):
+        detail = f'mesh: the constraints of mesh "{mesh.name}" exclude the namespace {resource.namespace}'
+        raise Problem(403, "Forbidden", f"{detail}; use another mesh, or ask an administrator")
 
 
 def check_namespace(resource: Resource, config: Config) -> None:

@@ -14,7 +14,7 @@ from mesh.kinds.mesh import Mesh, TagRule
 from mesh.kinds.proxies.dataplane_networking import Networking, validate_networking
 from mesh.kinds.proxies.pods import is_pod, namespace_tag
 from mesh.reader import Reader
-from mesh.resource import PROXYLESS, SERVICE_TAG, Resource, is_proxyless
+from mesh.resource import K8S_NAMESPACE, PROXYLESS, SERVICE_TAG, Resource, is_proxyless
 
 _ANY = "*"
 
@@ -189,6 +189,17 @@ def _membership(mesh_name: str, mesh: Mesh, tag_sets: Iterable[Tags]) -> Iterato
                 yield FieldError(
                     "mesh", f'{subject} matches restricted tags "{restricted}" defined on the Mesh'
                 )
+
+
+def excludes_namespace(mesh: Mesh, namespace: str) -> bool:
+    """Return whether a mesh's constraints refuse every pod of a namespace, whichever other tags it has."""
+    constraints = mesh.constraints.dataplane_proxy if mesh.constraints else None
+    if constraints is None:
+        return False
+    required = {(rule.tags or {}).get(K8S_NAMESPACE, _ANY) for rule in constraints.requirements}
+    if required and required.isdisjoint((_ANY, namespace)):
+        return True
+    return any(_matches(rule, {K8S_NAMESPACE: namespace}) for rule in constraints.restrictions)
 
 
 def _matches(rule: TagRule, tags: Mapping[str, str]) -> bool:

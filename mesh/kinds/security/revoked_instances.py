@@ -17,13 +17,15 @@ from typing import NamedTuple
 from urllib.parse import quote, unquote
 
 from mesh.kinds.proxies.pods import KUBERNETES, POD_UID
-from mesh.kinds.security.secrets import SECRET
+from mesh.kinds.security.secrets import GLOBAL_SECRET, SECRET
 from mesh.reader import Reader
 from mesh.resource import ENV
 
 INSTANCE_ID = re.compile(r"instance-[0-9a-f]{32}")
 # The list is limited, because the configuration of every inbound in the mesh contains all of it.
 REVOKED_INSTANCES_MAX = 100
+# Mesh owners can fill only this many places, so that they cannot block an administrator.
+OF_OWNERS_MAX = 50
 _ENTRY = re.compile(r"instance:([^:,\s]*):([^:,\s]+):([^:,\s]*):(close|keep)(:owner)?")
 
 
@@ -83,10 +85,18 @@ def revocation_list_name(mesh: str) -> str:
     return f"dataplane-token-revocations-{mesh}"
 
 
+def zone_list_name(mesh: str) -> str:
+    """Return the name of the GlobalSecret with the instances that a zone has revoked itself. KDS ignores its prefix."""
+    return f"user-token-revocations-instances-{mesh}"
+
+
 def revoked_instances(reader: Reader, mesh: str) -> Mapping[str, RevokedInstance]:
     """Return the revoked instances of a mesh by their IDs."""
-    secret = SECRET.get(reader, mesh, revocation_list_name(mesh))
-    return {} if secret is None else parse_instances(mesh, secret.spec.value())
+    lists = (
+        SECRET.get(reader, mesh, revocation_list_name(mesh)),
+        GLOBAL_SECRET.get(reader, "", zone_list_name(mesh)),
+    )
+    return parse_instances(mesh, b",".join(secret.spec.value() for secret in lists if secret is not None))
 
 
 @lru_cache(maxsize=32)

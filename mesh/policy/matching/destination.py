@@ -12,6 +12,7 @@ All searches use indexes, so a result depends only on the resources that could m
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -67,8 +68,8 @@ def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> 
     """Return the candidates for a reference that must resolve to a single backend, with the preferred one first.
 
     In a route that was written on Global, a name means the MeshService in the client's zone. If labels match several
-    resources, those of other zones come last, oldest first. So a zone cannot attract traffic by publishing a similar
-    service.
+    resources, the oldest comes first, and those of other zones last. So neither a zone nor a namespace can attract
+    traffic by publishing a similar service.
 
     Args:
         author: The route or proxy that contains the reference.
@@ -80,9 +81,10 @@ def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> 
         here = Meta(author.kind, author.mesh, author.name, {**author.labels, ORIGIN: "zone", ZONE: zone})
         resolved = resolve(reader, here, ref)
 
-    def distance(each: Destination) -> tuple[bool, int]:
-        copy = reader.get(*each.meta.key) if each.meta.is_of_other_zone else None
-        return (False, 0) if copy is None else (True, copy.created_ms)
+    def distance(each: Destination) -> tuple[bool, float]:
+        stored = reader.get(*each.meta.key)
+        # A resource that is only planned has no time yet, and will be the newest.
+        return each.meta.is_of_other_zone, (stored.created_ms if stored else 0) or math.inf
 
     return sorted(resolved, key=distance) if len(resolved) > 1 else resolved
 

@@ -21,6 +21,10 @@ from raftmesh_api.transport.join_token import unverified_claims
 from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 
 _TYPE_BY_CLAIM: dict[str, TokenType] = {"Groups": "user", "Mesh": "dataplane", "Zone": "zone"}
+_WITH_ISSUED = "also revoke the tokens and instances that were obtained with it (default: for users)"
+_keep_issued_option = click.option(
+    "--keep-issued", is_flag=True, help="do not revoke the tokens and instances that the user obtained"
+)
 
 
 @group()
@@ -37,22 +41,23 @@ class TokenFlags:
 
     name: str = flag("--name", default="", help="all tokens that were issued for this name so far")
     token_id: str = flag("--id", default="", help="the token with this jti claim")
+    with_issued: bool = flag("--with-issued", is_flag=True, help=_WITH_ISSUED)
 
     def request(self, token_type: TokenType, mesh: str = "", *, keep_issued: bool = False) -> TokenRevocation:
         """Return the body of the request."""
         exclusive({"--name": self.name, "--id": self.token_id}, required=True)
-        return TokenRevocation(token_type, mesh, self.token_id, self.name, keep_issued=keep_issued)
+        return TokenRevocation(
+            token_type, mesh, self.token_id, self.name, keep_issued=keep_issued, with_issued=self.with_issued
+        )
 
 
 @revoke.command()
 @pass_flags(TokenFlags)
-@click.option(
-    "--keep-issued", is_flag=True, help="with --name: do not revoke the tokens that the user issued"
-)
+@_keep_issued_option
 @output_option()
 @connection_options
 def user_token(flags: TokenFlags, keep_issued: bool, output: str, connection: Connection) -> None:
-    """Revoke all tokens of a user and all that the user issued, or one by its id."""
+    """Revoke all tokens of a user, or one by its id, and all that they obtained."""
     _revoke(connection, flags.request("user", keep_issued=keep_issued), output)
 
 
@@ -84,15 +89,24 @@ def zone_token(flags: TokenFlags, output: str, connection: Connection) -> None:
     metavar="USER",
     help="all that this user issued, directly or through other tokens",
 )
+@click.option("--with-issued", is_flag=True, help=_WITH_ISSUED)
+@_keep_issued_option
 @output_option()
 @connection_options
-def revoke_any(path: str | None, token_id: str, issued_by: str, output: str, connection: Connection) -> None:
+def revoke_any(
+    path: str | None,
+    token_id: str,
+    issued_by: str,
+    with_issued: bool,
+    keep_issued: bool,
+    output: str,
+    connection: Connection,
+) -> None:
     """Revoke tokens of any type: by file, ID or issuer."""
     exclusive({"--file": path, "--id": token_id, "--issued-by": issued_by}, required=True)
+    body = _request_for_file(path) if path else TokenRevocation(id=token_id, issued_by=issued_by)
     _revoke(
-        connection,
-        _request_for_file(path) if path else TokenRevocation(id=token_id, issued_by=issued_by),
-        output,
+        connection, msgspec.structs.replace(body, with_issued=with_issued, keep_issued=keep_issued), output
     )
 
 
@@ -119,7 +133,10 @@ def _revoke(connection: Connection, body: TokenRevocation, output: str) -> None:
         lines.append(f'revoked all {body.type} tokens that were issued for "{body.name}" so far')
     issued = response.issued or ()
     if issued or body.issued_by:
-        lines.append(f'revoked {pluralize(len(issued), "token")} that "{body.issued_by or body.name}" issued')
+        lines.append(
+            f'revoked {pluralize(len(issued), "token")} that "{body.issued_by or body.name or body.id}" issued'
+        )
+    lines += [f"revoked the instance {name}" for name in response.instances]
     # Unlike the request, the output also has the fields with default values.
     requested = {field.encode_name: getattr(body, field.name) for field in msgspec.structs.fields(body)}
     show(output, requested | msgspec.to_builtins(response), *lines)

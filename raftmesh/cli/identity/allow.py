@@ -31,7 +31,13 @@ from raftmesh_api.zones import GET_GLOBAL_LINK
 @output_option()
 @connection_options
 def allow(
-    caller: str, server: str, mesh: str, safeguards: Safeguards, reason: str, output: str, connection: Connection
+    caller: str,
+    server: str,
+    mesh: str,
+    safeguards: Safeguards,
+    reason: str,
+    output: str,
+    connection: Connection,
 ) -> int:
     """Allow the calls of a service of another zone.
 
@@ -54,7 +60,13 @@ def allow(
     except UnknownService as error:
         raise CommandError(str(error)) from None
     name = f"{service}-of-{zone}" + (f"-to-{server}" if server else "")
-    document = {"type": "MeshTrafficPermission", "mesh": mesh, "name": name, "labels": {ORIGIN: mode}, "spec": spec}
+    document = {
+        "type": "MeshTrafficPermission",
+        "mesh": mesh,
+        "name": name,
+        "labels": {ORIGIN: mode},
+        "spec": spec,
+    }
     operations = [Put(document)]
     planned = check_write(client, operations, {}, yes=safeguards.yes)
     written = safeguards.transact(client, operations, planned, reason or f"allow {caller}")

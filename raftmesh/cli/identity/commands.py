@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftmesh.cli.identity.allow import allow
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -13,6 +12,7 @@ from mesh.limits import CERTIFICATES_BYTES_MAX
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.identity.allow import allow
 from raftmesh.cli.identity.following import instruction, resume_hint, step_titles
 from raftmesh.cli.identity.init import init
 from raftmesh.cli.identity.rollout import StartFlags, limited, rollout_group, start_or_continue

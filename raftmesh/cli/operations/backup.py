@@ -24,6 +24,7 @@ from cp.initial_resources import ADMIN_TOKEN
 from cp.pki.certificates.kept_certificate import restore_certificate
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.keyring import KEYRING, DataKeys, read_keyring
+from cp.restore.later_revocations import merged_lists
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.security_profile import resolve_strict
 from mesh.formats.settings import SettingsError
@@ -31,7 +32,7 @@ from mesh.records import STRICT_PROFILE
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import Progress, is_terminal, show
+from raftmesh.cli.output import Progress, is_terminal, pluralize, show
 from raftmesh.cli.parameters import PATH, TEXT, flag, output_option, pass_flags
 from raftmesh.client.client import Client
 from raftmesh.client.errors import Unreachable
@@ -39,14 +40,16 @@ from raftstore.build import TooOld
 from raftstore.errors import Corrupt, StoreError
 from raftstore.net.certificates import CA_CERT, check_node_id, cluster_id
 from raftstore.private_files import private_file
+from raftstore.replica.offline_recovery import read_state
 from raftstore.service.backup import read_backup
 from raftstore.service.backup import restore as restore_store
 from raftstore.state.records import State
 from raftstore.state.snapshot import Header, SnapshotReader
 from raftstore.types import Key, Record
 
+_REVIVED = "Warning: tokens and instances that were revoked after the backup are valid again; see --revocations-from.\n"
 _AFTER_RESTORE = (
-    "Warning: tokens and signing keys that were revoked or deleted after the backup are valid again, and later "
+    "Warning: signing keys that were deleted after the backup are valid again, and later "
     "signing keys are lost; see `raftmesh docs operations/backup#tokens-after-a-restore`.\n"
     "Warning: a backup does not contain the audit log, so `raftmesh history` begins with this restore."
 )
@@ -178,8 +181,16 @@ def _with_settings(flags: ReplicaFlags) -> ReplicaFlags:
     type=click.Choice(("replace", "keep")),
     help="replace ends all user tokens; must be the same for all voters (default: replace in the strict profile)",
 )
+@click.option(
+    "--revocations-from",
+    "newer",
+    type=PATH,
+    help="a newer backup or a stopped replica's data directory, whose revocations are kept; the same for all voters",
+)
 @output_option()
-def restore(file: Path, flags: ReplicaFlags, user_token_key: str | None, output: str) -> None:
+def restore(
+    file: Path, flags: ReplicaFlags, user_token_key: str | None, newer: Path | None, output: str
+) -> None:
     """Create the data directory of a new cluster from a backup."""
     flags = _with_settings(flags)
     data_dir, node_id = flags.data_dir, flags.node_id or "cp-1"
@@ -196,16 +207,26 @@ def restore(file: Path, flags: ReplicaFlags, user_token_key: str | None, output:
         cluster = cluster_id(flags.tls_dir / CA_CERT) if flags.tls_dir else node_id
         with Progress() as progress:
             progress.show(f"verifying {file}")
-            records = _decrypted(read_backup(file).state, flags.config)
+            state = read_backup(file).state
+            records = _decrypted(state, flags.config)
+            lists = list(merged_lists(records, _newer_records(newer, flags.config), state.index))
             progress.show(f"writing {len(records)} records")
             omitted = _omitted_secrets(records, user_token_key, flags.config)
             header = restore_store(
-                file, data_dir, cluster_id=cluster, node_id=node_id, voters=voters, without=omitted
+                file,
+                data_dir,
+                cluster_id=cluster,
+                node_id=node_id,
+                voters=voters,
+                without=omitted,
+                replacements=lists,
             )
         kept = restore_certificate(records, data_dir) if len(voters) == 1 else None
     except (StoreError, OSError, SettingsError) as error:
         raise CommandError(str(error)) from error
     lines = [f"restored {header.records} records at index {header.index} into {data_dir} for {node_id}"]
+    if newer:
+        lines.append(f"kept the revocations of {newer}, in {pluralize(len(lists), 'list')}")
     if omitted:
         lines.append(
             "the key for user tokens will be replaced: log in again, or use the replica's local token"
@@ -218,7 +239,13 @@ def restore(file: Path, flags: ReplicaFlags, user_token_key: str | None, output:
         lines.append(f"before you start it, restore the same file for {others} with the same voters")
     replica = {"nodeId": node_id, "voters": voters, "dataDir": str(data_dir)}
     show(output, {"index": header.index, "records": header.records, **replica}, *lines)
-    print(_AFTER_RESTORE, file=sys.stderr)
+    print(_AFTER_RESTORE if newer else _REVIVED + _AFTER_RESTORE, file=sys.stderr)
+
+
+def _newer_records(path: Path | None, config: Path | None) -> list[Record]:
+    if path is None:
+        return []
+    return _decrypted(read_state(path) if path.is_dir() else read_backup(path).state, config)
 
 
 def _omitted_secrets(records: Sequence[Record], choice: str | None, config: Path | None) -> list[Key]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tests.support.howto.pages import in_background, readme_block
 import os
 import re
 import shlex
@@ -13,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from chaos.harness.namespaces import Network
-from tests.support.howto.pages import Step, Terminal, steps
+from tests.support.howto.pages import Step, Terminal, in_background, readme_block, steps
 from tests.support.paths import ROOT
 
 pytestmark = [

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tests.support.howto.pages import readme_block
 import json
 import signal
 import subprocess
@@ -16,7 +15,7 @@ import pytest
 from chaos.waiting import eventually_blocking
 from tests.support.gui.chromium import chromium
 from tests.support.howto import compose
-from tests.support.howto.pages import matches, steps
+from tests.support.howto.pages import matches, readme_block, steps
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.compose, pytest.mark.long]

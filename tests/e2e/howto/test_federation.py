@@ -2,43 +2,34 @@
 
 from __future__ import annotations
 
-from tests.support.howto.pages import block_in, in_background, readme_block
-import contextlib
 import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
-from chaos.harness.namespaces import Network
-from tests.support.howto.pages import PAGES, Step, Terminal, steps, terminal
+from tests.support.howto.federation import TRAFFIC, run, terminals
+from tests.support.howto.pages import (
+    PAGES,
+    Step,
+    Terminal,
+    block_in,
+    in_background,
+    readme_block,
+    steps,
+)
 
 pytestmark = [pytest.mark.isolated(root=True), pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
 
 HOSTS = ("global", "east", "west", "edge", "spare")
 ZONES = ("east", "west")
-TRAFFIC = """
-for n in $(seq 3000); do
-  curl -s -m 20 -o /dev/null -w '%{http_code}\\n' http://127.0.0.1:$PORT || true
-  sleep 0.1
-done >> statuses 2>&1 &
-"""
 
 
 @pytest.fixture
 async def hosts(machines_directory: Path) -> AsyncIterator[dict[str, Terminal]]:
     """A terminal on each host, at the addresses that the page names."""
-    async with Network(len(HOSTS), subnet="10.46.0") as network, contextlib.AsyncExitStack() as stack:
-        shells = {}
-        for number, name in enumerate(HOSTS, 1):
-            (machines_directory / name).mkdir()
-            shell = stack.enter_context(terminal(machines_directory / name))
-            shells[name] = shell._replace(environ={"HOSTNAME": name}, network=network.path(number))
+    async with terminals(machines_directory, HOSTS) as shells:
         yield shells
-
-
-def run(shell: Terminal, script: str) -> str:
-    return shell.follow(Step(script, None))
 
 
 def lose_the_first_replica_of_global(hosts: dict[str, Terminal]) -> None:

@@ -26,7 +26,11 @@ OWN_ID = "spiffe://partner.test/service/web"
 # No permission and no client asks for this name, so it can gain nothing.
 UNRELATED_URI = "https://example.test/"
 PERMISSIONS = {
-    "rules": {"rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": "spiffe://partner.test/"}}]}}]},
+    "rules": {
+        "rules": [
+            {"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": "spiffe://partner.test/"}}]}}
+        ]
+    },
     "from": {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]},
 }
 
@@ -41,7 +45,9 @@ async def world() -> AsyncIterator[World]:
             bundles = [{"type": "Pem", "pem": {"value": PARTNER.roots.decode()}}]
             # Two domains share this root.
             for domain in ("partner.test", "sibling.test"):
-                await world.put("meshtrusts", "MeshTrust", domain, spec={"trustDomain": domain, "caBundles": bundles})
+                await world.put(
+                    "meshtrusts", "MeshTrust", domain, spec={"trustDomain": domain, "caBundles": bundles}
+                )
             yield world
         finally:
             await world.close()
@@ -58,7 +64,7 @@ def present(context: ssl.SSLContext, world: World, *uris: str) -> ssl.SSLContext
 
 
 async def inbound(world: World, port: int, service: str) -> Json:
-    tags = {"kuma.io/service": service, "kuma.io/protocol": "http"}
+    tags = {"kuma.io/service": service, "kuma.io/protocol": "tcp"}
     return {"port": port, "servicePort": (await world.app(service)).port, "tags": tags}
 
 
@@ -66,7 +72,9 @@ async def inbound(world: World, port: int, service: str) -> Json:
 async def test_a_server_confines_the_ca_of_its_clients(world: World, form: str) -> None:
     (port,) = free_ports(1)
     await world.put("meshtrafficpermissions", "MeshTrafficPermission", "partner", spec=PERMISSIONS[form])
-    await world.proxy("db", {"inbound": [await inbound(world, port, "db")]}, labels={"kuma.io/workload": "db"})
+    await world.proxy(
+        "db", {"inbound": [await inbound(world, port, "db")]}, labels={"kuma.io/workload": "db"}
+    )
 
     async def is_served(*uris: str) -> bool:
         context = present(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), world, *uris)
@@ -99,10 +107,14 @@ async def test_a_client_confines_the_ca_of_its_servers(world: World) -> None:
     async with contextlib.AsyncExitStack() as stack:
         for name, uris in {"inside": [OWN_ID], "outside": [OWN_ID, UNRELATED_URI]}.items():
             context = present(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), world, *uris)
-            server = await stack.enter_async_context(await asyncio.start_server(respond, HOST, 0, ssl=context))
+            server = await stack.enter_async_context(
+                await asyncio.start_server(respond, HOST, 0, ssl=context)
+            )
             port = server.sockets[0].getsockname()[1]
             networking = {"address": HOST, "inbound": [await inbound(world, port, name)]}
-            await world.put("dataplanes", "Dataplane", name, networking=networking, labels={"kuma.io/workload": "web"})
+            await world.put(
+                "dataplanes", "Dataplane", name, networking=networking, labels={"kuma.io/workload": "web"}
+            )
             outbounds.append({"backendRef": {"kind": "MeshService", "name": name, "port": port}})
         own, inside, outside = free_ports(3)
         outbounds = [outbounds[0] | {"port": inside}, outbounds[1] | {"port": outside}]
@@ -114,5 +126,5 @@ async def test_a_client_confines_the_ca_of_its_servers(world: World) -> None:
 
         await eventually(is_accepted, "the partner's server is accepted")
         await world.settled()
-        refused = await world.request(outside)
-        assert refused.status == 503 and "connect error" in refused.text
+        assert (await world.request(outside)).status == 0
+        assert await world.proxies["job"].stat("ssl.fail_verify_error")

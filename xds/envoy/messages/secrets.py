@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from xds.model.identity.name_constraints import constrained_anchors
 from functools import lru_cache
 
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named_extension, serialized
+from xds.model.identity.name_constraints import constrained_anchors
 from xds.model.identity.spiffe import trusts
 from xds.model.inputs.cross_mesh_listeners import ALL_MESHES, mesh_roots, secured_meshes
 from xds.types import SECRET, Encoded

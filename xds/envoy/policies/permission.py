@@ -7,12 +7,10 @@ of the mesh's own CA), `rules` by identity; there, denials take precedence over 
 
 from __future__ import annotations
 
-from typing import Any
-from functools import partial
-from collections.abc import Callable
 import re
-from collections.abc import Sequence
-from functools import lru_cache
+from collections.abc import Callable, Sequence
+from functools import lru_cache, partial
+from typing import Any
 
 import msgspec
 
@@ -175,7 +173,9 @@ def _with_uri_principals(draft: Any) -> Any:
     match draft:
         case {"authenticated": {"principal_name": name}}:
             config = {"san_matcher": {"san_type": "URI", "matcher": name}}
-            return {"custom": named_extension("envoy.rbac.principals.mtls_authenticated", MTLS_PRINCIPAL, config)}
+            return {
+                "custom": named_extension("envoy.rbac.principals.mtls_authenticated", MTLS_PRINCIPAL, config)
+            }
         case dict():
             return {field: _with_uri_principals(value) for field, value in draft.items()}
         case list():

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from http import HTTPStatus
 from collections.abc import Iterator
+from http import HTTPStatus
 
 from msgspec.structs import replace
 
@@ -128,7 +128,9 @@ def _is_denied_elsewhere(symptom: Symptom) -> bool:
 
 def _denied_elsewhere(symptom: Symptom) -> ProbableCause:
     caller = f"{symptom.source.name}@{symptom.evidence.zone}"
-    detail = f"no {PERMISSION} in zone {symptom.zone} allows {caller}, unless the application itself refuses it"
+    detail = (
+        f"no {PERMISSION} in zone {symptom.zone} allows {caller}, unless the application itself refuses it"
+    )
     problem = symptom.problem("permission-denied", "is denying calls", detail)
     command = f"raftmesh mesh allow {caller} --to {symptom.name} --mesh {problem.mesh}"
     return ProbableCause(replace(problem, remedy=f"run {command} on Global or in zone {symptom.zone}"))

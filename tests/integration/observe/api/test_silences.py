@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 
 from chaos.builders import dataplane
+from chaos.waiting import eventually
 from cp.auth.users import ONLY_MESH
+from mesh.analysis.codes import CODES, SECURITY_CODES
 from observe.api import silences
 from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
 from tests.support.cp.worker import Answer, Api, ApiFactory
@@ -94,3 +96,26 @@ async def test_a_new_kind_is_not_stored_during_an_upgrade(api: Api, monkeypatch:
     assert "finish-upgrade" in (await api.call("PUT", path, profile("backend"))).text
     await api.call("POST", "/cluster/finish-upgrade")
     assert (await api.call("PUT", path, profile("backend"))).status == 201
+
+
+async def test_only_administrators_mute_a_sign_of_a_stolen_token(make_api: ApiFactory) -> None:
+    assert CODES.keys() >= SECURITY_CODES
+    api = await make_api(**SETTINGS)
+    await until_there(api, "GlobalSecret", "admin-user-token")
+    await offline_backend(api)
+    proxy = {"mesh": "default", "name": "backend"}
+    token = (await api.call("POST", "/tokens/dataplane", proxy)).text
+    await api.call("POST", "/tokens/revocations", {"type": "dataplane", **proxy})
+    bootstrap = f"https://127.0.0.1:{api.worker.ports['dpServer.port']}/bootstrap"
+    async with api.session.post(bootstrap, json=proxy | {"dataplaneToken": token}, ssl=False) as response:
+        assert response.status == 401
+
+    async def refusal() -> str:
+        problems = (await api.get("/problems")).json["items"]
+        return next(
+            (problem["id"] for problem in problems if problem["code"] == "revoked-proxy-connects"), ""
+        )
+
+    problem = await eventually(refusal)
+    assert (await silence(api, problem, await user(api, "ann", ROLE + "mesh-owner:default"))).status == 403
+    assert (await silence(api, problem)).status == 200

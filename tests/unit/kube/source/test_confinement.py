@@ -155,3 +155,20 @@ def test_the_rego_of_an_untrusted_namespace_is_sent_as_sandboxed() -> None:
         policies += translated(obj, **TRUSTED).resources
     document = _document(View.of(policies), "default", tuple(policy.name for policy in policies))
     assert document["sandboxed"] == [2]
+
+
+@pytest.mark.parametrize(
+    ("rules", "tags", "is_admitted"),
+    [
+        ("restrictions", {K8S_NAMESPACE: "guest"}, False),
+        ("requirements", {K8S_NAMESPACE: "shop"}, False),
+        ("restrictions", {K8S_NAMESPACE: "guest", "version": "1"}, True),
+        ("requirements", {"team": "*"}, True),
+    ],
+)
+def test_the_constraints_of_a_mesh_bind_all_kinds(rules: str, tags: Json, is_admitted: bool) -> None:
+    closed = unvalidated(mesh() | {"constraints": {"dataplaneProxy": {rules: [{"tags": tags}]}}})
+    selector = {"dataplaneLabels": {"matchLabels": {K8S_NAMESPACE: "guest"}}}
+    own = custom("MeshService", "web", "guest", selector=selector, ports=[{"port": 80}])
+    for obj in (own, *routes(WEB | {"port": 80})):
+        assert bool(translated(obj, stored=[closed]).resources) == is_admitted

@@ -12,6 +12,7 @@ from chaos.stored_resources import unvalidated
 from cp.api.resources.crud import find_by_kri
 from mesh.analysis.analyzers import service_modes
 from mesh.naming import kri_of
+from mesh.policy.matching.destination import resolve_outbound
 from mesh.policy.matching.targetref import find_route
 from mesh.policy.metadata import Meta
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, POLICY_ROLE, ZONE, Resource
@@ -96,3 +97,10 @@ def test_diagnosis_follows_only_the_routes_of_the_service() -> None:
     view = View.of([replace(unvalidated(policy("MeshTCPRoute", "split.guest", to=to)), labels=labels)])
     assert destinations.routed_to(view, "default", "pay") == set()
     assert destinations.routed_to(view, "default", "pay.guest") == {"till.guest"}
+
+
+def test_a_reference_by_labels_stays_with_the_older_service() -> None:
+    older, newcomer = replace(pay("shop"), created_ms=1), replace(pay("guest"), created_ms=2)
+    ref = {"kind": "MeshService", "labels": {DISPLAY_NAME: "pay"}}
+    caller = Meta("Dataplane", "default", "web", {ZONE: "west"})
+    assert resolve_outbound(View.of([older, newcomer]), caller, ref)[0] == older.key

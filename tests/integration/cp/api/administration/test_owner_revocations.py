@@ -6,11 +6,11 @@ import base64
 
 import pytest
 
-from cp.api.administration.revocations import LIST_BYTES_MAX
+from cp.api.administration.revocation_lists import LIST_BYTES_MAX, TENANT_BYTES_MAX
 from cp.auth.builtin_roles import MESH_OWNER, group_of
 from cp.auth.tokens import unverified_claims
 from cp.auth.users import ONLY_MESH
-from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, revocation_list_name
+from mesh.kinds.security.revoked_instances import OF_OWNERS_MAX, REVOKED_INSTANCES_MAX, revocation_list_name
 from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
 from tests.support.cp.worker import Answer, Api, ApiFactory
 
@@ -119,3 +119,15 @@ async def test_an_owner_cannot_take_back_the_revocations_of_an_administrator(api
     ]
     assert [response.status for response in attempts] == [403] * 5
     assert (await api.delete(f"{path}/{instance_id}")).status == 200
+
+
+async def test_an_owner_cannot_use_up_the_room_of_an_administrator(api: Api) -> None:
+    eve = await user(api, "eve", *OWNER_OF_BOTH)
+    entries = [f"instance:east:web-{number}::keep:owner" for number in range(OF_OWNERS_MAX)]
+    assert (await write_list(api, "shop", ",".join(entries), {})).status == 200
+    assert (await write_list(api, "bank", "x" * TENANT_BYTES_MAX, {})).status == 200
+    for headers, status in ((eve, 409), ({}, 200)):
+        for mesh in MESHES:
+            path, instance = f"/meshes/{mesh}/revoked-instances", {"name": "db-1", "zone": "default"}
+            assert (await api.call("POST", path, instance, headers=headers)).status == status
+        assert (await revoke(api, headers, type="dataplane", mesh="bank", id="another")).status == status

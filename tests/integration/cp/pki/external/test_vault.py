@@ -67,8 +67,12 @@ async def converse(
 
 def request_of(seen: Seen) -> dict[str, Any]:
     body = json.loads(seen.body or "{}")
-    if "csr" in body:  # without its signature, which is random
-        body["csr"] = x509.load_pem_x509_csr(body["csr"].encode()).tbs_certrequest_bytes.hex()
+    if "csr" in body:  # without its signature and the key of a probe, which are random
+        csr = x509.load_pem_x509_csr(body["csr"].encode())
+        is_probe = csr.public_key() != KEY.public_key()
+        body["csr"] = (
+            csr.extensions[0].value.public_bytes() if is_probe else csr.tbs_certrequest_bytes
+        ).hex()
     return {
         "line": f"{seen.method} {seen.path}",
         "token": seen.headers.get("X-Vault-Token", ""),
@@ -101,6 +105,24 @@ async def test_with_a_real_vault(tmp_path: Path) -> None:
         for number, auth in enumerate(filter(None, (each["answer"].get("auth") for each in exchanges))):
             text = text.replace(auth["client_token"], f"token-{number}")
         RECORDING.write_text(text + "\n")
+
+
+@pytest.mark.slow
+@needs_vault
+@pytest.mark.process
+async def test_the_roots_are_those_of_the_role(tmp_path: Path) -> None:
+    async with real_vault(tmp_path) as vault:
+        await vault.write(
+            "pki/issuers/generate/root/internal", common_name="other", issuer_name="other", ttl="24h"
+        )
+        role = {"require_cn": False, "key_type": "any", "allowed_uri_sans": "*"}
+        await vault.write("pki/roles/proxies", issuer_ref="other", **role)
+        authority = VaultCa(msgspec.convert(vault.login | {"role": "proxies"}, VaultPki))
+        roots = roots_of(await authority.chain("default"), time.time())
+        signed = await authority.sign("default", signing_request(KEY, URIS), 3600)
+        await authority.close()
+    assert x509.load_pem_x509_certificate(roots).subject.rfc4514_string() == "CN=other"
+    verify_chain(signed, KEY, URIS, roots, time.time())
 
 
 async def test_with_its_recording(tmp_path: Path) -> None:

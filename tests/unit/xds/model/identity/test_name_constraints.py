@@ -13,7 +13,11 @@ CA = new_ca("east", 1_800_000_000, 600, key_type="ecdsa").certificate
 def test_a_copy_has_the_key_of_its_ca_and_permits_one_domain() -> None:
     pem = constrained_anchors("east.test", CA)
     original, copy = map(x509.load_pem_x509_certificate, (CA, pem))
-    assert (copy.subject, copy.public_key(), key_id(copy)) == (original.subject, original.public_key(), key_id(original))
+    assert (copy.subject, copy.public_key(), key_id(copy)) == (
+        original.subject,
+        original.public_key(),
+        key_id(original),
+    )
     constraints = copy.extensions.get_extension_for_class(x509.NameConstraints)
     assert constraints.critical
     assert constraints.value.permitted_subtrees == [x509.UniformResourceIdentifier("east.test")]

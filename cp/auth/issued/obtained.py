@@ -1,0 +1,70 @@
+"""Find the tokens, instances and resources that were obtained with a credential (ADR 258). There is no I/O."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from cp.auth.revocations import Revocations
+from cp.runtime.view.history import Entry
+from mesh.kinds.security.revoked_instances import Instance
+from mesh.proxies.credential import credential_in
+from mesh.reader import Reader
+from mesh.records import ISSUED_TOKEN
+from mesh.records.record import RECORD_KIND
+from mesh.records.tokens import IssuedToken
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+
+_INSIGHT = "DataplaneInsight"
+Commits = Sequence[tuple[View, Entry]]
+"""The retained commits, oldest first, each with the view before it."""
+
+
+def descendants(reader: Reader, token_ids: Iterable[str]) -> list[IssuedToken]:
+    """Return the recorded tokens that were issued with one of these tokens, directly or through others."""
+    children = defaultdict(list)
+    for token in ISSUED_TOKEN.values(reader):
+        children[token.issued_with].append(token)
+    found: list[IssuedToken] = []
+    parents = list(token_ids)
+    while parents:
+        generation = children.pop(parents.pop(), [])
+        found += generation
+        parents += [token.id for token in generation]
+    return found
+
+
+def instances_with(
+    view: View, commits: Commits, tokens: Mapping[str, Revocations], zone: str
+) -> list[Instance]:
+    """Return the instances whose last token was one of these, those that still have a Dataplane first.
+
+    Args:
+        tokens: By mesh, a list that covers the tokens.
+        zone: The zone of this control plane; "" on Global.
+    """
+    current = (insight for mesh in tokens for insight in view.list(_INSIGHT, mesh))
+    is_covered: dict[Instance, bool] = {}
+    # A proxy that has deregistered still has its certificate. If another has taken its name, that one decides.
+    for insight in (*current, *_deleted_insights(commits)):
+        token = credential_in(insight)
+        name = token.name or token.used_by
+        if name and insight.mesh in tokens:
+            instance = Instance(insight.mesh, zone or insight.zone, name)
+            is_covered.setdefault(instance, tokens[insight.mesh].covers(token.claims))
+    return [instance for instance, covered in is_covered.items() if covered]
+
+
+def _deleted_insights(commits: Commits) -> Iterator[Resource]:
+    for before, entry in reversed(commits):
+        for event in entry.commit.events:
+            if event.key.kind == _INSIGHT and event.value is None and (insight := before.get(*event.key)):
+                yield insight
+
+
+def written_by(view: View, commits: Commits, users: set[str]) -> list[ResourceKey]:
+    """Return the existing resources that one of these users has written in the retained history."""
+    events = (event for _, entry in commits for event in entry.commit.events)
+    keys = {ResourceKey(*event.key) for event in events if event.actor in users}
+    return sorted(key for key in keys if key.kind != RECORD_KIND and view.get(*key) is not None)
