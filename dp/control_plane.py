@@ -12,7 +12,7 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlsplit
 
@@ -206,11 +206,16 @@ def redirection_of(options: Options) -> dict[str, Any]:
 
 def tls_context(options: Options) -> ssl.SSLContext:
     """Verifies the control plane with the given CA, or those of the system; not at all if `skip_verify` is set."""
-    if options.skip_verify:
+    return _tls_context(options.current_ca(), options.skip_verify)
+
+
+@lru_cache(maxsize=1)  # the CA can change, so each request asks for the context
+def _tls_context(ca_cert: bytes | None, skip_verify: bool) -> ssl.SSLContext:
+    if skip_verify:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
-    elif (ca_cert := options.current_ca()) is not None:
+    elif ca_cert is not None:
         context = verifying_context(ca_pem=ca_cert.decode())
     else:
         context = ssl.create_default_context()

@@ -42,7 +42,12 @@ class Replicas(Protocol):
     @property
     def addresses(self) -> tuple[str, ...]: ...
 
+    @property
+    def ca(self) -> bytes: ...
+
     def update(self, members: Sequence[str]) -> None: ...
+
+    def trust(self, ca: str, version: int) -> None: ...
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -167,6 +172,8 @@ class Options:
 
     def current_ca(self) -> bytes | None:
         """Return the certificates (PEM) with which to verify the control planes now; None for those of the system."""
+        if self.replicas is not None and self.replicas.ca:
+            return self.replicas.ca
         with contextlib.suppress(BadInput):
             if self.ca_file and _has_certificates(
                 pem := read_limited(self.ca_file, TOKEN_FILE_BYTES_MAX, "")

@@ -124,7 +124,6 @@ class Reports:
         self._options = options
         self._conditions = conditions
         self._omitted_sni = omitted_sni
-        self._context = tls_context(options)
         self._last_address = ""
 
     async def deregister(self, timeout_s: float) -> bool:
@@ -277,7 +276,7 @@ class Reports:
     async def _ask(self, address: str, report: Mapping[str, Any]) -> Recorded | NotRecorded:
         try:
             headers = {"Authorization": self._options.current_token()}
-            context = tls_context(self._options) if self._options.ca_file else self._context
+            context = tls_context(self._options)
             response = await post_json(context, address, PATH, report, headers)
         except (Failed, RunnerError) as error:
             # Behind a Service, the next connection may reach another replica.

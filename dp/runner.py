@@ -154,7 +154,7 @@ async def _serve(options: Options, signals: Signals) -> None:
             trusted = TrustedCa(options)
             config = trusted.attach(config)
             stack.callback(asyncio.ensure_future(trusted.follow()).cancel)
-        config = await _follow_replicas(options, config, stack)
+        config = await _follow_replicas(options, credential, config, stack)
         async with services(options, directory, bootstrap, address, redirection, readiness) as opa_problem:
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
@@ -197,14 +197,16 @@ def _conditions(
 
 
 async def _follow_replicas(
-    options: Options, config: Mapping[str, Any], stack: contextlib.AsyncExitStack
+    options: Options, credential: Credential, config: Mapping[str, Any], stack: contextlib.AsyncExitStack
 ) -> Mapping[str, Any]:
     """Return Envoy's bootstrap; with discovery, one whose replicas are kept current until the stack is closed."""
     if options.replicas is None:
         return config
     files = EnvoyFiles(options)
     config = await files.attach(config)
-    stack.callback(asyncio.ensure_future(ReplicaPoller(options).run(files.update)).cancel)
+    stack.callback(
+        asyncio.ensure_future(ReplicaPoller(options, credential.renew_soon).run(files.update)).cancel
+    )
     return config
 
 

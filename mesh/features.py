@@ -43,6 +43,7 @@ class Feature(Gate):
 
     WATERMARKS = 4, "noticing reverted disks"
     ZONE_REVOCATIONS = 4, "revoking an instance in a zone"
+    KEY_ROTATION = 4, "replacing all keys"
 
 
 FEATURE_OF_KIND: dict[str, Feature] = {}

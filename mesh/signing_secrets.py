@@ -19,6 +19,8 @@ ZONE_TOKEN_KEY = "zone-token-signing-key"
 LOCAL = "local"  # in the name of a token key that a zone under Global has for itself
 # On a signing key that was copied from a zone which keeps it: the name of that zone.
 KNOWN_TO_ZONE = "raftmesh.io/known-to-zone"
+# On a signing key that is about to be deleted, whose tokens are signed again: the ID of the rotation (ADR 259).
+RETIRING = "raftmesh.io/retiring"
 # Their fields name the key of a CA, which is the purpose of such a Secret.
 _CAS = ("Mesh", "MeshIdentity")
 

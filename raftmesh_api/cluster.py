@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 from msgspec import UNSET, Meta, UnsetType
 
 from raftmesh_api.endpoint import NO_BODY, Endpoint, Model
+from raftmesh_api.rollouts import IgnoreProxies
 
 # A request to join has about 2 KB.
 JOIN_BYTES_MAX = 64 * 1024
@@ -233,6 +234,43 @@ class DiscardedRecords(Model, frozen=True):
     remaining: int
 
 
+class KeyRotationRequest(Model, frozen=True, forbid_unknown_fields=True):
+    """A request to replace all keys of the cluster, or to continue that with other options.
+
+    Attributes:
+        pause: Whether to stay at the step "trust", at which both the old and the new credentials are valid.
+        ignore_proxies: The proxies and zones that the steps do not wait for. They will need new credentials.
+        dry_run: Whether to return only the plan.
+    """
+
+    pause: bool = False
+    ignore_proxies: IgnoreProxies = "none"
+    dry_run: bool = False
+
+
+class KeyRotationStatus(Model, frozen=True):
+    """The state or the plan of a key rotation. The lists contain sentences for people.
+
+    Attributes:
+        step: "prepare", "trust", "issue", "meshes", "drop" or "done"; "" if none has started.
+        ca_cert: The CAs (PEM) that verify the API at this step; "" if they do not change.
+        waiting: The first parties that the step waits for.
+        kept: The keys that it does not replace.
+        replaced: In a plan, the keys that it replaces.
+        need_credentials: In a plan, who will need a new credential.
+    """
+
+    step: str = ""
+    paused: bool = False
+    ca_cert: str = ""
+    waiting: tuple[str, ...] = ()
+    kept: tuple[str, ...] = ()
+    replaced: tuple[str, ...] = ()
+    need_credentials: tuple[str, ...] = ()
+
+
+GET_KEY_ROTATION = Endpoint("GET /cluster/key-rotation", NO_BODY, KeyRotationStatus)
+START_KEY_ROTATION = Endpoint("POST /cluster/key-rotation", KeyRotationRequest, KeyRotationStatus)
 GET_CLUSTER = Endpoint("GET /cluster", NO_BODY, ClusterStatus)
 GET_ADDRESSES = Endpoint("GET /cluster/addresses", NO_BODY, ClusterAddresses)
 GET_CHECKS = Endpoint("GET /cluster/checks", NO_BODY, ReplicaChecks)

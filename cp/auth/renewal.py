@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from cp.auth.revocations import GENERATION, generation_in
 from cp.auth.token_keys import Verifier
 from cp.auth.tokens import SKEW_S, USER, Keys, NoSigningKey, key_id, signed_with_newest
 from mesh.reader import Reader
@@ -18,6 +19,8 @@ from mesh.reader import Reader
 RENEWED = "Renewed"
 # Kuma's tokens are valid this long before they were issued.
 _KUMA_SKEW_S = 300
+# Each generation leaves an entry in the revocation list, which a zone must not be able to fill.
+GENERATIONS_MAX = 100
 
 
 class NotRenewable(Exception):
@@ -40,12 +43,20 @@ class Renewal:
 
 
 def renew(
-    reader: Reader, keys: Keys, token: str, now_s: float, verifier: Verifier, *, is_issuer: bool
+    reader: Reader,
+    keys: Keys,
+    token: str,
+    now_s: float,
+    verifier: Verifier,
+    *,
+    is_issuer: bool,
+    generation: int = 0,
 ) -> Renewal:
-    """Return a new token if half of this one's lifetime has passed, otherwise the same one.
+    """Return a new token if half of this one's lifetime has passed or its key is retiring, otherwise the same one.
 
     Args:
         is_issuer: Whether this control plane may issue such tokens (the setting `enableIssuer`).
+        generation: The generation that the client asks for. Only the next one is issued.
 
     Raises:
         InvalidToken: The token is forged, expired or revoked.
@@ -55,9 +66,13 @@ def renew(
     if reason := refusal_reason(reader, keys, token, claims, verifier, is_issuer=is_issuer):
         raise NotRenewable(reason)
     life_s = lifetime_s(claims)
+    presented = dict(claims)
+    if generation == generation_in(claims) + 1 and generation <= GENERATIONS_MAX:
+        claims[GENERATION] = generation
     if now_s >= claims["exp"] - life_s / 2:
         start_s = int(now_s)
         claims |= {RENEWED: start_s, "nbf": start_s - SKEW_S, "exp": start_s + life_s}
+    if claims != presented or keys.is_retiring(reader, key_id(token)):
         try:
             token = signed_with_newest(reader, keys, claims)
         except NoSigningKey as error:

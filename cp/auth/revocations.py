@@ -6,6 +6,7 @@
 | `expires:ID:TIME` | that token expires at this time; both entries are dropped later, except in a mesh's list |
 | `name:NAME:TIME` | all tokens for this user, Dataplane or zone that were issued until this time are revoked |
 | `issuer:NAME:TIME` | so are all tokens that were issued until this time, and have this name in the claim `Issuers` |
+| `ID#NUMBER` | one generation of a zone's token is revoked, because the zone has got the next |
 | `instance:…` | a revoked instance, which this module keeps like an ID (mesh/kinds/security/revoked_instances.py) |
 
 Times are Unix seconds, names are percent-encoded. The first form is Kuma's, which takes the others for unknown ids.
@@ -26,6 +27,19 @@ _TIMED = re.compile(r"(expires|name|issuer):([^:]+):([0-9]{1,12})")
 KEPT_S = 3600
 ISSUERS = "Issuers"
 """The claim that lists the users from whom a token descends, which outlasts the token's record (ADR 184)."""
+GENERATION = "Generation"
+"""The claim that counts how often a zone has had its token replaced. All generations have one ID (ADR 259)."""
+
+
+def generation_in(claims: Mapping[str, Any]) -> int:
+    """Return the generation of a token, which is 0 for most."""
+    generation = claims.get(GENERATION)
+    return generation if isinstance(generation, int) else 0
+
+
+def generation_entry(claims: Mapping[str, Any], *, previous: bool = False) -> str:
+    """Return the list entry that revokes only this generation of a token, or only the one before."""
+    return f"{claims.get('jti', '')}#{generation_in(claims) - previous}"
 
 
 def qualified_issuer(mode: str, user: str) -> str:

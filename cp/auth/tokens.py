@@ -27,11 +27,12 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from cp.auth.private_keys import load_private_key
-from cp.auth.revocations import Revocations, name_in, parse
+from cp.auth.revocations import Revocations, generation_entry, name_in, parse
 from mesh.kinds.security.revoked_instances import revocation_list_name, zone_list_name
+from mesh.kinds.security.secrets import SecretSpec
 from mesh.reader import Reader
-from mesh.resource import ResourceKey
-from mesh.signing_secrets import KNOWN_TO_ZONE, LOCAL, ZONE_TOKEN_KEY, token_key_prefix
+from mesh.resource import ORIGIN, Resource, ResourceKey
+from mesh.signing_secrets import KNOWN_TO_ZONE, LOCAL, RETIRING, ZONE_TOKEN_KEY, token_key_prefix
 from raftmesh_api.tokens import LOGIN
 from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 from raftstore.net.certificate_parts import private_pem
@@ -108,7 +109,8 @@ class Keys:
         shared_serials = self.shared_serials(reader)
         if local_key is not None and shared_serials:
             serial, pem = local_key
-            return f"{LOCAL}-{serial}-{max(shared_serials)}", pem
+            lasting = {number for number in shared_serials if not self._is_serial_retiring(reader, number)}
+            return f"{LOCAL}-{serial}-{max(lasting or shared_serials)}", pem
         shared_key = max(self.serials(reader), default=None)
         if shared_key is None:
             return None
@@ -129,6 +131,23 @@ class Keys:
         if global_serial not in self.shared_serials(reader):
             return []
         return [pem for serial, pem in self.local.serials(reader) if serial == local_serial]
+
+    def is_retiring(self, reader: Reader, kid: str) -> bool:
+        """Return whether a key rotation will delete a key that the tokens with this key ID need."""
+        if local_id := _LOCAL_KEY_ID.fullmatch(kid):
+            own = f"{self.local.prefix}-{local_id[1]}"
+            return self._is_marked(reader, own) or self._is_serial_retiring(reader, int(local_id[2]))
+        return any(self._is_marked(reader, f"{prefix}-{kid}") for prefix in (self.prefix, self.public_prefix))
+
+    def _is_serial_retiring(self, reader: Reader, serial: int) -> bool:
+        """A zone that began standalone can have a key with the serial number of Global's, which then decides."""
+        public = f"{self.public_prefix}-{serial}"
+        is_of_global = reader.get(self.kind, self.mesh, public) is not None
+        return self._is_marked(reader, public if is_of_global else f"{self.prefix}-{serial}")
+
+    def _is_marked(self, reader: Reader, name: str) -> bool:
+        secret = reader.get(self.kind, self.mesh, name)
+        return secret is not None and RETIRING in secret.labels
 
     def known_to_zone(self, reader: Reader, kid: str) -> str:
         """Return the zone from which a signing key was imported, and which can still sign with it, or ""."""
@@ -369,7 +388,8 @@ def verify(
     _check_type(claims, keys)
     if not ignore_expiry:
         _check_times(claims, now_s)
-    if read_revocations(reader, keys).covers(claims):
+    revocations = read_revocations(reader, keys)
+    if revocations.covers(claims) or generation_entry(claims) in revocations.ids:
         raise InvalidToken("the token is revoked")
     # The caller gets a copy, so that it cannot change the cached claims.
     return dict(claims)
@@ -478,3 +498,13 @@ def read_lists(reader: Reader, lists: Sequence[ResourceKey]) -> Revocations:
     """Read token revocation lists from these secrets, and merge them. Missing secrets are skipped."""
     secrets = (reader.get(*key) for key in lists)
     return parse(b",".join(secret.spec.value() for secret in secrets if secret is not None))
+
+
+def zone_revocations_with(reader: Reader, token_ids: Sequence[str]) -> Resource:
+    """Return Global's revocation list of zone tokens, with these IDs added."""
+    (key,) = ZONE.kuma_revocation_lists
+    value = read_lists(reader, [key]).with_ids(token_ids).encode()
+    spec = SecretSpec(base64.b64encode(value).decode())
+    if stored := reader.get(*key):
+        return replace(stored, spec=spec)
+    return Resource(*key, labels={ORIGIN: "global"}, spec=spec)

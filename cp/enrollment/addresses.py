@@ -22,7 +22,7 @@ from cp.runtime.settings.member import ALL_INTERFACES, configured_host
 from cp.runtime.settings.proxies import DpServer
 from cp.runtime.settings.schema import Config, GlobalKds
 from mesh.reader import Reader
-from mesh.records import REPLICA_URLS
+from mesh.records import REPLICA_CAS, REPLICA_URLS
 from mesh.transactions import put_of
 from mesh.view import View
 from raftstore.net.certificates import LOCAL_HOSTS
@@ -65,12 +65,12 @@ def published_url(reader: Reader, node_id: str, server: Server) -> str:
 
 
 def published_version(config: Config, reader: Reader) -> str:
-    """Return a value that changes whenever a member publishes its URLs; "" for one replica without a DNS name."""
+    """Return a value that changes with the URLs and CAs of the members; "" for one replica without a DNS name."""
     records = REPLICA_URLS.all(reader)
     if len(records) < 2 and not config.cluster.dns_name:
         return ""
     # With the times, two clusters do not have the same value by accident.
-    stamps = sorted((record.version, record.created_ms) for record in records)
+    stamps = sorted((record.version, record.created_ms) for record in (*records, *REPLICA_CAS.all(reader)))
     return f"{zlib.crc32(repr((stamps, config.cluster.dns_name)).encode()):08x}"
 
 

@@ -18,7 +18,7 @@ from cp.membership.own_address import detect_host
 from cp.pki.certificates.own_names import default_address, own_names
 from cp.pki.certificates.replica_certificate import issue_own, renew_own
 from cp.pki.certificates.server_tls import self_signed_files
-from cp.pki.certificates.x509 import host_names
+from cp.pki.certificates.x509 import host_names, is_issued_by
 from cp.runtime.settings.member import configured_host, is_managed, member_dir, member_settings_file
 from cp.runtime.settings.ports import check_free, raft_listener
 from cp.runtime.settings.schema import Config, Raft
@@ -104,7 +104,24 @@ def renew_certificate(config: Config, now: datetime.datetime) -> None:
     """Renew a member's certificate if it is due, expired or lacks an address. Raises BadCertificate, OSError."""
     directory = member_dir(config)
     if is_managed(config) and (directory / CA_KEY).exists():
-        renew_own(directory, config.raft.node_id, _certified_hosts(config, configured_host(config)), now)
+        with _locked(directory):
+            renew_own(directory, config.raft.node_id, _certified_hosts(config, configured_host(config)), now)
+
+
+def install_ca(config: Config, bundle: bytes, key: bytes | None) -> None:
+    """Replace the CAs (PEM) that a member trusts. It can be repeated after a crash. Raises BadCertificate, OSError.
+
+    Args:
+        key: The private key of the first CA, which then issues the member's certificate; None to keep both.
+    """
+    directory = member_dir(config)
+    with _locked(directory):
+        if (directory / CA_CERT).read_bytes() != bundle:
+            write_private(directory / CA_CERT, bundle, mode=0o644)
+        own = x509.load_pem_x509_certificate((directory / f"{config.raft.node_id}.pem").read_bytes())
+        if key is not None and not is_issued_by(own, x509.load_pem_x509_certificate(bundle)):
+            write_private(directory / CA_KEY, key)
+            issue_own(directory, config.raft.node_id, host_names(own))
 
 
 def has_log(config: Config) -> bool:

@@ -89,6 +89,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.proxies.lifecycle",
     "cp.proxies.loading",
     "cp.proxies.server",
+    "cp.key_rotation",
     "cp.restore",
     "cp.rollouts",
     "cp.services",

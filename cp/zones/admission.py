@@ -89,11 +89,19 @@ class ZoneAdmission:
             )
         return self._is_required and bool(token)
 
-    def renew(self, token: str) -> tuple[Renewed, int]:
+    def renew(self, token: str, generation: int = 0) -> tuple[Renewed, int]:
         """Return the token to use instead of an admitted one, and its expiry in Unix seconds. Raises CallRefused."""
         now_s = self._clock()
         try:
-            renewal = renew(self._live.view, ZONE, token, now_s, self._tokens, is_issuer=self._is_issuer)
+            renewal = renew(
+                self._live.view,
+                ZONE,
+                token,
+                now_s,
+                self._tokens,
+                is_issuer=self._is_issuer,
+                generation=generation,
+            )
         except InvalidToken as error:
             raise CallRefused("UNAUTHENTICATED", f"invalid zone token: {error}") from error
         except NotRenewable as error:

@@ -26,6 +26,7 @@ from cp.write.writer import ResourceWriter
 from cp.zones import inspection
 from cp.zones.connection import EVENTS
 from cp.zones.enrollment.server import ZoneEnroller
+from cp.zones.link_keys import with_rotation, writes_after_renewal
 from cp.zones.reports import Reporter
 from kds.events import renewal
 from kds.events import server as events
@@ -112,7 +113,9 @@ class ZoneServer:
             with contextlib.suppress(StoreError):
                 replicas = await replica_urls(self._config, self._store, self._live.view, "kds")
                 renewed = msgspec.structs.replace(renewed, replicas=tuple(replicas))
-            return renewed
+                for txn in writes_after_renewal(self._live.view, call.zone, call.headers):
+                    await self._store.submit(txn)
+            return with_rotation(renewed, self._live.view, call.zone, call.headers)
 
         events.register(server, admit, self._grpc.report)
         renewal.register(server, renew, self._grpc.report)

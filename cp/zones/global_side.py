@@ -26,6 +26,7 @@ from cp.runtime.view.live import LiveView
 from cp.zones.admission import Refusals, ZoneAdmission
 from cp.zones.claims import Claims, NotOwner, is_guest, is_holder, why_name_is_taken
 from cp.zones.connection import EVENTS, ZoneConnection
+from cp.zones.link_keys import requested_generation
 from cp.zones.link_target import expiry_of
 from cp.zones.subscriptions import holder
 from kds.apply.writer import CopyWriter, Destination
@@ -176,7 +177,7 @@ class GlobalSide:
         """Return the token that a zone is to use from now on. Raises CallRefused."""
         if not call.has_token:
             raise CallRefused(NOT_RENEWABLE, "this zone needs no token")
-        renewed, expires_s = self._admission.renew(token_in(call.headers))
+        renewed, expires_s = self._admission.renew(token_in(call.headers), requested_generation(call.headers))
         for connection in self.of(call.zone):
             if connection.peer == call.connection or self._may_be_separate(call):
                 connection.token_expires_s, connection.token_renews = expires_s, True

@@ -7,6 +7,7 @@ import contextlib
 import dataclasses
 import json
 import uuid
+from collections.abc import Mapping
 
 import grpc.aio
 from msgspec.structs import replace
@@ -123,10 +124,11 @@ class LinkSession:
             self._since = ""
             await channel.close(None)
 
-    async def renew(self, token: str) -> Renewed:
+    async def renew(self, token: str, headers: Mapping[str, str]) -> Renewed:
         """Ask Global for the successor of a token, while `is_connected`. Raises CallRefused."""
         assert self._calls is not None
-        return await ask(self._calls.channel, dataclasses.replace(self._calls.zone, token=token).metadata)
+        metadata = dataclasses.replace(self._calls.zone, token=token).metadata
+        return await ask(self._calls.channel, (*metadata, *headers.items()))
 
     async def _exchange(
         self, link: EventLink, channel: grpc.aio.Channel, calls: ZoneCalls, target: LinkTarget

@@ -33,23 +33,25 @@ from cp.runtime.reconciliation.leadership import Leadership
 from cp.runtime.settings.federation import TOKEN, is_federated, zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from cp.write.operations import DeleteOp, Operation, PutOp
+from cp.write.operations import DeleteOp, Expect, Operation, PutOp
 from cp.write.writer import Origin, ResourceWriter
+from cp.zones.link_keys import is_rotating, renewal_headers
 from cp.zones.link_session import LinkSession
 from cp.zones.link_target import CLUSTER_KEY, RENEWED_TOKEN, LinkTarget, expiry_of, link_target
 from cp.zones.queries.serving import ZoneQueryServer
 from cp.zones.subscriptions import close_subscriptions, open_subscription, update_subscription
 from kds.channel import CannotConnect, GlobalAddress
-from kds.events.renewal import NOT_RENEWABLE
+from kds.events.renewal import NOT_RENEWABLE, Renewed
 from kds.kuma.encoding import Encoder
 from kds.kuma.messages import MESSAGE_BYTES_MAX
 from kds.kuma.proxy_requests import QUERY_PREFIX, CannotInspect
 from kds.link_status import newly_held, urgent
 from kds.port import CallRefused
 from mesh.documents.codec import to_document
+from mesh.formats.pem import certificates_in
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.kinds.zone import ZoneInsight
-from mesh.records import CONFIRMATION, GLOBAL_LINK, GLOBAL_REPLICAS, LINK_STATUS
+from mesh.records import CONFIRMATION, GLOBAL_LINK, GLOBAL_REPLICAS, LINK_STATUS, ZONES_SETTLED
 from mesh.records.links import LinkStatus
 from mesh.resource import Resource, ResourceKey
 from mesh.tasks.backoff import Backoff
@@ -72,6 +74,8 @@ REPORT_S = 10.0
 RENEWAL_RETRY_S_MAX = 300.0
 # Between two requests for the addresses of Global's replicas.
 DISCOVERY_S = 10.0
+# Between two requests while either side replaces its keys.
+ROTATION_S = 3.0
 REPLICAS_MAX = 16
 CHUNK_BYTES = 1 << 16
 _PATHS = {"xds": "/config_dump", "stats": "/stats", "clusters": "/clusters"}
@@ -216,11 +220,27 @@ class ZoneSide:
             await self._keep(GLOBAL_REPLICAS.document(secure), "the replicas of Global have changed")
             log.info("the replicas of Global are %s", ", ".join(secure))
 
-    async def _keep(self, document: Mapping[str, str], cause: str) -> None:
+    async def _follow_rotation(self, renewed: Renewed) -> None:
+        if renewed.is_settled:
+            await self._keep(
+                ZONES_SETTLED.document(int(self._live.clock.now())), "the other zones are connected"
+            )
+        view = self._live.view
+        link = GLOBAL_LINK.get(view)
+        if link and link.ca and renewed.ca_version > link.ca_version and certificates_in(renewed.ca.encode()):
+            document = GLOBAL_LINK.document(replace(link, ca=renewed.ca, ca_version=renewed.ca_version))
+            # The zone may be leaving just now.
+            await self._keep(
+                document, "the CA of Global has changed", Expect(version=GLOBAL_LINK.version(view))
+            )
+
+    async def _keep(self, document: Mapping[str, str], cause: str, expect: Expect = Expect()) -> None:
         """Write a secret or record of the link. The link also works without it, so a failure is only logged."""
         try:
             async with asyncio.timeout(INDEX_WAIT_S):
-                await self._resources.write([PutOp(document)], Origin(actor=ACTOR, cause=cause))
+                await self._resources.write(
+                    [PutOp(document, expect=expect)], Origin(actor=ACTOR, cause=cause)
+                )
         except (Problem, StoreError, TimeoutError) as error:
             log.warning("%s %s is not written yet: %s", document["type"], document["name"], error)
 
@@ -241,6 +261,8 @@ class ZoneSide:
                 target = await asyncio.to_thread(link_target, self._config, self._live.view)
                 token, session = target.newest_token if target is not None else "", self._session
                 self._token_expires_s = expiry_of(token)
+                if is_rotating(self._live.view) and math.isfinite(due):
+                    due = min(due, clock() + ROTATION_S)
                 is_due = asked != (token, session) or clock() >= due
                 if target is not None and token and session is not None and session.is_connected and is_due:
                     asked, due = (token, session), clock() + await self._ask(session, target, backoff)
@@ -249,7 +271,7 @@ class ZoneSide:
     async def _ask(self, session: LinkSession, target: LinkTarget, backoff: Backoff) -> float:
         """Ask for a renewal once. Returns the seconds until the next time."""
         try:
-            renewed = await session.renew(target.newest_token)
+            renewed = await session.renew(target.newest_token, renewal_headers(self._live.view, target))
         except CallRefused as refused:
             self._token_renews = False
             if refused.code == NOT_RENEWABLE:
@@ -264,8 +286,10 @@ class ZoneSide:
         self._token_renews = True
         if target.discovers_replicas:
             await self._keep_replicas(renewed.replicas)
+        await self._follow_rotation(renewed)
         if renewed.token == target.newest_token:
-            return min(renewed.due_in_s, DISCOVERY_S) if target.discovers_replicas else renewed.due_in_s
+            has_news = target.discovers_replicas or renewed.ca_version
+            return min(renewed.due_in_s, DISCOVERY_S) if has_news else renewed.due_in_s
         await self._keep_secret(
             RENEWED_TOKEN, target.stored_form(renewed.token), "the zone's token was renewed"
         )

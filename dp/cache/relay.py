@@ -285,8 +285,8 @@ class Upstream:
         return self._next.setdefault(purpose, deque(self._addresses))
 
     def _credentials(self) -> Any:
-        """In a pod, the CA of the control planes can change while the proxy runs."""
-        current = self._options.current_ca() if self._options.ca_file else None
+        """In a pod and with discovery, the CA of the control planes can change while the proxy runs."""
+        current = self._options.current_ca() if self._options.ca_file or self._replicas else None
         return tls(current or self._bootstrap_ca)
 
     def _headers(self) -> dict[str, str]:

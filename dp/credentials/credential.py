@@ -61,6 +61,7 @@ class Credential:
         self._state = self._kept = State()  # in use; in the state file
         self.write_error = ""
         self._has_renewed = False
+        self._is_due = False
         self._life_s = 0.0  # as far as it is known
         self._backoff = Backoff(PAUSE_S_MIN, RETRY_S_MAX)
         self._reported: Outcome | None = None
@@ -162,6 +163,10 @@ class Credential:
         """Obtain the token, and write it for Envoy. Raises RunnerError."""
         write_token(self._options.current_token_path, await self.obtain())
 
+    def renew_soon(self) -> None:
+        """Have `run` ask for a renewal within a second."""
+        self._is_due = True
+
     async def run(self) -> None:
         """Renew the token and follow its file, until cancelled."""
         # Envoy starts first, unless the token may have aged while no runner was there.
@@ -189,6 +194,9 @@ class Credential:
                 log.info("token: %s was replaced; Envoy's next stream uses it", self._options.token_file)
                 self._life_s, self._reported = 0.0, None
                 self._use(self._newest_of(token))
+                return
+            if self._is_due:
+                self._is_due = False
                 return
 
     def _newest_of(self, given: str) -> State:

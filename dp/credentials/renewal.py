@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import random
-import ssl
 from contextlib import aclosing
 from enum import IntEnum
 from typing import Final, NamedTuple
@@ -43,7 +42,6 @@ class Renewer:
 
     def __init__(self, options: Options) -> None:
         self._options = options
-        self._context: ssl.SSLContext | None = None
 
     async def renew(self, token: str) -> TokenResponse:
         """Return the first token that a control plane returns, which may be the same; otherwise the best reason."""
@@ -58,11 +56,10 @@ class Renewer:
         return min(responses)
 
     async def _ask(self, url: str, token: str) -> TokenResponse:
-        self._context = self._context or tls_context(self._options)
         parts = urlsplit(url)
         try:
             response = await request_async(
-                Address(host=parts.hostname or "", port=parts.port or 0, context=self._context),
+                Address(host=parts.hostname or "", port=parts.port or 0, context=tls_context(self._options)),
                 "POST",
                 "/tokens/renewal?"
                 + urlencode({"type": self._options.proxy_type, "name": self._options.name}),

@@ -58,6 +58,8 @@ class EnvoyFiles:
             {"matcher": {"exact": host}, "sanType": kind} for host in hosts for kind in ("DNS", "IP_ADDRESS")
         ]
         context = self._secret["validationContext"] | {"matchTypedSubjectAltNames": names}
+        if self._options.replicas is not None and self._options.replicas.ca:
+            context["trustedCa"] = {"inlineString": self._options.replicas.ca.decode()}
         self._write(self._secret_path, {"@type": SECRET_TYPE, **self._secret, "validationContext": context})
         sockets = sorted(
             {(ip, url.port or 0) for url in urls for ip in self._resolved.get(url.hostname or "", ())}

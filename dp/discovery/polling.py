@@ -9,11 +9,13 @@ import random
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from typing import Final, NamedTuple
+from urllib.parse import urlencode
 
 from dp.control_plane import REPLICAS_PATH, post_json, tls_context
 from dp.errors import BadInput
 from dp.http.client import Failed
 from dp.options import Options, check_addresses
+from mesh.formats.pem import fingerprints
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.concurrency import hedge
 
@@ -27,20 +29,24 @@ RETRY_S_MAX: Final = 30.0
 
 
 class Listing(NamedTuple):
-    """The URLs of the replicas, and the seconds after which to ask again."""
+    """The URLs of the replicas, and the seconds after which to ask again. The other fields serve key rotations."""
 
     addresses: tuple[str, ...]
     refresh_s: float
+    ca: str = ""
+    ca_version: int = 0
+    must_renew: bool = False
 
 
 class ReplicaPoller:
-    """Keeps `options.replicas` current."""
+    """Keeps `options.replicas` current, and calls `renew` when the proxy's token needs another signature."""
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: Options, renew: Callable[[], None] = lambda: None) -> None:
         assert options.replicas is not None
         self._options = options
         self._known = options.replicas
-        self._context = tls_context(options)
+        self._renew = renew
+        self._applied_ca = options.current_ca()
 
     async def run(self, after_poll: Callable[[], Awaitable[None]] | None = None) -> None:
         """Poll until cancelled."""
@@ -51,6 +57,7 @@ class ReplicaPoller:
                 listing = await self.poll()
                 if after_poll is not None:
                     await after_poll()
+                self._applied_ca = self._options.current_ca()
             except Exception:
                 log.exception("control plane: failed to update the list of its replicas; retrying")
             if listing is not None:
@@ -72,16 +79,29 @@ class ReplicaPoller:
         new = [address for address in listing.addresses if address not in known]
         probes = dict(zip(new, await asyncio.gather(*map(self._ask, new)), strict=True))
         self._known.update([address for address in listing.addresses if address in known or probes[address]])
+        if listing.must_renew:
+            self._renew()
+        self._known.trust(listing.ca, listing.ca_version)
         return listing
 
     async def _ask(self, address: str) -> Listing | None:
         headers = {"Authorization": self._options.current_token()}
+        cas = ",".join(fingerprints(self._applied_ca or b""))
+        query = urlencode({"type": self._options.proxy_type, "name": self._options.name, "cas": cas})
         try:
-            response = await post_json(self._context, address, REPLICAS_PATH, {}, headers)
+            response = await post_json(
+                tls_context(self._options), address, f"{REPLICAS_PATH}?{query}", {}, headers
+            )
             if response.status != 200:
                 raise Failed(f"status {response.status}")
             body = json.loads(response.body)
-            return Listing(check_addresses(body["addresses"][:REPLICAS_MAX]), float(body["refreshIn"]))
+            return Listing(
+                check_addresses(body["addresses"][:REPLICAS_MAX]),
+                float(body["refreshIn"]),
+                ca=str(body.get("ca", "")),
+                ca_version=int(body.get("caVersion", 0)),
+                must_renew=bool(body.get("renew")),
+            )
         except (Failed, BadInput, ValueError, KeyError, TypeError) as error:
             log.debug("control plane: %s did not list its replicas: %s", address, error)
             return None

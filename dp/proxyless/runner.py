@@ -86,7 +86,7 @@ async def serving(options: Options) -> AsyncIterator[Relay]:
         stack.callback(asyncio.ensure_future(credential.run()).cancel)
         config = with_new_run_id(_confirmed(await fetch_bootstrap(options, "", time.monotonic)), private)
         if options.replicas is not None:
-            stack.callback(asyncio.ensure_future(ReplicaPoller(options).run()).cancel)
+            stack.callback(asyncio.ensure_future(ReplicaPoller(options, credential.renew_soon).run()).cancel)
         node = _node(config["node"], is_serving=await is_still_serving(private))
         relay = Relay(node, _Connections(config, options).stream, shared)
         relay.on_listeners = partial(remember_servers, private)

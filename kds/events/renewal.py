@@ -17,6 +17,10 @@ RENEW = f"/{SERVICE}/{METHOD}"
 TIMEOUT_S = 30.0
 # The gRPC status for a valid token that Global cannot renew. A Global that lacks this method returns it too.
 NOT_RENEWABLE = "UNIMPLEMENTED"
+# Metadata for key rotations (ADR 259): the fingerprints of the CAs that the zone trusts, and, while it replaces its own
+# keys, the generation that its token is to have.
+CAS_HEADER = "raftmesh-trusted-cas"
+GENERATION_HEADER = "raftmesh-token-generation"
 
 
 class Renewed(msgspec.Struct, frozen=True):
@@ -26,11 +30,16 @@ class Renewed(msgspec.Struct, frozen=True):
         token: The token to use from now on. It is the current one if less than half of its lifetime has passed.
         due_in_s: The number of seconds after which the zone should ask again.
         replicas: The KDS URLs of Global's replicas; empty if they are unknown.
+        ca: The CAs (PEM) by which to verify Global from now on, if `ca_version` is higher than the zone's.
+        is_settled: For a zone that replaces its keys, whether all other zones and their proxies are connected.
     """
 
     token: str
     due_in_s: float
     replicas: tuple[str, ...] = ()
+    ca: str = ""
+    ca_version: int = 0
+    is_settled: bool = False
 
 
 def register(server: grpc.aio.Server, renew: Callable[[Any], Awaitable[Renewed]], report: Report) -> None:

@@ -468,6 +468,7 @@ CODES: dict[str, Code] = {
     "localhost": Code("warning", ""),
     "disk": Code("warning", ""),
     "backup": Code("warning", ""),
+    "keys": Code("warning", ""),
     "members": Code("warning", ""),
     "upgrade": Code("warning", ""),
     "clock": Code("warning", ""),

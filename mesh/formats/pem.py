@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections import defaultdict
 from functools import lru_cache
@@ -41,6 +42,16 @@ def certificates_in(*texts: bytes) -> list[bytes]:
         except (ValueError, x509.InvalidVersion):
             continue
     return list(certificates)
+
+
+def fingerprints(text: bytes) -> list[str]:
+    """Return a short hash of each certificate in a text, in their order."""
+    return [hashlib.sha256(b"".join(block.split())).hexdigest()[:16] for block in _CERTIFICATE.findall(text)]
+
+
+def parse_fingerprints(text: str) -> tuple[str, ...]:
+    """Return the first fingerprints of a comma-separated list that a client has sent."""
+    return tuple(re.findall("[0-9a-f]{16}", text[:1000])[:16])
 
 
 def chains_in(text: bytes) -> tuple[Chain, ...]:

@@ -23,6 +23,8 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     renewed_for: the lifetime in seconds of a token that the runner renews, otherwise 0. Each renewal moves `expires`.
     admits_zone: the token of a zone proxy also has the scope `cp`.
     used_by: the name of the proxy, if the token has none. Global has no other source for it.
+    key_id: of the key that signed it. cas: the fingerprints of the CAs by which the runner verifies the control plane;
+    they are only recorded while keys are being replaced.
     """
 
     id: str = ""
@@ -36,6 +38,8 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     name: str = ""
     issued: float | None = None
     used_by: str = ""
+    key_id: str = ""
+    cas: tuple[str, ...] = ()
 
     @property
     def claims(self) -> dict[str, object]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import Any
 
 from mesh.records.guards import Guard, GuardPlan
+from mesh.records.key_rotation import KeyRotation, ZoneKeys
 from mesh.records.kubernetes import ServiceDetails, SourceStatus
 from mesh.records.links import Allowed, Enrolled, GlobalLink, Holder, LinkStatus, Position, Takeover
 from mesh.records.outside_backends import OutsideBackend
@@ -65,6 +66,17 @@ REPLICA_URLS = Record("replica-urls.", dict[str, str], unreadable=None, cached=6
 FAILURE = Record("failure.", Failure, unreadable=None, cached=256)
 # By the id of a token: its claims, issuers and last renewal (cp/auth/issued/).
 ISSUED_TOKEN = Record("issued-token.", IssuedToken, unreadable=None)
+
+# --- the rotation of all keys (cp/key_rotation/) -----------------------------------------------
+KEY_ROTATION = Record("key-rotation", KeyRotation, cached=4)
+# The private key of the cluster's next CA, as PEM, until all replicas have it on disk.
+NEXT_CA_KEY = Record("next-ca-key", str)
+# By node ID: the fingerprints of the CAs in a replica's files, the issuing one first.
+REPLICA_CAS = Record("replica-cas.", list[str], unreadable=None)
+# On Global, by zone.
+ZONE_KEYS = Record("zone-keys.", ZoneKeys, unreadable=None, deleted_with_zone=True)
+# In a zone: when Global last said that all zones and proxies are connected, in Unix seconds.
+ZONES_SETTLED = Record("zones-settled", int, unreadable=None)
 
 # --- guards ------------------------------------------------------------------------------------
 # By the id of a guard: its progress or outcome (observe/guards/).

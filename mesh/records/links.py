@@ -188,7 +188,7 @@ class GlobalLink(Struct, frozen=True, omit_defaults=True, rename="camel"):
     addresses: URLs with the scheme grpcs or grpc, tried in turn. ca: PEM certificates of the CA that signed the
     server's certificate; "" for those of the system. cluster: the id of the global control plane that was joined.
     join_token: the ID of the join token that was used, or "". discovers_replicas: whether the zone also uses the
-    addresses that Global reports later.
+    addresses that Global reports later. ca_version: of the CAs that Global has announced; 0 for those of the join.
     """
 
     addresses: tuple[str, ...]
@@ -197,3 +197,4 @@ class GlobalLink(Struct, frozen=True, omit_defaults=True, rename="camel"):
     cluster: str = ""
     join_token: str = ""
     discovers_replicas: bool = False
+    ca_version: int = 0

@@ -3,7 +3,7 @@
 The certificate identifies a replica: its subject alternative name contains the URI
 `raftmesh://<cluster id>/<node id>` (similar to SPIFFE), and its common name is the node id, for people who read the
 certificate. The cluster id is a hash of the CA certificate, so it need not be configured, and clusters with different
-CAs have different ids.
+CAs have different ids. A CA that succeeds another names the id instead, in the URI `raftmesh://<cluster id>`.
 
 Files of a directory. All replicas may have the same copy, but without `ca.key`:
 
@@ -19,6 +19,7 @@ from __future__ import annotations
 import datetime
 import hashlib
 import re
+import secrets
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -48,7 +49,7 @@ NODE_DAYS = 825  # the longest validity that common TLS libraries accept for a l
 CLOCK_SKEW_S = 300
 DAY_S = 86_400
 
-# Each certificate is also valid for the node id and for these, so that proxies on the replica's machine can verify it.
+# Each certificate is also valid for these, so that proxies on the replica's machine can verify it.
 LOCAL_HOSTS = ("localhost", "127.0.0.1", "::1")
 
 _NODE_ID = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")
@@ -99,14 +100,29 @@ def create_ca(
         raise BadCertificate(f"{directory / CA_CERT} or {CA_KEY} already exists; it will not be overwritten")
     key = new_ec_key() if key_path is None else _load_key(Path(key_path))
     subject = subject or common_name("raftmesh cluster CA")
+    certificate = _ca_builder(subject, key, days).sign(key, hashes.SHA256())
+    _write_pair(directory / CA_CERT, certificate, directory / CA_KEY, key)
+    return cluster_id(directory / CA_CERT)
+
+
+def successor_ca(cluster: str) -> tuple[bytes, bytes]:
+    """Return the certificate and the key (PEM) of a new CA for the cluster with this id."""
+    key = new_ec_key()
+    # Some clients try only the first trusted CA of a name.
+    subject = common_name(f"raftmesh cluster CA {secrets.token_hex(4)}")
+    names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(f"{_SCHEME}://{cluster}")])
     certificate = (
+        _ca_builder(subject, key, CA_DAYS).add_extension(names, critical=False).sign(key, hashes.SHA256())
+    )
+    return certificate.public_bytes(serialization.Encoding.PEM), private_pem(key)
+
+
+def _ca_builder(subject: x509.Name, key: ec.EllipticCurvePrivateKey, days: int) -> x509.CertificateBuilder:
+    return (
         _builder(subject, subject, key.public_key(), days)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage("key_cert_sign", "crl_sign"), critical=True)
-        .sign(key, hashes.SHA256())
     )
-    _write_pair(directory / CA_CERT, certificate, directory / CA_KEY, key)
-    return cluster_id(directory / CA_CERT)
 
 
 def issue(directory: Path | str, node_id: str, hosts: Iterable[str] = (), *, days: int = NODE_DAYS) -> Path:
@@ -118,7 +134,7 @@ def issue(directory: Path | str, node_id: str, hosts: Iterable[str] = (), *, day
     """
     directory = Path(directory)
     key = new_ec_key()
-    certificate = _sign(directory, node_id, key.public_key(), hosts, days)
+    certificate = _sign(directory, node_id, key.public_key(), (*hosts, node_id), days)
     path = directory / f"{node_id}.pem"
     _write_pair(path, certificate, directory / f"{node_id}.key", key)
     return path
@@ -135,7 +151,8 @@ def sign_request(
 ) -> bytes:
     """Return the certificate (PEM) of `node_id` for the key of a certificate request (PEM). hosts: as for `issue`.
 
-    All other fields of the request are ignored. Raises BadCertificate.
+    The requester may have chosen the node id, so that is no host name here. All other fields of the request are
+    ignored. Raises BadCertificate.
     """
     try:
         csr = x509.load_pem_x509_csr(request)
@@ -172,7 +189,7 @@ def _sign(
     usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
     authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
     names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(identity.uri())]
-    names += map(host_name, dict.fromkeys((*hosts, node_id, *LOCAL_HOSTS)))
+    names += map(host_name, dict.fromkeys((*hosts, *LOCAL_HOSTS)))
     return (
         _builder(common_name(node_id), ca.subject, key, days)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
@@ -185,8 +202,12 @@ def _sign(
 
 
 def cluster_id(ca_path: Path | str) -> str:
-    """Return the id of the cluster whose CA this is: 128 bits of the SHA-256 of its first certificate."""
-    der = _first_certificate(Path(ca_path)).public_bytes(serialization.Encoding.DER)
+    """Return the id of the cluster whose CA this is: the one that its first certificate names, or a hash of that."""
+    certificate = _first_certificate(Path(ca_path))
+    for uri in _uris(certificate):
+        if named := re.fullmatch(_SCHEME + "://([0-9a-f]{32})", uri):
+            return named[1]
+    der = certificate.public_bytes(serialization.Encoding.DER)
     return hashlib.sha256(der).hexdigest()[:32]
 
 

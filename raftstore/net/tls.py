@@ -18,18 +18,9 @@ class Tls:
 
     def __init__(self, directory: Path, identity: Identity) -> None:
         self.identity = identity
-        self.server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        # Connections last for days, so session resumption is useless. The tickets that a server sends after the
-        # handshake also hide the reason of a refusal from clients that only write: they get EPIPE instead.
-        self.server.num_tickets = 0
         self._files = [
             directory / name for name in (CA_CERT, f"{identity.node_id}.pem", f"{identity.node_id}.key")
         ]
-        for context in (self.server, self.client):
-            context.minimum_version = ssl.TLSVersion.TLSv1_3
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_REQUIRED
         self._load()
 
     def renewed(self) -> bool:
@@ -45,13 +36,25 @@ class Tls:
 
     def _load(self) -> None:
         ca, cert, key = self._files
+        # A context cannot forget a CA, so each load makes new ones.
+        server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        # Connections last for days, so session resumption is useless. The tickets that a server sends after the
+        # handshake also hide the reason of a refusal from clients that only write: they get EPIPE instead.
+        server.num_tickets = 0
         try:
             self._loaded = self._stamp()
-            for context in (self.server, self.client):
+            for context in (server, client):
+                context.minimum_version = ssl.TLSVersion.TLSv1_3
+                context.check_hostname = False
+                context.verify_mode = ssl.CERT_REQUIRED
                 context.load_verify_locations(ca)
                 context.load_cert_chain(cert, key)
         except OSError as error:  # ssl.SSLError is one
             raise BadCertificate(f"{cert} does not match {key} and {CA_CERT}: {error}") from error
+        self.server = server
+        self.client = client
+        self.authorities = frozenset(server.get_ca_certs(binary_form=True))
 
     def _stamp(self) -> list[tuple[int, int]]:
         try:

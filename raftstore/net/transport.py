@@ -53,7 +53,7 @@ from raftstore.net.tls import Tls
 log = logging.getLogger(__name__)
 
 # How often to check whether the certificate on disk was renewed.
-RENEWAL_S = 60.0
+RENEWAL_S = 1.0
 
 
 class Transport:
@@ -491,9 +491,13 @@ class Transport:
                     link.flush()
 
     def _renew(self) -> None:
-        """Use a certificate that was replaced on disk for new connections."""
+        """Use a certificate that was replaced on disk for new connections. If a CA is gone, close all links."""
+        trusted = self._tls.authorities
         try:
             if self._tls.renewed():
                 log.info("using the renewed certificate of %s", self._me.node_id)
         except BadCertificate as error:
             self._throttled.warning("renewal", f"the renewed certificate cannot be used: {error}")
+        if trusted - self._tls.authorities:
+            for link in [*self._links.values(), *self._pending]:
+                link.abort()

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+from chaos.harness.traffic import request
 from chaos.outages.promises import UnreachableIsNotDead
 from chaos.outages.rig import Rig
 from chaos.outages.trial import scenario
+from chaos.waiting import eventually
 
 
 @scenario(UnreachableIsNotDead)
@@ -26,3 +28,29 @@ async def all_control_planes_die(rig: Rig) -> None:
     for cluster in (west, global_, east):
         await cluster.start()
         await rig.watch(15)
+
+
+@scenario(UnreachableIsNotDead)
+async def zone_revokes_without_global(rig: Rig) -> None:
+    """Global is lost, and a zone revokes one of two callers. The other one is served throughout."""
+    global_ = await rig.cluster("global", 1, {"mode": "global"})
+    await rig.mesh(global_)
+    east = await rig.zone("east", global_)
+    web, stolen, backend = await asyncio.gather(
+        rig.proxy(east, "web-1", calls=["backend"]),
+        rig.proxy(east, "web-2", calls=["backend"]),
+        rig.proxy(east, "backend-1"),
+    )
+    traffic = await rig.traffic(web, "backend", backend)
+
+    async def is_served(expected: bool) -> bool:
+        requests = [await request(stolen, port) for port in stolen.ports_of("backend")]
+        return all(bool(sent.served_by) == expected for sent in requests)
+
+    await eventually(lambda: is_served(True), "web-2 is served", poll_s=0.2)
+    await global_.kill()
+    await east.raftmesh("revoke", "dataplane", "web-2")
+    await eventually(lambda: is_served(False), "web-2 is refused", poll_s=0.2)
+    await traffic.served_by(backend)
+    await east.raftmesh("readmit", "dataplane", "web-2")
+    await eventually(lambda: is_served(True), "web-2 is served again", poll_s=0.2)

@@ -95,6 +95,34 @@ async def rotation_outlives_command_and_leader(rig: Rig) -> None:
     await traffic.served_by(backend)
 
 
+@scenario(StepsAreAcknowledged, styles=list(Style))
+async def key_rotation_outlives_the_leader(rig: Rig) -> None:
+    """The leader is killed while `cluster rotate-keys` waits for a server that is cut off."""
+    cluster = await rig.cluster()
+    await rig.mesh(cluster)
+    web = await rig.proxy(cluster, "web-1", calls=["backend"], start=False)
+    backend = await rig.proxy(cluster, "backend-1", start=False)
+    for proxy in (web, backend):
+        proxy.options += ["--discover-replicas", f"--state-dir={proxy.directory / 'state'}"]
+    await asyncio.gather(web.start(), backend.start())
+    traffic = await rig.traffic(web, "backend", backend)
+    path = "/cluster/key-rotation"
+
+    async def is_at(step: str) -> bool:
+        return bool((await cluster.call("GET", path))["step"] == step)
+
+    async with rig.cut([backend], cluster.replicas):
+        kept = (await cluster.call("POST", path, {}))["kept"]
+        await eventually(lambda: is_at("trust"), "the rotation has started", START_S, poll_s=0.2)
+        await (await cluster.leader()).kill()
+        await cluster.leader()
+        await rig.watch(5)
+        rig.check(await is_at("trust"), "the rotation did not wait for the server")
+    await eventually(lambda: is_at("done"), "the rotation has completed", START_S, poll_s=0.5)
+    rig.check((await cluster.call("GET", path))["kept"] == kept, "the CA of the mesh was not replaced")
+    await traffic.served_by(await rig.proxy(cluster, "backend-2"))
+
+
 @scenario(ClocksDoNoHarm, broken={"trusts-its-own-clock": OWN_CLOCK})
 async def wrong_clock(rig: Rig) -> None:
     """A replica is 5 minutes ahead when a proxy moves to it, because another restarts. Meanwhile it jumps 2 days behind

@@ -12,6 +12,7 @@ from cp.api.requests.auth import token_of
 from cp.api.requests.local_requests import ends_on_this_machine
 from cp.api.routing import Json, Reply, gui_path, route
 from cp.api.schemas import FLAG, TEXT, obj, query
+from cp.auth.key_rotation import session_secret
 from cp.auth.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
 from cp.auth.rights import Right, Scope
 from cp.auth.tokens import USER, read_revocations, unverified_claims
@@ -73,6 +74,7 @@ async def create_sign_in_link(request: web.Request, context: Context) -> Reply[S
         int(time.time()) + valid_s,
         is_reusable=reusable == "true",
         iat=issued_s,
+        secret=session_secret(context.live.view),
     )
     path = f"{gui_path(context)}#/?sign-in={code}"
     return Reply(SignInLink(path, valid_s), with_keys=True)

@@ -28,6 +28,7 @@ from cp.membership.files import found_cluster
 from cp.membership.formation import HostState
 from cp.membership.secret import ClusterKey, read_keys, respond
 from cp.net.request_body import read_json
+from cp.pki.certificates.replica_certificate import REPLICA_DAYS
 from cp.runtime import audit
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.settings.member import is_managed, member_settings_file
@@ -247,7 +248,7 @@ def _issue_certificate(config: Config, asked: JoinRequest) -> MemberCertificate:
         raise Problem(503, JOIN_TITLE, f"{config.raft.node_id} has no {CA_KEY} in its raft.tlsDir; {remedy}")
     host, _ = parse_address("address", asked.address)
     try:
-        certificate = sign_request(directory, asked.node_id, asked.csr.encode(), [host])
+        certificate = sign_request(directory, asked.node_id, asked.csr.encode(), [host], days=REPLICA_DAYS)
     except (BadCertificate, ValueError) as error:
         raise bad_request(f"cannot issue a certificate for {host!a}: {error}", JOIN_TITLE) from error
     # The key of an operator's own CA stays where the operator has put it.

@@ -19,6 +19,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.cors import Cors
 from cp.api.requests.local_requests import ends_on_this_machine, foreign_page, not_local, within_replica
+from cp.auth.key_rotation import session_secret
 from cp.auth.login.local_admin import SESSION_ENDED, is_local
 from cp.auth.requester import Requester
 from cp.auth.rights import Right
@@ -164,7 +165,10 @@ def _of_local_token(token: str, request: web.Request, context: Context) -> User:
     is_same_machine = ends_on_this_machine(request) is not None
     refusal = context.local_admin.refusal(token, time.time(), is_same_machine=is_same_machine)
     session = context.local_admin.session_claims(token)
-    if session and read_revocations(context.live.view, USER_KEYS).covers(session):
+    view = context.live.view
+    if session and (
+        session.get("secret") != session_secret(view) or read_revocations(view, USER_KEYS).covers(session)
+    ):
         refusal = SESSION_ENDED
     if refusal:
         raise Problem(401, "Invalid authentication data", refusal, headers={"WWW-Authenticate": "Bearer"})

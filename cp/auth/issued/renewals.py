@@ -50,10 +50,15 @@ async def record_renewal(store: Store, live: LiveView, presented: str, renewed: 
             # After a successful write, the next round finds nothing to change. After a conflict, it writes again.
             while True:
                 known = ISSUED_TOKEN.get(live.view, token_id)
-                token = after_renewal(known, from_s, claims, client[:CLIENT_CHARS_MAX])
-                if token == known:
+                if record_of(claims).expires_s == from_s:
+                    # A key rotation has only signed it again, which is no sign of a second holder.
+                    token = known and with_signing_key(live.view, known, renewed)
+                else:
+                    token = after_renewal(known, from_s, claims, client[:CLIENT_CHARS_MAX])
+                    if token != known:
+                        token = with_signing_key(live.view, token, renewed)
+                if token is None or token == known:
                     return
-                token = with_signing_key(live.view, token, renewed)
                 write = put_of(ISSUED_TOKEN.resource(token, token_id))
                 precondition = require_unchanged(live.view, ISSUED_TOKEN.key(token_id))
                 outcome = await store.submit(

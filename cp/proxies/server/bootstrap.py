@@ -113,7 +113,7 @@ class Settings:
 
     cert_pem: bytes
     listen_port: int
-    ca_pem: bytes = b""
+    ca_pem: Callable[[], bytes] = bytes
     xds_host: str = ""
     xds_port: int = 0
     connect_timeout: str = "1s"
@@ -328,7 +328,7 @@ class Bootstrap:
     def _ca(self, request: BootstrapRequest, host: str) -> bytes:
         if not request.ca_cert:
             self._check_names(host)
-            return self._settings.ca_pem or self._settings.cert_pem
+            return self._settings.ca_pem() or self._settings.cert_pem
         pem = request.ca_cert.encode()
         try:
             certificates = x509.load_pem_x509_certificates(pem)

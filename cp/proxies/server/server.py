@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -188,7 +189,7 @@ class Proxies:
         params = self._config.bootstrap_server.params
         settings = Settings(
             cert_pem=Path(cert).read_bytes(),
-            ca_pem=trust_anchors(self._config, Path(cert)),
+            ca_pem=partial(trust_anchors, self._config, Path(cert)),
             listen_port=listening.getsockname()[1],
             xds_host=params.xds_host,
             xds_port=params.xds_port,

@@ -35,6 +35,7 @@ from cp.auth.tokens import (
     ZONE,
     InvalidToken,
     Keys,
+    key_id,
     of_dataplanes,
     time_for,
     token_in,
@@ -185,6 +186,7 @@ class TokenAdmission:
             renewed_for=lifetime_s(claims) if self._renews(node, token_in(headers)) else 0,
             admits_zone="cp" in (claims.get("Scope") or ()),
             name=name_in(claims),
+            key_id=key_id(token_in(headers))[:64],
             used_by="" if name_in(claims) else proxy.name,
             issued=claims["iat"] if isinstance(claims.get("iat"), int | float) else None,
         )

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 
 import msgspec
 from aiohttp import web
@@ -26,7 +27,7 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from dp.control_plane import RENEWAL_FEATURE
 from mesh.documents.codec import encode_value
-from mesh.proxies.credential import credential_in
+from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.types import KIND_OF_TYPE
 from mesh.resource import CREDENTIAL, Resource, ResourceKey
 from raftstore.errors import StoreError
@@ -87,15 +88,9 @@ class TokenRenewal:
 
         A failure only causes a warning of `doctor` until the next renewal, so the response does not depend on it.
         """
-        claims, kind = unverified_claims(renewal.token), KIND_OF_TYPE.get(query.get("type", ""))
-        if kind is None:
-            return
-        key = insight_key(ResourceKey(kind, str(claims.get("Mesh") or ""), query.get("name", "")))
-        with contextlib.suppress(StoreError, TimeoutError):
-            async with asyncio.timeout(RECORD_S):
-                while txn := _with_expiry(self._live.view.get(*key), str(claims["jti"]), renewal.expires_s):
-                    outcome = await self._store.submit(txn)
-                    await self._live.wait_for(outcome.index, RECORD_S)
+        await update_credential(
+            self._store, self._live, query, renewal.token, partial(_with_expiry, renewal.expires_s)
+        )
 
     def refusal(self, token: str) -> str:
         """Return why the token of an admitted proxy cannot be renewed here; "" if it can."""
@@ -124,14 +119,44 @@ class TokenRenewal:
         return ZONE, self._of_zones, zones.zone_token.enable_issuer
 
 
-def _with_expiry(insight: Resource | None, token_id: str, expires_s: float) -> Txn | None:
-    """The write of a later expiry; None if the insight is of another token, or has a recent expiry."""
-    known = credential_in(insight)
-    if insight is None or known.id != token_id[:64] or not known.renewed_for:
-        return None
-    if expires_s - (known.expires or 0) < max(known.renewed_for // 2 - 1, 1):
-        return None
-    metadata = {**insight.spec.metadata, CREDENTIAL: msgspec.to_builtins(replace(known, expires=expires_s))}
+def _with_expiry(expires_s: float, known: Credential) -> Credential:
+    is_recent = expires_s - (known.expires or 0) < max(known.renewed_for // 2 - 1, 1)
+    return known if is_recent or not known.renewed_for else replace(known, expires=expires_s)
+
+
+async def update_credential(
+    store: Store,
+    live: LiveView,
+    query: Mapping[str, str],
+    token: str,
+    change: Callable[[Credential], Credential],
+) -> None:
+    """Change what a proxy's insight says about its token, if the log accepts that soon.
+
+    Args:
+        query: The `type` and the `name` of the proxy.
+        token: A verified token. Nothing is written if the proxy's stream has another.
+    """
+    claims, kind = unverified_claims(token), KIND_OF_TYPE.get(query.get("type", ""))
+    if kind is None:
+        return
+    key = insight_key(ResourceKey(kind, str(claims.get("Mesh") or ""), query.get("name", "")))
+    with contextlib.suppress(StoreError, TimeoutError):
+        async with asyncio.timeout(RECORD_S):
+            while (insight := live.view.get(*key)) is not None:
+                known = credential_in(insight)
+                if (
+                    not known.id
+                    or known.id != str(claims.get("jti"))[:64]
+                    or (changed := change(known)) == known
+                ):
+                    return
+                outcome = await store.submit(_with_credential(insight, changed))
+                await live.wait_for(outcome.index, RECORD_S)
+
+
+def _with_credential(insight: Resource, credential: Credential) -> Txn:
+    metadata = {**insight.spec.metadata, CREDENTIAL: msgspec.to_builtins(credential)}
     spec = replace(insight.spec, metadata=metadata, registered_version=registered_version(insight))
     value = encode_value(Resource(*insight.key, spec=spec))
     key = Key(*insight.key)

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-import base64
-from dataclasses import replace
-
-from cp.auth.tokens import ZONE, read_lists
+from cp.auth.tokens import zone_revocations_with
 from cp.runtime.reconciliation.reconciler import Writes
-from mesh.kinds.security.secrets import SecretSpec
 from mesh.records import ENROLLED_ZONE, FORMER_TRUST_DOMAINS, ZONE_REMOVAL
-from mesh.resource import ORIGIN, Resource
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from raftstore.types import Delete, Key
@@ -23,7 +18,7 @@ def withdraw_enrollment(view: View, zone: str) -> Writes | None:
     domains = {*enrolled.trust_domains, *(FORMER_TRUST_DOMAINS.get(view, zone) or ())}
     reservation = FORMER_TRUST_DOMAINS.resource(sorted(domains), zone)
     # Revoking the name would also cover the tokens of the cluster that replaces this one.
-    revocations = _list_with_ids(view, enrolled.token_ids)
+    revocations = zone_revocations_with(view, enrolled.token_ids)
     read_keys = (ZONE_REMOVAL.key(zone), ENROLLED_ZONE.key(zone), revocations.key)
     return Writes(
         (put_of(revocations), put_of(reservation), Delete(Key(*ENROLLED_ZONE.key(zone)))),
@@ -31,13 +26,3 @@ def withdraw_enrollment(view: View, zone: str) -> Writes | None:
         f"zone {zone} was deleted",
         is_progress=True,
     )
-
-
-def _list_with_ids(view: View, token_ids: tuple[str, ...]) -> Resource:
-    """Return the revocation list of zone tokens, with these IDs added."""
-    (key,) = ZONE.kuma_revocation_lists
-    value = read_lists(view, [key]).with_ids(token_ids).encode()
-    spec = SecretSpec(base64.b64encode(value).decode())
-    if stored := view.get(*key):
-        return replace(stored, spec=spec)
-    return Resource(*key, labels={ORIGIN: "global"}, spec=spec)

@@ -280,6 +280,9 @@ class References:
             value = match["value"]
             if _workload(match) in listed or not self._is_ours(value):
                 continue
+            # A zone does not know the callers of other zones that have no port, and so no MeshService.
+            if role == "caller" and self._is_of_other_zone(value):
+                continue
             noun = "the SPIFFE ID" if match["type"] == "Exact" else "the SPIFFE ID prefix"
             ids = sorted(self._ids - {service_id(self._mesh, EGRESS_SERVICE)})
             by_workload = {each.rpartition("/")[2]: each for each in ids}
@@ -293,6 +296,14 @@ class References:
             return match["value"] in self._ids
         spend(len(self._ids) // 8)
         return any(each.startswith(match["value"]) for each in self._ids)
+
+    def _is_of_other_zone(self, value: str) -> bool:
+        """Return whether this is a zone that knows the trust domain of a SPIFFE ID only from Global."""
+        trusts = self._reader.list("MeshTrust", self._mesh) if self._zone else ()
+        origins = {
+            trust.origin for trust in trusts if value.startswith(domain_prefix(trust.spec.trust_domain))
+        }
+        return origins == {"global"}
 
     def _is_ours(self, value: str) -> bool:
         """Return whether this control plane would know every workload that has the SPIFFE ID or prefix `value`.

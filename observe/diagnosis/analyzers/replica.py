@@ -6,8 +6,11 @@ from collections.abc import Iterator
 from itertools import islice
 
 from cp.auth.issued.renewals import copied_tokens
+from cp.auth.key_rotation import running_rotation
+from cp.key_rotation.inventory import former_members
 from cp.membership.admission import awaits_vote, is_voter
 from cp.membership.promotion import VOTERS_MIN
+from cp.pki.encryption.rotation import member_ids
 from cp.restore.reconnections import HoldReason, held_proxies
 from cp.rollouts.mtls_rollout import waiting_messages
 from cp.runtime.settings.security_profile import is_strict
@@ -87,6 +90,19 @@ def check_members(replica: Replica) -> Iterator[Diagnostic]:
         yield replica_check("members", "warning", f"{text}; {remedy}")
     elif waiting:
         yield replica_check("members", "info", f"standing by to replace a lost voter: {waiting}")
+
+
+@analyzer("keys", needs=Needs.REPLICA)
+def check_keys(replica: Replica) -> Iterator[Diagnostic]:
+    """Report an unfinished key rotation, and former members whose disks have the current keys."""
+    command = "`raftmesh cluster rotate-keys`"
+    if rotation := running_rotation(replica.view):
+        yield replica_check(
+            "keys", "warning", f"their rotation is at the step {rotation.step}; {command} continues it"
+        )
+    elif former := former_members(replica.view, member_ids(replica.status)):
+        text = f"the disks of the former members {some_of(former)} have them; unless these are erased, run {command}"
+        yield replica_check("keys", "info", text)
 
 
 @analyzer("upgrade", "log", needs=Needs.REPLICA)

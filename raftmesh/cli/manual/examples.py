@@ -90,6 +90,7 @@ cluster token  # a token for `cp run --join`, to grow or to replace a lost host
 confirm --list  # the changes that wait for an operator
 confirm proxies  # after a restore: send proxies the restored configuration
 confirm zone/east  # release the changes that the link of one zone holds
+cluster rotate-keys  # after a disk or a backup was lost
 cluster transfer-leader cp-2  # before maintenance of the leader
 backup -o mesh.backup  # while the cluster runs
 restore mesh.backup --data-dir /var/lib/raftmesh  # for a single replica

@@ -18,6 +18,7 @@ from mesh.formats.durations import format_s
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.operations.rotate_keys import rotate_keys
 from raftmesh.cli.output import pluralize, show, warn
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, exclusive, output_option
 from raftmesh.cli.tables import table
@@ -56,6 +57,9 @@ _RAFT_ADDRESS = "the address at which other replicas reach its Raft port"
 @group()
 def cluster() -> None:
     """Show and change the members of the cluster."""
+
+
+cluster.add_command(rotate_keys)
 
 
 # --- showing ---------------------------------------------------------------------------------
@@ -176,6 +180,7 @@ def remove(node_id: str, output: str, connection: Connection) -> None:
     """Remove a replica; a leader transfers its leadership first."""
     response = connection.client().request(REMOVE_MEMBER, id=node_id)
     _print_outcome(output, response, f"{node_id} is removed; its process can be stopped permanently")
+    warn("its disk has the keys of the cluster; erase it, or run `raftmesh cluster rotate-keys`")
 
 
 @cluster.command("transfer-leader")

@@ -84,7 +84,7 @@ def test_the_block_of_the_readme_ends_in_a_call(hosts: dict[str, Terminal]) -> N
         (token,) = re.findall(r"^rmj2\.\S+", run(hosts["global"], invite.replace("east", zone)), re.MULTILINE)
         run(hosts[zone], join.replace("TOKEN", token))
     run(east, in_background(ingress, "ingress"))
-    print(run(east, allow))
+    assert "which no proxy has" not in run(east, allow)
     run(west, in_background(caller, "probe"))
     assert '"version": "east"' in run(west, call)
 

@@ -168,9 +168,7 @@ def assert_ended(hosts: Hosts, used: list[Obtained]) -> None:
             expect_status(hosts["east"], request, status)
         if obtained.command:
             refused = hosts["newcomer"].run(obtained.command)
-            assert refused.returncode and ("revoked" in refused.stdout or "cluster" in refused.stdout), (
-                refused.stdout
-            )
+            assert refused.returncode and "revoked" in refused.stdout, refused.stdout
     expect_status(hosts["east"], "localhost:10009", 200)
 
 
@@ -212,4 +210,4 @@ def test_revocations_end_everything_in_a_zone_that_is_cut_off(hosts: Hosts) -> N
 
     response = run(global_, f"echo {invitation} | raftmesh revoke token -f - --with-issued")
     assert "zone east keeps its Secrets" in response
-    run(global_, "raftmesh zone status | grep -c ' connected'", "0")
+    run(global_, "raftmesh zone status 2>&1 | grep -c 'the token is revoked'", "1")

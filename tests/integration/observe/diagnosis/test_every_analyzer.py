@@ -39,7 +39,7 @@ from mesh.documents.kubernetes import to_kubernetes
 from mesh.kinds.security.rollout import RECORD
 from mesh.proxies.external_access import STANDS_FOR
 from mesh.quarantine.failures import record_of
-from mesh.records import LAST_BACKUP
+from mesh.records import LAST_BACKUP, REPLICA_URLS
 from mesh.records.kubernetes import SourceStatus
 from mesh.records.links import LinkStatus
 from mesh.records.tokens import IssuedToken
@@ -408,6 +408,7 @@ EXAMPLES = {
         ],
     ),
     "check_controllers": Example("controllers-stalled", "generators", fault=stall_controller),
+    "check_keys": Example("keys", "cluster rotate-keys", stored=[REPLICA_URLS.resource({}, "cp-9")]),
     "check_rollouts": Example(
         "rollout-paused",
         "has a paused rollout",

@@ -43,6 +43,8 @@ COVERED_BY: dict[str | Feature, str] = {
     "ZoneInsight": "zone-is-restored",
     "ZoneServices": "many-sets-of-tags",
     Feature.WATERMARKS: "all-disks-are-reverted",
+    Feature.KEY_ROTATION: "key-rotation-outlives-the-leader",
+    Feature.ZONE_REVOCATIONS: "zone-revokes-without-global",
 }
 REMEDY = "add a row to chaos/workloads/features.py or tests/fault_matrix/operations.py"
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from cp.proxies.lifecycle.presence import THIS_VERSION, belongs_to_proxy
-from cp.proxies.server.token_renewal import _with_expiry
+from cp.proxies.server.token_renewal import _with_credential, _with_expiry
 from mesh.documents.codec import decode_value
 from mesh.kinds.observability.insights import DataplaneInsight
+from mesh.proxies.credential import credential_in
 from mesh.resource import Resource
 from raftstore.types import Put
 
@@ -14,9 +15,9 @@ def test_a_renewal_right_after_the_registration_leaves_the_dataplane_to_its_prox
     metadata = {"credential": {"id": "t", "expires": 100, "renewedFor": 60}}
     spec = DataplaneInsight(metadata=metadata, registered_version=THIS_VERSION)
     insight = Resource("DataplaneInsight", "default", "web-1", spec=spec, version=7)
-    txn = _with_expiry(insight, "t", 160)
-    assert txn is not None
+    txn = _with_credential(insight, _with_expiry(160, credential_in(insight)))
     (put,) = txn.writes
     assert isinstance(put, Put)
     renewed = decode_value(insight.key, put.value, 8, 0, 0)
     assert belongs_to_proxy(Resource("Dataplane", "default", "web-1", version=7), renewed)
+    assert credential_in(renewed).expires == 160
