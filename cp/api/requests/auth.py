@@ -150,7 +150,7 @@ async def while_authenticated(request: web.Request, context: Context) -> AsyncIt
             task.cancel()  # now: the task may be about to send a change that followed the revocation
 
     _authenticate(request, context)
-    watched = context.tokens.add(USER_KEYS, claims, check)
+    watched = context.tokens.add(USER_KEYS, claims if is_local(token) else token, check)
     try:
         yield
     except asyncio.CancelledError:
@@ -164,10 +164,10 @@ async def while_authenticated(request: web.Request, context: Context) -> AsyncIt
 def _of_local_token(token: str, request: web.Request, context: Context) -> User:
     is_same_machine = ends_on_this_machine(request) is not None
     refusal = context.local_admin.refusal(token, time.time(), is_same_machine=is_same_machine)
-    session = context.local_admin.session_claims(token)
+    claims = context.local_admin.session_claims(token)
     view = context.live.view
-    if session and (
-        session.get("secret") != session_secret(view) or read_revocations(view, USER_KEYS).covers(session)
+    if claims and (
+        claims.get("secret") != session_secret(view) or read_revocations(view, USER_KEYS).covers(claims)
     ):
         refusal = SESSION_ENDED
     if refusal:

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from mesh.documents.codec import decode
-from mesh.policy.callers import UnknownService, caller_ids, server_target
+from mesh.proxies.callers import UnknownService, caller_ids, server_target
 from mesh.resource import ORIGIN
 from mesh.view import View
 from raftmesh.cli.command import command
