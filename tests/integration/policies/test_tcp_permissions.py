@@ -16,7 +16,7 @@ import pytest_asyncio
 from chaos.builders import MTLS, Json
 from chaos.waiting import eventually
 from cp.pki.certificates.issuer import backend_of_issuer
-from cp.pki.certificates.x509 import Ca
+from cp.pki.certificates.x509 import Ca, new_ca
 from dp.ports import free_ports
 from tests.support.policies.harness import HOST, World
 
@@ -153,6 +153,17 @@ async def test_only_allowed_clients_reach_the_application(server: Server, case: 
 
     await eventually(are_counted, "each denial is counted once")
     assert len(server.accepted) == 2 * len(allowed)
+
+
+@pytest.mark.long
+async def test_all_forms_mean_the_same_beside_another_trust_domain(server: Server) -> None:
+    """With a MeshTrust, they have other principals and predicates (ADR 257)."""
+    pem = new_ca("partner", time.time(), 600, key_type="ecdsa").certificate.decode()
+    trust = {"trustDomain": "partner.test", "caBundles": [{"type": "Pem", "pem": {"value": pem}}]}
+    async with server.world.policy("MeshTrust", trust):
+        for case in CASES:
+            await test_only_allowed_clients_reach_the_application(server, case)
+    await server.world.settled()
 
 
 async def test_a_patch_of_the_rbac_filter_is_followed(server: Server) -> None:
