@@ -28,6 +28,7 @@ from mesh.kinds.security.rollout import BACK, MIGRATE, ROTATE, Issuer, Rollout, 
 from mesh.kinds.security.secrets import SECRET
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import intended_identity, needs_identity
+from mesh.proxies.identity import PATH_BY_SERVICE
 from mesh.records import LINK_STATUS
 from mesh.resource import DISPLAY_NAME, WORKLOAD, Resource
 from raftmesh_api.rollouts import NewCA, RolloutType, StartRollout
@@ -48,7 +49,6 @@ _TYPE_OF_FIELD = {
     "to_identity": "MigrateToIdentity",
     "keep_mtls": "MigrateToIdentity",
 }
-PATH_BY_SERVICE = "/service/{{ .Service }}"
 _GENERATED = {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True}
 
 
