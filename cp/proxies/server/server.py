@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -39,6 +40,7 @@ from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
 from mesh.records.loading import Caller, Place
 from mesh.resource import Resource
+from mesh.tasks.idle import IdleQueue
 from raftstore.port import Store
 from xds.config_source import WatchToken
 from xds.envoy.proxies.mesh_sources import MeshSources
@@ -120,7 +122,8 @@ class Proxies:
         self._balancer = Balancer(
             store, connections, streams, instance, config.raft.node_id, alone=config.workers == 1
         )
-        limiter = RateLimiter(streams.admission_per_second, streams.admission_burst)
+        self._idle = IdleQueue()
+        limiter = RateLimiter(streams.admission_per_second, streams.admission_burst, idle=self._idle)
         self._catch_up = CatchUp(store, live, source.when_derived, config.raft.election_timeout)
         self.holds = Holds(live, connections, source.certificate_names, source.relearn)
         self._publish(metrics, limiter)
@@ -188,7 +191,7 @@ class Proxies:
         params = self._config.bootstrap_server.params
         settings = Settings(
             cert_pem=Path(cert).read_bytes(),
-            ca_pem=trust_anchors(self._config, Path(cert)),
+            ca_pem=partial(trust_anchors, self._config, Path(cert)),
             listen_port=listening.getsockname()[1],
             xds_host=params.xds_host,
             xds_port=params.xds_port,
@@ -227,6 +230,7 @@ class Proxies:
             first_bytes_timeout=server.limits.head_timeout,
             head_timeout=server.limits.head_timeout,
             per_address=server.limits.connections_per_address or None,
+            idle=self._idle,
         )
         await self._server.start(listening)
         self._background.keep("catching up for proxies", self._catch_up.run)

@@ -12,6 +12,7 @@ from mesh.limits import CERTIFICATES_BYTES_MAX
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.identity.allow import allow
 from raftmesh.cli.identity.following import instruction, resume_hint, step_titles
 from raftmesh.cli.identity.init import init
 from raftmesh.cli.identity.rollout import StartFlags, limited, rollout_group, start_or_continue
@@ -38,6 +39,7 @@ def mesh_group() -> None:
 
 
 mesh_group.add_command(init)
+mesh_group.add_command(allow)
 mesh_group.add_command(update_defaults)
 mesh_group.add_command(rollout_group)
 
