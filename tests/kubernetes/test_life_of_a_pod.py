@@ -186,7 +186,8 @@ async def test_jobs_end_with_their_own_result_and_a_healthy_start_has_no_warning
             )
             await shop.kubectl("wait", f"--for=condition={condition}", f"job/{name}", "--timeout=2m")
     # The kubelet may still probe the sidecar of a Job while it stops, which is no part of the start.
-    warnings = await shop.warnings()
+    # A busy kubelet also warns of its own cache of ConfigMaps, with or without a mesh.
+    warnings = [each for each in await shop.warnings() if "failed to sync configmap cache" not in each]
     assert [each for each in warnings if each.startswith(("v1", "client")) or "Startup" in each] == []
 
 
