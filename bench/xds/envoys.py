@@ -128,7 +128,10 @@ class Envoy:
             stat_reports.INTERVAL_HEADER: f"{interval_s:g}",
         }
         head = frame(
-            wire.HEADERS, wire.END_HEADERS, self._last_stream, self._hpack.encode(headers, huffman=False)
+            wire.HEADERS,
+            wire.END_HEADERS,
+            self._last_stream,
+            self._hpack.encode(headers.items(), huffman=False),
         )
         return head + frame(wire.DATA, wire.END_STREAM, self._last_stream, grpc_message(statistics))
 

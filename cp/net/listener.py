@@ -35,10 +35,10 @@ from cp.net.relayed_address import name_of, socket_name
 from cp.net.slow_clients import ClientTimeouts, Connection, address_of, timed
 from cp.net.tls import ALPN
 from cp.net.tls.server import TlsServer
-from mesh.tasks.idle import IdleQueue
 from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 from xds.server.addresses import plain_address
 from xds.server.budgets import CpuBudget
+from xds.server.idle import IdleQueue
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 

@@ -19,11 +19,11 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from mesh.tasks.idle import IdleQueue
 from mesh.tasks.token_bucket import TokenBucket
 from xds.config_source import Authenticator, Freshness, NodeInfo, WatchToken
 from xds.limits import ADMITTED_AT_ONCE
 from xds.server.call_budgets import TokenId
+from xds.server.idle import IdleQueue
 
 Waiter = asyncio.Future[None]
 

@@ -8,7 +8,7 @@ import socket
 from collections import deque
 from typing import NamedTuple
 
-from mesh.tasks.idle import IdleQueue
+from xds.server.idle import IdleQueue
 
 # More handshakes begin than streams. A proxy that has its connection waits for its turn; one without it backs off.
 AT_ONCE = 2

@@ -40,13 +40,13 @@ from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
 from mesh.records.loading import Caller, Place
 from mesh.resource import Resource
-from mesh.tasks.idle import IdleQueue
 from raftstore.port import Store
 from xds.config_source import WatchToken
 from xds.envoy.proxies.mesh_sources import MeshSources
 from xds.limits import FIRST_REQUEST_TIMEOUT_S
 from xds.server import stat_reports
 from xds.server.ads_server import AdsServer, Method
+from xds.server.idle import IdleQueue
 from xds.server.load_reports import LoadSink
 from xds.server.stream_admission import Admission, Peer, RateLimiter
 

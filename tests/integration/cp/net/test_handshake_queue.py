@@ -11,7 +11,7 @@ import pytest
 
 from cp.net.tls import handshake_queue
 from cp.net.tls.handshake_queue import FREQUENT, HandshakeQueue
-from mesh.tasks.idle import IdleQueue
+from xds.server.idle import IdleQueue
 
 
 async def begun(networks: Sequence[str], hung_up: Collection[str] = ()) -> list[str]:

@@ -6,7 +6,7 @@ import asyncio
 import itertools
 from collections.abc import Iterable
 
-from mesh.tasks.idle import BUSY_CPU_S_MAX, IdleQueue
+from xds.server.idle import BUSY_CPU_S_MAX, IdleQueue
 
 
 async def samples_until_called(used_s: Iterable[float]) -> int:
