@@ -73,6 +73,8 @@ class ProbeProxy:
         if declared.startswith(SCRAPE):
             # Not the client's spelling of the path, which the application might read differently.
             return self._scrape(declared, asked.headers)
+        if declared and not any(_segments(path) == _segments(asked.path) for path in self.declared or ()):
+            return UNDECLARED
         kind, _, rest = asked.path.partition("#")[0].removeprefix("/").partition("/")
         text, is_http = (rest, False) if kind in ("tcp", "grpc") else (kind, True)
         if not text.isdecimal() or not 1 <= int(text[:6]) <= 65535:
@@ -131,12 +133,20 @@ class ProbeProxy:
         return HEALTHY if 200 <= response.status < 400 else ServerResponse(response.status, UNHEALTHY.body)
 
     def _scrape(self, declared: str, headers: Mapping[str, str]) -> ServerResponse:
+        """A scrape counts until it is sent, because its body stays in memory while a client reads slowly."""
+        self._scrapes.acquire()
+        try:
+            return self._metrics(declared, headers)._replace(release=self._scrapes.release)
+        except BaseException:
+            self._scrapes.release()
+            raise
+
+    def _metrics(self, declared: str, headers: Mapping[str, str]) -> ServerResponse:
         port, _, path = declared.removeprefix(SCRAPE).partition("/")
         passed_on = {name: headers[name] for name in _HARMLESS_HEADERS if name in headers}
         url = self._url("http", int(port), f"/{path}")
         try:
-            with self._scrapes:
-                response = self._get(url, passed_on, TIMEOUT_S_MAX, limit_bytes=SCRAPE_BYTES_MAX)
+            response = self._get(url, passed_on, TIMEOUT_S_MAX, limit_bytes=SCRAPE_BYTES_MAX)
         except Failed:
             return ServerResponse(502, f"the application does not respond at port {port}\n")
         if len(response.body) > SCRAPE_BYTES_MAX:
@@ -186,6 +196,11 @@ def _normal(path: str) -> tuple[str, str]:
     """The path and the query, however a client escapes them."""
     path, _, query = path.partition("#")[0].partition("?")
     return unquote(path), unquote(query)
+
+
+def _segments(path: str) -> list[str]:
+    """The unescaped segments of a path. For an application, an escaped slash may lead to another route."""
+    return [unquote(segment) for segment in path.partition("#")[0].partition("?")[0].split("/")]
 
 
 def _timeout_s(settings: Mapping[str, str]) -> float:

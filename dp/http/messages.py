@@ -14,12 +14,13 @@ class Request(NamedTuple):
 
 
 class ServerResponse(NamedTuple):
-    """What is sent back."""
+    """What is sent back. release: called once, when the response has been sent or its client has failed."""
 
     status: int = 200
     body: str | bytes = ""
     content_type: str = "text/plain"
     headers: Mapping[str, str] = {}
+    release: Callable[[], None] | None = None
 
 
 NO_RESPONSE = ServerResponse(0)

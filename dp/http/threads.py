@@ -93,6 +93,13 @@ def serve(listening: socket.socket, handle: Handler) -> None:
             if response is NO_RESPONSE:
                 self.close_connection = True
                 return
+            try:
+                self._send(response)
+            finally:
+                if response.release is not None:
+                    response.release()
+
+        def _send(self, response: ServerResponse) -> None:
             body = response.body.encode() if isinstance(response.body, str) else response.body
             self.send_response(response.status)
             for name, value in {"Content-Type": response.content_type, **response.headers}.items():
