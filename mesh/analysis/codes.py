@@ -259,6 +259,10 @@ CODES: dict[str, Code] = {
     ),
     "token-expiring": Code("warning", _REPLACE),
     "certificate-expiring": Code("warning", _RENEW),
+    "replicas-not-spread": Code(
+        "warning",
+        "provide three nodes in three zones, and move a replica there; see `raftmesh docs kubernetes/operations`",
+    ),
     "kubernetes-deletions-held": Code(
         "warning",
         "apply them again, or review and delete them with raftmesh confirm kubernetes",
@@ -468,6 +472,7 @@ CODES: dict[str, Code] = {
     "localhost": Code("warning", ""),
     "disk": Code("warning", ""),
     "backup": Code("warning", ""),
+    "keys": Code("warning", ""),
     "members": Code("warning", ""),
     "upgrade": Code("warning", ""),
     "clock": Code("warning", ""),
@@ -480,3 +485,9 @@ CODES: dict[str, Code] = {
     "tokens": Code("warning", ""),
 }
 """The severity and remedy of each problem, the most urgent first. Failing calls can change the severity."""
+
+SECURITY_CODES = frozenset({
+    "proxy-duplicated", "proxy-refused", "enrollment-refused", "revoked-proxy-connects", "revoked-caller",
+    "unbound-token", "zone-token-on-proxy", "weakens-binding", "redirection-broken", "tokens",
+})  # fmt: skip
+"""The possible signs of a stolen credential or an evaded policy. Only an administrator can silence them."""

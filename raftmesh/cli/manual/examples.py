@@ -90,6 +90,7 @@ cluster token  # a token for `cp run --join`, to grow or to replace a lost host
 confirm --list  # the changes that wait for an operator
 confirm proxies  # after a restore: send proxies the restored configuration
 confirm zone/east  # release the changes that the link of one zone holds
+cluster rotate-keys  # after a disk or a backup was lost
 cluster transfer-leader cp-2  # before maintenance of the leader
 backup -o mesh.backup  # while the cluster runs
 restore mesh.backup --data-dir /var/lib/raftmesh  # for a single replica
@@ -114,6 +115,7 @@ readmit expired-tokens  # after machines were off for too long
 encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
 encryption rotate  # encrypt all secrets with a new key
 mesh status  # which identities the proxies of the mesh "default" have
+mesh allow web@west --to backend  # let a service of another zone call one of this zone
 mesh rotate-ca --mesh shop  # replace its CA without a failed request
 mesh rollout follow --mesh shop  # watch a rotation after its terminal was closed
 mesh update-defaults --dry-run  # how the retries and timeouts of a migrated mesh would improve

@@ -2,42 +2,34 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
-from chaos.harness.namespaces import Network
-from tests.support.howto.pages import PAGES, Step, Terminal, steps, terminal
+from tests.support.howto.federation import TRAFFIC, run, terminals
+from tests.support.howto.pages import (
+    PAGES,
+    Step,
+    Terminal,
+    block_in,
+    in_background,
+    readme_block,
+    steps,
+)
 
 pytestmark = [pytest.mark.isolated(root=True), pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
 
 HOSTS = ("global", "east", "west", "edge", "spare")
 ZONES = ("east", "west")
-TRAFFIC = """
-for n in $(seq 3000); do
-  curl -s -m 20 -o /dev/null -w '%{http_code}\\n' http://127.0.0.1:$PORT || true
-  sleep 0.1
-done >> statuses 2>&1 &
-"""
 
 
 @pytest.fixture
 async def hosts(machines_directory: Path) -> AsyncIterator[dict[str, Terminal]]:
     """A terminal on each host, at the addresses that the page names."""
-    async with Network(len(HOSTS), subnet="10.46.0") as network, contextlib.AsyncExitStack() as stack:
-        shells = {}
-        for number, name in enumerate(HOSTS, 1):
-            (machines_directory / name).mkdir()
-            shell = stack.enter_context(terminal(machines_directory / name))
-            shells[name] = shell._replace(environ={"HOSTNAME": name}, network=network.path(number))
+    async with terminals(machines_directory, HOSTS) as shells:
         yield shells
-
-
-def run(shell: Terminal, script: str) -> str:
-    return shell.follow(Step(script, None))
 
 
 def lose_the_first_replica_of_global(hosts: dict[str, Terminal]) -> None:
@@ -81,3 +73,25 @@ def test_two_running_clusters_join_and_call_each_other(hosts: dict[str, Terminal
     lose_the_first_replica_of_global(hosts)
     for zone in ZONES:
         assert set(run(hosts[zone], "cat statuses").split()) == {"200"}
+
+
+def test_the_block_of_the_readme_ends_in_a_call(hosts: dict[str, Terminal]) -> None:
+    invite, join, ingress, allow, caller, call = readme_block("Connect running clusters")
+    east, west = (hosts[zone] for zone in ZONES)
+    run(hosts["global"], block_in("howto/federation.md", "MODE=global").partition("raftmesh zone")[0])
+    for zone in ZONES:
+        run(hosts[zone], block_in("howto/federation.md", "mesh init"))
+        (token,) = re.findall(r"^rmj2\.\S+", run(hosts["global"], invite.replace("east", zone)), re.MULTILINE)
+        run(hosts[zone], join.replace("TOKEN", token))
+    run(east, in_background(ingress, "ingress"))
+    assert "which no proxy has" not in run(east, allow)
+    run(west, in_background(caller, "probe"))
+    assert '"version": "east"' in run(west, call)
+
+    # Another service of that zone is denied, and its own zone knows the remedy.
+    run(west, in_background("raftmesh dp run guest --outbound 10003=backend@east:8080", "guest"))
+    west.follow(Step("curl -s localhost:10003", "RBAC: access denied"))
+    remedy = "raftmesh mesh allow guest@west --to backend --mesh default"
+    west.follow(Step("raftmesh doctor | tr -s ' \\n' ' '", f"…is denying calls…{remedy}…"))
+    run(east, remedy)
+    west.follow(Step("curl -s localhost:10003", '…"version": "east"…'))

@@ -39,7 +39,7 @@ from mesh.documents.kubernetes import to_kubernetes
 from mesh.kinds.security.rollout import RECORD
 from mesh.proxies.external_access import STANDS_FOR
 from mesh.quarantine.failures import record_of
-from mesh.records import LAST_BACKUP
+from mesh.records import LAST_BACKUP, REPLICA_URLS
 from mesh.records.kubernetes import SourceStatus
 from mesh.records.links import LinkStatus
 from mesh.records.tokens import IssuedToken
@@ -408,6 +408,7 @@ EXAMPLES = {
         ],
     ),
     "check_controllers": Example("controllers-stalled", "generators", fault=stall_controller),
+    "check_keys": Example("keys", "cluster rotate-keys", stored=[REPLICA_URLS.resource({}, "cp-9")]),
     "check_rollouts": Example(
         "rollout-paused",
         "has a paused rollout",
@@ -443,6 +444,12 @@ EXAMPLES = {
         "kubernetes-object-refused",
         "3 more objects",
         stored=[records.KUBERNETES_STATUS.resource(SourceStatus(refused_count=3))],
+        fault=pretend_kubernetes,
+    ),
+    "check_replica_placement": Example(
+        "replicas-not-spread",
+        "in the node a",
+        stored=[records.REPLICA_MAJORITY.resource("node a")],
         fault=pretend_kubernetes,
     ),
     "check_implicit_timeout": Example(
