@@ -117,7 +117,8 @@ def test_only_a_declared_scrape_gets_a_body_and_the_client_does_not_choose_its_h
     scrape = Request(f"/scrape/{port}/metrics", {"accept": "text/own", "x-kuma-probes-host": "other.test"})
     with serve_http(listening, answer):
         expected = ServerResponse(200, f"/metrics/ 127.0.0.1:{port}".encode(), "text/own")
-        assert ProbeProxy("127.0.0.1", [scrape.path]).respond(scrape) == expected
+        response = ProbeProxy("127.0.0.1", [scrape.path]).respond(scrape)
+        assert response._replace(release=None) == expected
         assert ProbeProxy("127.0.0.1", [f"/{port}/metrics"]).respond(scrape).status == 403
         assert PROXY.respond(scrape).body == "UNKNOWN\n"
 
