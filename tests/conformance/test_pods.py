@@ -33,6 +33,11 @@ MENDED = {
         ("Dataplane web.h2c/spec/networking/inbound/1/tags/kuma.io~protocol", "http2"),
         ("MeshService web.h2c/spec/ports/0/appProtocol", "http2"),
     ],
+    # Kubernetes sends no requests to any port of a pod that is not ready (ADR 253).
+    "not-ready": [
+        ("Dataplane web.unready/spec/networking/inbound/0/health", {}),
+        ("Dataplane web.unready/spec/networking/inbound/0/state", "NotReady"),
+    ],
 }
 
 
