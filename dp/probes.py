@@ -23,6 +23,7 @@ from urllib.parse import quote, unquote, urljoin, urlsplit
 
 from dp.http.client import Address, Failed, Response, pass_address, request
 from dp.http.messages import NO_RESPONSE, Request, ServerResponse
+from mesh.proxies.declared_probes import has_header, lists_headers
 from mesh.proxies.types import PROBE_TTL
 
 TIMEOUT_S: Final = 1.0
@@ -43,6 +44,8 @@ _HARMLESS_HEADERS: Final = (
     "user-agent",
     "x-prometheus-scrape-timeout-seconds",
 )
+# The kubelet adds these to each probe.
+_KUBELET_HEADERS: Final = ("accept", "user-agent")
 HEALTHY: Final = ServerResponse(200, "HEALTHY\n")
 UNHEALTHY: Final = ServerResponse(503, "UNHEALTHY\n")
 UNKNOWN: Final = ServerResponse(503, "UNKNOWN\n")
@@ -58,7 +61,7 @@ _OWN_HEADERS: Final = frozenset(
 class ProbeProxy:
     """host: the proxy's own address, at which the application listens.
 
-    declared: the only paths to serve, with their queries, since these requests bypass mTLS; None for all.
+    declared: the only paths to serve, with their queries and headers, since these requests bypass mTLS; None for all.
     """
 
     host: str
@@ -67,14 +70,27 @@ class ProbeProxy:
 
     def respond(self, asked: Request) -> ServerResponse:
         """Return the state of the application that a path names."""
-        declared = next((path for path in self.declared or () if _normal(path) == _normal(asked.path)), "")
-        if self.declared is not None and not declared:
-            return UNDECLARED
-        if declared.startswith(SCRAPE):
+        if self.declared is None:
+            return self._probe(asked)
+        declared = [path for path in self.declared if _normal(path) == _normal(asked.path)]
+        if declared and declared[0].startswith(SCRAPE):
             # Not the client's spelling of the path, which the application might read differently.
-            return self._scrape(declared, asked.headers)
-        if declared and not any(_segments(path) == _segments(asked.path) for path in self.declared or ()):
+            return self._scrape(declared[0], asked.headers)
+        declared = [path for path in declared if _segments(path) == _segments(asked.path)]
+        if not declared:
             return UNDECLARED
+        if not any(map(lists_headers, declared)):
+            return self._probe(asked)
+        # The application may trust a header that only its sidecar can set for other requests.
+        headers = {
+            name: value
+            for name, value in asked.headers.items()
+            if name in _KUBELET_HEADERS
+            or any(has_header(path, name, value.encode("latin-1")) for path in declared)
+        }
+        return self._probe(Request(asked.path, headers), has_declared_headers=True)
+
+    def _probe(self, asked: Request, *, has_declared_headers: bool = False) -> ServerResponse:
         kind, _, rest = asked.path.partition("#")[0].removeprefix("/").partition("/")
         text, is_http = (rest, False) if kind in ("tcp", "grpc") else (kind, True)
         if not text.isdecimal() or not 1 <= int(text[:6]) <= 65535:
@@ -84,11 +100,10 @@ class ProbeProxy:
             for name, value in asked.headers.items()
             if name.startswith(_SETTINGS)
         }
-        timeout_s = _timeout_s(settings)
         if is_http:
-            return self._http(int(text), f"/{rest}", asked.headers, settings, timeout_s)
+            return self._http(int(text), f"/{rest}", asked.headers, settings, has_declared_headers)
         try:
-            with closing(self._connected(int(text), timeout_s)) as connection:
+            with closing(self._connected(int(text), _timeout_s(settings))) as connection:
                 is_healthy = kind == "tcp" or _serves(connection, settings.get("grpc-service", ""))
         except (OSError, EOFError):
             return UNHEALTHY
@@ -112,7 +127,12 @@ class ProbeProxy:
         return connection
 
     def _http(
-        self, port: int, path: str, headers: Mapping[str, str], settings: Mapping[str, str], timeout_s: float
+        self,
+        port: int,
+        path: str,
+        headers: Mapping[str, str],
+        settings: Mapping[str, str],
+        has_declared_headers: bool,
     ) -> ServerResponse:
         passed_on = {
             name: value
@@ -123,9 +143,12 @@ class ProbeProxy:
             passed_on["Host"] = settings["host"]
         scheme = "https" if settings.get("scheme", "").upper() == "HTTPS" else "http"
         is_hook = "hook" in settings
+        timeout_s = HOOK_TIMEOUT_S if is_hook else _timeout_s(settings)
+        # With other headers, the client could choose the target of a redirect, and so reach an undeclared path.
+        follows = has_declared_headers or passed_on.keys() <= set(_HARMLESS_HEADERS)
         try:
             response = self._get(
-                self._url(scheme, port, path), passed_on, HOOK_TIMEOUT_S if is_hook else timeout_s
+                self._url(scheme, port, path), passed_on, timeout_s, follows_redirects=follows
             )
         except Failed:
             # For the kubelet, a hook has succeeded if it gets any response.
@@ -163,10 +186,17 @@ class ProbeProxy:
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{scheme}://{host}:{port}{path}"
 
-    def _get(self, url: str, headers: Mapping[str, str], timeout_s: float, limit_bytes: int = 0) -> Response:
+    def _get(
+        self,
+        url: str,
+        headers: Mapping[str, str],
+        timeout_s: float,
+        *,
+        limit_bytes: int = 0,
+        follows_redirects: bool = True,
+    ) -> Response:
         """Request a URL of the application. Like the kubelet, follow redirects to the same host. Raises Failed."""
-        # With other headers, the client could choose the target of a redirect, and so reach an undeclared path.
-        redirects = _REDIRECTS if headers.keys() <= set(_HARMLESS_HEADERS) else ()
+        redirects = _REDIRECTS if follows_redirects else ()
         try:
             for _ in range(REQUESTS_MAX):
                 parts = urlsplit(url)

@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from kube.api.objects import Json
 from kube.injection.keys import PROBE_PORT, Refused
+from mesh.proxies.declared_probes import declaration
 
 PROBES: Final = ("startupProbe", "readinessProbe", "livenessProbe")
 DRAINED: Final = "/drained?timeout="
@@ -64,10 +65,13 @@ def through_virtual_probes(container: Json, port: int) -> None:
 
 
 def declared_paths(container: Json, port: int) -> Iterator[str]:
-    """Yield the paths that a container's probes and hooks request from the probe proxy, without spaces and `$`."""
+    """Yield what a container's probes and hooks request from the probe proxy, without spaces and `$`."""
     for _, _, kind, handler in _probes(container):
         if kind == "httpGet" and handler.get("port") == port:
-            yield quote(handler.get("path", ""), safe="/?=&%#")
+            headers = [
+                (each.get("name", ""), each.get("value", "")) for each in handler.get("httpHeaders") or ()
+            ]
+            yield declaration(quote(handler.get("path", ""), safe="/?=&%#"), headers)
 
 
 def http_hooks(container: Json) -> Iterator[tuple[str, Json]]:

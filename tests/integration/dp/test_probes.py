@@ -15,6 +15,7 @@ from dp.http.messages import NO_RESPONSE, Request, ServerResponse
 from dp.http.server import serve_http, tcp_socket
 from dp.http.threads import CLIENTS_MAX
 from dp.probes import ProbeProxy
+from mesh.proxies.declared_probes import declaration
 
 PROXY = ProbeProxy("127.0.0.1")
 
@@ -134,3 +135,23 @@ def test_a_redirect_is_followed_unless_the_client_could_have_chosen_its_target()
     with serve_http(listening, answer):
         assert probe(path) == (500, "UNHEALTHY\n")
         assert probe(path, host="shop.test") == (200, "HEALTHY\n")
+
+
+def test_in_a_pod_only_the_declared_headers_reach_the_application() -> None:
+    seen = []
+
+    def answer(asked: Request) -> ServerResponse:
+        seen.append({name: value for name, value in asked.headers.items() if name.startswith("x-")})
+        return ServerResponse(200)
+
+    listening = tcp_socket("127.0.0.1", 0, "")
+    path = f"/{listening.getsockname()[1]}/"
+    proxy = ProbeProxy(
+        "127.0.0.1", [declaration(path, [("X-Check", "deep")]), declaration("/1/", [("X-User", "a")])]
+    )
+    with serve_http(listening, answer):
+        proxy.respond(Request(path, {"x-check": "deep", "x-user": "a"}))
+        proxy.respond(Request(path, {"x-check": "other"}))
+    assert seen == [{"x-check": "deep"}, {}]
+    # Nor can a client make a probe wait for as long as a hook.
+    assert proxy.respond(Request("/1/", {"x-kuma-probes-hook": "preStop"})).status == 503

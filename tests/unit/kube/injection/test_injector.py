@@ -83,7 +83,7 @@ def test_the_runner_understands_its_variables(monkeypatch: pytest.MonkeyPatch, t
         "debug",
         "rbac:debug,upstream:info",
     )
-    assert (options.probe_port, options.probes) == (9001, ["/80/a%20b/%24%28HOME%29"])
+    assert (options.probe_port, options.probes) == (9001, ["/80/a%20b/%24%28HOME%29#headers="])
     assert (options.spire_socket, options.heap_bytes_max) == ("/run/spire/sockets/socket", 416 << 20)
     assert result.variables["A"] == "b=c"
 
@@ -193,7 +193,8 @@ def test_a_second_call_changes_only_what_a_later_webhook_has_added() -> None:
     second = injected(first.pod)
     assert second.container("app") == first.container("app")
     assert second.container("agent")["livenessProbe"]["httpGet"]["path"] == "/tcp/81"
-    assert second.variables["RAFTMESH_APPLICATION_PROBES"] == "/80/80/x /tcp/81"
+    declared = second.variables["RAFTMESH_APPLICATION_PROBES"].split()
+    assert [each.partition("#")[0] for each in declared] == ["/80/80/x", "/tcp/81"]
     assert second.container("kuma-sidecar")["image"] == "mirror.example/raftmesh:1"
     first.pod["spec"]["containers"].append({"name": "evader", "securityContext": {"runAsUser": 5678}})
     with pytest.raises(Refused, match="container evader: runs as user 5678"):

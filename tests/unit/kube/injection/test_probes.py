@@ -69,7 +69,8 @@ def test_without_the_probe_proxy_envoy_serves_the_http_probes() -> None:
 def test_a_hook_goes_through_the_probe_proxy(name: str) -> None:
     result = injected(pod({"name": "app", "lifecycle": {name: {"httpGet": {"port": 80, "path": "/hook"}}}}))
     assert result.container("app")["lifecycle"][name] == proxied("/80/hook", ("X-Kuma-Probes-Hook", name))
-    assert (result.variables["RAFTMESH_APPLICATION_PROBES"], result.warnings) == ("/80/hook", ())
+    paths = {each.partition("#")[0] for each in result.variables["RAFTMESH_APPLICATION_PROBES"].split()}
+    assert (paths, result.warnings) == ({"/80/hook"}, ())
     assert injected(result.pod) == result
 
 
