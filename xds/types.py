@@ -74,6 +74,7 @@ class SplitOptions(NamedTuple):
         bundle_prefixes: The ID prefixes of the trust domains in an inbound's trust bundle, which enforces them itself.
         denies_early: TCP connections are authorized at the end of the TLS handshake (xds/ecds/early_denial.py).
         discovers_inspectors: The listener filters of a MeshPassthrough can come and go without a drain.
+        omits_tags: The tags stay in the whole listener, for MeshProxyPatch. Envoy would drain it when they change.
     """
 
     http: HttpDiscovery = HttpDiscovery.MANAGER
@@ -83,6 +84,7 @@ class SplitOptions(NamedTuple):
     bundle_prefixes: tuple[str, ...] = ()
     denies_early: bool = False
     discovers_inspectors: bool = False
+    omits_tags: bool = False
 
 
 class Access(NamedTuple):

@@ -35,6 +35,9 @@ from xds.types import FILTER, LISTENER, ROUTE, Access, Encoded, HttpDiscovery, S
 METADATA = "io.raftmesh.drain"
 """The filter chain's metadata. Nothing reads it: it changes in order to make Envoy replace the chain."""
 
+TAGS_METADATA = "io.kuma.tags"
+"""The listener's metadata with the tags of its inbound or outbound."""
+
 SERVER_IDS_FILTER = "raftmesh.server_ids"
 """The network filter of a direct-access listener that names the identities of its server."""
 
@@ -124,6 +127,8 @@ class _Splitter:
         self._authorizers: list[str] = []
 
     def split(self) -> SplitListener:
+        if self._options.omits_tags:
+            self._listener.metadata.filter_metadata.pop(TAGS_METADATA, None)
         if self._options.discovers_inspectors:
             self._move_inspectors()
         chains = self._listener.filter_chains

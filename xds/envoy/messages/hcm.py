@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from xds.ecds.split import TAGS_METADATA
 from xds.envoy.draft import (
     ADS,
     Draft,
@@ -51,7 +52,7 @@ def listener(name: str, address: str, port: int, direction: str) -> Draft:
 
 def set_tags(draft: Draft, tags: Pairs | dict[str, str]) -> None:
     """Add tags to the metadata, where access logs and users find them."""
-    draft["metadata"] = {"filter_metadata": {"io.kuma.tags": Fields(dict(tags))}}
+    draft["metadata"] = {"filter_metadata": {TAGS_METADATA: Fields(dict(tags))}}
 
 
 def networks(ranges: tuple[tuple[str, int], ...]) -> Draft:

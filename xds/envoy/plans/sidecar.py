@@ -200,6 +200,7 @@ def _inbounds(
             caps_rto=client.caps_rto,
             listener_keepalive=client.listener_keepalive,
             denies_early=client.denies_early,
+            is_stable=client.has_stable_inbounds,
             security=security,
             proxy=proxy,
             source=source,

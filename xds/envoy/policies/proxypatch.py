@@ -24,6 +24,7 @@ from mesh.kinds.proxies.meshproxypatch import (
 )
 from mesh.work import spend
 from xds import proto
+from xds.ecds.split import TAGS_METADATA
 from xds.envoy.messages.json_patch import apply, merge_messages
 from xds.envoy.messages.native import read
 from xds.types import CLUSTER, LISTENER, ROUTE
@@ -34,7 +35,6 @@ HTTP_FILTER = "envoy.extensions.filters.network.http_connection_manager.v3.HttpF
 VIRTUAL_HOST = "envoy.config.route.v3.VirtualHost"
 LISTENER_MESSAGE = "envoy.config.listener.v3.Listener"
 CLUSTER_MESSAGE = "envoy.config.cluster.v3.Cluster"
-TAGS = "io.kuma.tags"
 
 Json = dict[str, Any]
 
@@ -120,7 +120,7 @@ def _matches(match: ClusterMatch | ListenerMatch | None, origin: str, name: str)
 
 
 def _has_tags(resource: Json, tags: Mapping[str, str] | None) -> bool:
-    own = resource.get("metadata", {}).get("filterMetadata", {}).get(TAGS, {})
+    own = resource.get("metadata", {}).get("filterMetadata", {}).get(TAGS_METADATA, {})
     return all(own.get(key) == value for key, value in (tags or {}).items())
 
 

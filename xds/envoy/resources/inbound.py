@@ -87,7 +87,9 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     http = HttpDiscovery.MANAGER if is_http(facts.protocol) else HttpDiscovery.NONE
     security = inbound.security
     prefixes = security.trust_prefixes if security and security.ca_secret == TRUST_BUNDLE_SECRET else ()
-    options = SplitOptions(http, bundle_prefixes=prefixes, denies_early=inbound.denies_early)
+    options = SplitOptions(
+        http, bundle_prefixes=prefixes, denies_early=inbound.denies_early, omits_tags=inbound.is_stable
+    )
     encoded = encode_listener(name, listener, options)
     if inbound.share is None or inbound.share.instances == 1:
         return encoded

@@ -20,6 +20,7 @@ LEAN_FEATURE = "feature-lean-stats"
 KEEPALIVE_FEATURE = "feature-listener-keepalive"
 DIRECT_IDENTITY_FEATURE = "feature-direct-access-identities"
 INSPECTOR_DISCOVERY_FEATURE = "feature-listener-filter-discovery"
+STABLE_INBOUND_FEATURE = "feature-stable-inbound-listeners"
 
 
 class Counting(IntFlag):
@@ -210,6 +211,11 @@ class Client:
     def discovers_inspectors(self) -> bool:
         """Whether its outbound passthrough listeners get their inspectors by ECDS. Adding that would drain them."""
         return INSPECTOR_DISCOVERY_FEATURE in self.features
+
+    @property
+    def has_stable_inbounds(self) -> bool:
+        """Whether its inbound listeners survive a change of their tags. Adding that later would drain them."""
+        return STABLE_INBOUND_FEATURE in self.features
 
     @property
     def lean_stats(self) -> bool:

@@ -35,6 +35,7 @@ from xds.model.inputs.client import (
     KEEPALIVE_FEATURE,
     LEAN_FEATURE,
     SCOPED_STATS_FEATURE,
+    STABLE_INBOUND_FEATURE,
     STATS_FEATURE,
 )
 from xds.server.ads_server import DELTA_METHOD, HEALTH_METHOD, HEALTH_SERVICE, SERVICE
@@ -55,6 +56,7 @@ ADDED = {
     EARLY_DENIAL_FEATURE,
     HTTP_FEATURE,
     INSPECTOR_DISCOVERY_FEATURE,
+    STABLE_INBOUND_FEATURE,
     "feature-delta-grpc",
 }
 STORED = {
