@@ -67,12 +67,18 @@ def inbound_ports(context: Context, pod: Pod, services: Sequence[Service]) -> li
     """
     of_application = [service for service in services if ZONE_PROXY_TYPE not in service.labels]
     current = [port for service in of_application for port in _while_switching(context, pod, service)]
-    stored = [_stored_port(context, pod, inbound) for inbound in _stored_inbounds(context, pod)]
+    inbounds = _stored_inbounds(context, pod)
+    stored = [_stored_port(context, pod, inbound) for inbound in inbounds if inbound.port != RESERVED_PORT]
     retained = list(_retained(context, stored, current, services))[-RETAINED_MAX:]
     # The first inbound of a port gives its listener its tags, and other tags would close its connections.
     positions = {port.key: position for position, port in enumerate(stored)}
     ports = [port for port in (*current, *retained) if not is_ignored(port.service)]
     return sorted(ports, key=lambda port: positions.get(port.key, len(stored)))
+
+
+def has_own_service_tag(context: Context, pod: Pod) -> bool:
+    """Return whether a pod has run without a Service, so that permissions know it by the name of its owner."""
+    return any(inbound.port == RESERVED_PORT and inbound.tags for inbound in _stored_inbounds(context, pod))
 
 
 def _while_switching(context: Context, pod: Pod, service: Service) -> Iterable[ServedPort]:
@@ -93,8 +99,7 @@ def _stored_inbounds(context: Context, pod: Pod) -> list[Inbound]:
     if stored is None or stored.labels.get(POD_UID) != pod.uid or stored.spec.networking is None:
         return []
     needs_tags = mesh is not None and context.has_tags(mesh)
-    inbounds = (inbound for inbound in stored.spec.networking.inbound if inbound.port != RESERVED_PORT)
-    return [inbound for inbound in inbounds if inbound.tags or not needs_tags]
+    return [inbound for inbound in stored.spec.networking.inbound if inbound.tags or not needs_tags]
 
 
 def _stored_port(context: Context, pod: Pod, inbound: Inbound) -> ServedPort:

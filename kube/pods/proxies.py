@@ -12,7 +12,7 @@ from kube.pods.annotations import Annotations, is_on, role_of
 from kube.pods.context import Context, Derived, as_tags, chosen
 from kube.pods.differences import undeclared_ports, unlisted_ports
 from kube.pods.objects import Pod, Service
-from kube.pods.ports import ServedPort, inbound_ports, ports_of, with_implied_ports
+from kube.pods.ports import ServedPort, has_own_service_tag, inbound_ports, ports_of, with_implied_ports
 from kube.pods.protocols import protocol_of
 from kube.pods.services import (
     ZONE_PROXY_TYPE,
@@ -154,6 +154,10 @@ class _Derivation:
         # A Service without ports gives a pod no name, so permissions know it by that of its owner.
         if not listeners and all(port.service.is_portless for port in served):
             inbounds.insert(0, self._without_service())
+        elif not listeners and has_tags and has_own_service_tag(self._context, pod):
+            # The first inbound names the pod in metrics and logs.
+            is_selected = any(port.is_active for port in served)
+            inbounds.insert(len(inbounds) if is_selected else 0, self._without_service())
         if not has_tags:
             inbounds = list({inbound.port: replace(inbound, tags=None) for inbound in inbounds}.values())
         if self.role == "delegated":

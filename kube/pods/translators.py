@@ -8,7 +8,7 @@ from functools import partial
 
 import msgspec
 
-from kube.api.endpoint_slices import SLICES
+from kube.api.endpoint_slices import SLICES, EndpointState
 from kube.api.objects import NAMESPACES, NODE, POD, SERVICE, ApiKind, ApiObject, Json, Watch
 from kube.pods.annotations import role_of
 from kube.pods.any_pod import AnyPod
@@ -88,7 +88,9 @@ def translate_service(service: Service, inputs: Inputs) -> Translation:
     """Return the MeshService and the cluster IP of a Service, or the public address of a zone ingress."""
     context = context_of(inputs, service.namespace)
     switch = context.switch(service.name)
+    skips_stages = False
     if switch is not None and switch.stage < Stage.SWITCHED:
+        skips_stages = not _is_worth_waiting(switch.former, service, inputs)
         service = service.with_targets_of(switch.former)
     if ZONE_PROXY_TYPE in service.labels or not context.injects:
         pods = inputs.values(PODS, service.namespace)
@@ -96,7 +98,19 @@ def translate_service(service: Service, inputs: Inputs) -> Translation:
         roles = ("delegated", "builtin", "ingress", "egress")
         pods = [pod for role in roles for pod in inputs.lookup(PODS, service.namespace, "role", role)]
     selected = [pod for pod in pods if service.selects(pod)]
-    return _translation(derive_service(context, service, selected, partial(_unmeshed_pods, service, inputs)))
+    derived = derive_service(context, service, selected, partial(_unmeshed_pods, service, inputs))
+    return _translation(derived)._replace(skips_stages=skips_stages)
+
+
+def _is_worth_waiting(former: Service, new: Service, inputs: Inputs) -> bool:
+    """Whether a sidecar has yet to open a port for a switch, and the former side can serve in the meantime."""
+    pods = list(inputs.values(PODS, new.namespace))
+    new_pods = [pod for pod in pods if new.selects(pod)]
+    if new_pods and former.ports == new.ports and all(map(former.selects, new_pods)):
+        return False
+    states = {pod.state for pod in pods if former.selects(pod)}
+    states |= {pod.state for pod in _unmeshed_pods(former, inputs)}
+    return bool(states - {EndpointState.UNREADY})
 
 
 def _unmeshed_pods(service: Service, inputs: Inputs) -> list[AnyPod]:

@@ -242,6 +242,8 @@ class KubernetesSync:
             self._copies.note_change(key)
             self._context.enqueue(key)
 
+        if graph.translation(source).skips_stages:
+            self._transitions[source.translator].skip_to_last_stage(source.ref)
         for event in graph.translation(source).events:
             if event not in old_events:
                 self._emit(source, event)

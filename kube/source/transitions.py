@@ -73,6 +73,12 @@ class Transitions(Generic[T]):
         self.objects.put(ref, "", Transition(former))
         return True
 
+    def skip_to_last_stage(self, ref: Ref) -> None:
+        """Put the new state into effect now. The pending call of `advance` then ends the transition."""
+        running = self.objects.get(*ref)
+        if running is not None and running.stage < Stage.SWITCHED:
+            self.objects.put(ref, "", Transition(running.former, Stage.SWITCHED))
+
     def advance(self, ref: Ref, now: float) -> float | None:
         """Enter the next stage if it is due. Returns the time of the next call, or None after the last stage."""
         running = self.objects.get(*ref)

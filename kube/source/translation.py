@@ -54,6 +54,7 @@ class Translation(NamedTuple):
         initial: Resources to create once, along with a new desired resource, such as the default policies of a Mesh.
             They never overwrite existing resources, and Kubernetes does not manage them afterwards.
         hands_over: Whether Kubernetes stops managing the `kept` resources, so that they outlive the object.
+        skips_stages: Whether the object's transition goes to its last stage at once, because waiting would not help.
         detail: Any data that the translator wants to pass to its own `report` function.
     """
 
@@ -64,6 +65,7 @@ class Translation(NamedTuple):
     refusal: str = ""
     initial: Sequence[Resource] = ()
     hands_over: bool = False
+    skips_stages: bool = False
     detail: Any = None
 
 

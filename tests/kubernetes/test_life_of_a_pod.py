@@ -76,6 +76,21 @@ async def test_a_selector_switches_between_blue_and_green(shop: Shop) -> None:
         await load.until_served("blue")
 
 
+@with_and_without
+async def test_a_pod_and_its_service_move_to_another_label(shop: Shop) -> None:
+    labelled = pod("v1", server())
+    labelled["metadata"]["labels"]["old"] = "yes"
+    # A listener that drains would close the open connection within this test.
+    labelled["metadata"]["annotations"] = {"kuma.io/sidecar-drain-time": "2s"}
+    await shop.start(service(old="yes"), labelled)
+    await shop.ready("v1")
+    async with shop.traffic() as load:
+        await shop.kubectl("label", "pod", "v1", "new=yes")
+        await shop.apply(service(new="yes"))
+        await shop.kubectl("label", "pod", "v1", "old-")
+        await load.until_served("v1", 300)
+
+
 @pytest.mark.parametrize("mesh", [NO_MESH, README_MESH, "strict-by-tags"])
 async def test_the_last_pod_serves_after_its_eviction_until_another_is_ready(shop: Shop) -> None:
     lingering = server("old", lifecycle=LINGERING)
@@ -196,6 +211,13 @@ PROBES = {
     "bad-http": {"httpGet": {"port": APP_PORT, "path": "/status/500"}},
     "good-redirect": {"httpGet": {"port": APP_PORT, "path": "/redirect/status/200"}},
     "bad-redirect": {"httpGet": {"port": APP_PORT, "path": "/redirect/status/500"}},
+    "bad-redirect-with-host": {
+        "httpGet": {
+            "port": APP_PORT,
+            "path": "/redirect/status/500",
+            "httpHeaders": [{"name": "Host", "value": "shop.test"}],
+        }
+    },
     "good-tcp": {"tcpSocket": {"port": APP_PORT}},
     "bad-tcp": {"tcpSocket": {"port": 1}},
     "good-grpc": {"grpc": {"port": GRPC_PORT}},

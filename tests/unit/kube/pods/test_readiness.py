@@ -110,9 +110,10 @@ def test_a_switch_opens_the_new_port_first_and_never_closes_the_old_one(
 
     for stage, expected in zip(Stage, ([1], [1], [2]), strict=True):
         zone = zone_of([*pods, switching(blue, green, stage)], [of], zone)
-        assert (called(zone), ports(zone), ports(zone, "web-2")) == (expected, [8080], [8080])
+        assert (called(zone), ports(zone)) == (expected, [8080])
+        (opened,) = (each for each in inbounds(zone, "web-2") if each["port"] == 8080)
         assert identities(zone) == identities(before) | identities(after)
-        assert (inbounds(zone, "web-2")[0].get("state") == "NotReady") == (stage is Stage.PREPARING)
+        assert (opened.get("state") == "NotReady") == (stage is Stage.PREPARING)
     zone = zone_of([*pods, green], [of], zone)
     assert (called(zone), identities(zone)) == ([2], identities(after))
     assert inbounds(zone) == [inbounds(before)[0] | {"state": "NotReady", "health": {}}]
@@ -142,3 +143,16 @@ def test_a_service_without_ports_has_those_of_its_pod_which_keeps_its_identity()
     ]
     (name,) = zone.names("MeshService")
     assert [each["port"] for each in zone.get("MeshService", name)["spec"]["ports"]] == [8080]
+
+
+def test_a_pod_without_a_service_keeps_its_identity_when_one_selects_it() -> None:
+    def services(zone: Zone) -> list[str]:
+        return [each["tags"]["kuma.io/service"] for each in inbounds(zone)]
+
+    alone = zone_of([namespace(), pod()], [EXCLUSIVE])
+    selected = zone_of([namespace(), pod(), service()], [EXCLUSIVE], alone)
+    assert services(selected) == ["web_shop_svc_80", "web-1_shop_svc"]
+    assert services(zone_of([namespace(), pod()], [EXCLUSIVE], selected)) == [
+        "web-1_shop_svc",
+        "web_shop_svc_80",
+    ]

@@ -36,3 +36,11 @@ def test_a_second_change_starts_over_from_what_callers_use() -> None:
     transitions.advance(WEB, 300.0)
     transitions.note_change(WEB, "red", "green")
     assert transitions.objects.get(*WEB) == Transition("red", Stage.PREPARING)
+
+
+def test_a_transition_that_skips_to_its_last_stage_still_ends() -> None:
+    transitions = from_blue_to_green()
+    due_at = transitions.advance(WEB, 0.0)
+    transitions.skip_to_last_stage(WEB)
+    assert transitions.objects.get(*WEB) == Transition("blue", Stage.SWITCHED)
+    assert due_at is not None and transitions.advance(WEB, due_at) is None
