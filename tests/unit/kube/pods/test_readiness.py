@@ -103,7 +103,7 @@ def test_a_switch_opens_the_new_port_first_and_never_closes_the_old_one(
     zone = before = zone_of([*pods, blue], [of])
     pods[1] = BLUE | {"metadata": BLUE["metadata"] | {"deletionTimestamp": deleted_at}}
     pods.append(endpoint_slice("web", {"web-2": READY}))
-    after = zone_of([*pods, green], [of])
+    after = zone_of([*pods, green], [of], before)
 
     def identities(of_zone: Zone) -> set[str]:
         return {each["value"] for each in of_zone.get("MeshService", "web.shop")["spec"]["identities"]}
