@@ -11,6 +11,8 @@ from collections.abc import Iterator, Mapping
 from itertools import chain, islice
 from typing import Any
 
+import msgspec
+
 from mesh import signing_secrets
 from mesh.admission import collectors
 from mesh.documents.codec import unknown_fields
@@ -56,6 +58,9 @@ def outbound_namespace_errors(document: Mapping[str, Any], resource: Resource) -
     """Refuse a `namespace` in an outbound. Decoding drops it, and the name alone means another service."""
     networking = resource.spec.networking if DATAPLANE.owns(resource) else None
     if networking is None or not any(outbound.backend_ref for outbound in networking.outbound):
+        return
+    # Finding the unknown fields costs as much as decoding the document.
+    if b'"namespace"' not in msgspec.json.encode(document):
         return
     # The document that a proxy sends may lack its type.
     for path in unknown_fields({**document, "type": resource.kind}):
