@@ -23,6 +23,7 @@ from dp.opa import find_opa
 from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
+from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
 from mesh.proxies.types import PROBE_FEATURE
 from mesh.tasks.backoff import Backoff
 from raftmesh_api.transport.tls import verifying_context
@@ -47,6 +48,7 @@ FEATURES = (
     "feature-tcp-accesslog-via-named-pipe",
     "feature-no-kafka-filter",
     PROBE_FEATURE,
+    SHARED_PARTS_FEATURE,
 )
 # The runner renews its token, and Envoy's next stream has the new one.
 RENEWAL_FEATURE = "feature-token-renewal"

@@ -75,6 +75,7 @@ class SplitOptions(NamedTuple):
         denies_early: TCP connections are authorized at the end of the TLS handshake (xds/ecds/early_denial.py).
         discovers_inspectors: The listener filters of a MeshPassthrough can come and go without a drain.
         omits_tags: The tags stay in the whole listener, for MeshProxyPatch. Envoy would drain it when they change.
+        prefix: Begins the names of the parts, in place of the listener's name.
     """
 
     http: HttpDiscovery = HttpDiscovery.MANAGER
@@ -85,6 +86,7 @@ class SplitOptions(NamedTuple):
     denies_early: bool = False
     discovers_inspectors: bool = False
     omits_tags: bool = False
+    prefix: str = ""
 
 
 class Access(NamedTuple):

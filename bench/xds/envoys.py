@@ -27,11 +27,13 @@ from collections.abc import Callable, Iterable, Sequence
 from hpack import Encoder
 
 from chaos.fake_envoy import references
+from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
 from tests.support.xds import frames as wire
 from tests.support.xds.ads_frames import HEADERS, SETTINGS
 from tests.support.xds.frames import Frames, Messages, field, fields, frame, grpc_message, payload
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.limits import FRAME_BYTES
+from xds.model.inputs.client import STABLE_INBOUND_FEATURE
 from xds.proto import serialize, struct
 from xds.server import stat_reports
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
@@ -42,6 +44,8 @@ FEATURES = [
     "feature-strict-inbound-ports",
     TCP_FEATURE,
     HTTP_FEATURE,
+    STABLE_INBOUND_FEATURE,
+    SHARED_PARTS_FEATURE,
 ]
 READ_BYTES = 1 << 18
 

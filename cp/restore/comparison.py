@@ -16,9 +16,9 @@ from cp.proxies.lifecycle.node_identity import is_proxyless_node
 from cp.restore.reconnections import Address, HoldReason
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.naming import admin_name
+from mesh.proxies.listener_parts import prefix_of
 from mesh.proxies.types import SERVER_LISTENER
 from xds import demand_requests
-from xds.ecds.split import listener_of
 from xds.envoy.observability.admin import ADMIN_SECRET
 from xds.envoy.resources import dynamic_config
 from xds.proto import msg
@@ -108,7 +108,7 @@ def _is_from_on_demand_loading(
     if type_url == CLUSTER and name.startswith(demand_requests.PREFIX):
         return True
     if change == "added":
-        return name in unloaded or listener_of(name) in unloaded or _is_newly_dialed(difference, session)
+        return name in unloaded or prefix_of(name) in unloaded or _is_newly_dialed(difference, session)
     serves_dns_table = type_url == LISTENER and name in (dynamic_config.NAME, dynamic_config.UNIFIED_NAME)
     if serves_dns_table and change == "replaced":
         # The table changes with the loaded destinations. The other settings in this listener must be equal.

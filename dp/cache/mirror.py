@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from google.protobuf import descriptor_pb2, message_factory
 
+from mesh.proxies.listener_parts import prefix_of, shared_prefix
 from mesh.proxies.types import CACHED_EPOCHS, CACHED_WATERMARKS, split_watermark
 
 _FILES = descriptor_pb2.FileDescriptorSet.FromString(Path(__file__).with_name("messages.bin").read_bytes())
@@ -76,8 +77,9 @@ class _WarmingListeners:
 
     def __init__(self, resources: Resources) -> None:
         self._resources = resources
-        # By the name of the listener: its newest and its former version, and the parts that Envoy has asked for.
+        # By the name of the listener: its newest and its former version.
         self._versions: dict[str, list[bytes]] = {}
+        # The parts that Envoy has asked for, by the prefix of their names.
         self._parts: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)
 
     def replace(self, name: str, listener: bytes | None) -> None:
@@ -95,18 +97,18 @@ class _WarmingListeners:
             return sum(map(self._choose_version, names))
         if not type_url.endswith(_PART_TYPES):
             return 0
-        listeners = set()
+        prefixes = set()
         for name in names:
-            # A part is named LISTENER/PART (xds/ecds/split.py).
-            listener = name.rpartition("/")[0]
-            self._parts[listener].add((type_url, name))
-            listeners.add(listener)
+            self._parts[prefix_of(name)].add((type_url, name))
+            prefixes.add(prefix_of(name))
+        listeners = [name for name in self._versions if name in prefixes or shared_prefix(name) in prefixes]
         return sum(map(self._choose_version, listeners))
 
     def _choose_version(self, name: str) -> bool:
         if name not in self._versions:
             return False
-        missing = [part.encode() for url, part in self._parts[name] if part not in self._resources[url]]
+        parts = self._parts[name] | self._parts[shared_prefix(name)]
+        missing = [part.encode() for url, part in parts if part not in self._resources[url]]
         cached = self._resources[_LISTENER]
         before = cached.pop(name, None)
         for version in self._versions[name]:

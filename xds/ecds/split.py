@@ -106,9 +106,19 @@ def as_listener_variant(listener: Encoded, plain: Encoded) -> Encoded:
     return as_variant(LISTENER, listener, plain)._replace(split=split)
 
 
-def listener_of(part: str) -> str:
-    """Return the name of the listener from which a filter or a route configuration was split."""
-    return part.rpartition("/")[0]
+def with_own_fields(shared: Encoded, name: str, fields: bytes) -> Encoded:
+    """Return one proxy's listener, without splitting it again.
+
+    Args:
+        shared: A result of `encode_listener` with the options `prefix` and `omits_tags`.
+        fields: An encoded Listener with the name, the address and the tags.
+    """
+    split = shared.split
+    assert split is not None
+    whole = msg_of_url(LISTENER).FromString(fields + shared.body)
+    rest = msg_of_url(LISTENER).FromString(fields + split.listener.body)
+    rest.metadata.filter_metadata.pop(TAGS_METADATA, None)
+    return encode(LISTENER, name, whole)._replace(split=replace(split, listener=encode(LISTENER, name, rest)))
 
 
 class _Splitter:
@@ -135,7 +145,7 @@ class _Splitter:
         authorizers = [self._split_chain(chain) for chain in chains]
         if self._route_suffixes:
             # Chains with a discovered connection manager must be replaced all together (ADR 147).
-            version = version_of(serialize(self._listener))
+            version = self._version()
             for chain in chains:
                 chain.metadata.filter_metadata[METADATA]["listener"] = version
             authorizers = [tuple(self._access)] * len(chains)
@@ -150,6 +160,12 @@ class _Splitter:
             has_http=self._has_http,
         )
 
+    def _version(self) -> str:
+        """The hash of the remaining listener. A shared one has the same with and without a proxy's own fields."""
+        if self._options.prefix:
+            return version_of(b"".join(map(serialize, self._listener.filter_chains)))
+        return version_of(serialize(self._listener))
+
     def _split_chain(self, chain: Any) -> tuple[str, ...]:
         if not chain.filters or (self._options.only_tls_chains and not chain.HasField("transport_socket")):
             return ()
@@ -158,7 +174,8 @@ class _Splitter:
         clients = (
             chain.name.encode() + serialize(chain.filter_chain_match) + chain.transport_socket.name.encode()
         )
-        self._prefix = f"{self._name}/{version_of(clients)}." if clients else f"{self._name}/"
+        listener = self._options.prefix or self._name
+        self._prefix = f"{listener}/{version_of(clients)}." if clients else f"{listener}/"
         self._authorizers = []
         if self._is_inbound:
             self._move_connection_limit(chain)

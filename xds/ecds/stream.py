@@ -15,8 +15,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from mesh.proxies.listener_parts import prefix_of
 from xds.ecds.access import from_token, is_revoked
-from xds.ecds.split import METADATA, listener_of
+from xds.ecds.split import METADATA
 from xds.encode import as_variant, encode, version_of, with_version
 from xds.proto import msg_of_url
 from xds.types import FILTER, LISTENER, ROUTE, Access, Delta, Encoded, Snapshot, SplitListener
@@ -87,6 +88,8 @@ class FilterDiscovery:
         # By the name of the listener, and by the names of its route configurations.
         self._splits: dict[str, SplitListener] = {}
         self._route_owners: dict[str, SplitListener] = {}
+        # The listeners whose parts are not named after them, by the prefix of those names.
+        self._by_prefix: dict[str, str] = {}
         # By the name of the filter or route configuration.
         self._presented: dict[str, str] = {}
         self._sent: dict[str, _Grant] = {}
@@ -114,7 +117,7 @@ class FilterDiscovery:
         """Record that the current versions of these resources were sent, so connections may begin under them."""
         for resource in resources:
             if has_generation(resource):
-                access = self._splits[listener_of(resource.name)].access[resource.name]
+                access = self._splits[self._listener_of(resource.name)].access[resource.name]
                 self._sent[resource.name] = _Grant(_generation_in(resource.version), access)
 
     def accepted(self, versions: Mapping[str, str]) -> None:
@@ -127,7 +130,7 @@ class FilterDiscovery:
             generation = _generation_in(version)
             if name in self._sent and generation != self._accepted_generations.get(name, ""):
                 self._accepted_generations[name] = generation
-                listeners.add(listener_of(name))
+                listeners.add(self._listener_of(name))
         for name in sorted(listeners):
             self._update_listener(name)
 
@@ -146,6 +149,10 @@ class FilterDiscovery:
 
     # --- resources -------------------------------------------------------------------------------
 
+    def _listener_of(self, part: str) -> str:
+        prefix = prefix_of(part)
+        return self._by_prefix.get(prefix, prefix)
+
     def _original(self, type_url: str, name: str) -> Encoded | None:
         assert self._whole is not None
         return self._whole.get(type_url, _NOTHING).get(name)
@@ -160,11 +167,14 @@ class FilterDiscovery:
     def _update_listener(self, name: str) -> None:
         whole = self._original(LISTENER, name)
         split = split_for(whole, self._features)
-        if (before := self._splits.pop(name, None)) is not None:
-            self._drop_parts(before, split)
+        self._release(name, split)
         if split is None:
             self._serve(LISTENER, name, whole)
             return
+        if prefix := split.options.prefix:
+            # After a change of the proxy's address, the new listener may come before the removal of the former one.
+            self._release(self._by_prefix.get(prefix, name), split)
+            self._by_prefix[prefix] = name
         self._splits[name] = split
         for part, resource in split.filters.items():
             access = split.access.get(part)
@@ -176,7 +186,12 @@ class FilterDiscovery:
             self._update_routes(part)
         self._serve(LISTENER, name, self._with_generations(split))
 
-    def _drop_parts(self, before: SplitListener, after: SplitListener | None) -> None:
+    def _release(self, listener: str, after: SplitListener | None) -> None:
+        """Forget a listener's split, and stop serving those of its parts that its successor lacks."""
+        before = self._splits.pop(listener, None)
+        if before is None:
+            return
+        self._by_prefix.pop(before.options.prefix, None)
         for part in before.filters:
             if after is None or part not in after.filters:
                 self._serve(FILTER, part, None)

@@ -45,6 +45,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     listener_keepalive: bool = False  # see Client
     denies_early: bool = False  # see Client
     is_stable: bool = False  # see Client.has_stable_inbounds
+    shares_parts: bool = False  # see Client
     original_source: bool = False
     answers_checks: bool = False
     requires_mtls: bool = False

@@ -17,10 +17,10 @@ from cp.proxies.lifecycle.node_identity import key_of
 from mesh import naming
 from mesh.kinds.observability.insights import DiscoverySubscription, host_conditions
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.proxies.listener_parts import prefix_of
 from mesh.proxies.types import SERVER_LISTENER
 from mesh.resource import Resource, is_proxyless
 from mesh.view import View
-from xds.ecds.split import listener_of
 from xds.protocol.effects import Acked, Effect, Nacked
 from xds.protocol.session import Session
 from xds.server.stream import Stream
@@ -78,7 +78,7 @@ def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[i
     if not names:
         return
     if type_url in (FILTER, ROUTE):
-        yield from _ports(LISTENER, set(map(listener_of, names)), proxy)
+        yield from _ports(LISTENER, set(map(prefix_of, names)), proxy)
     if type_url == LISTENER:
         yield from (int(found[1]) for name in names if (found := _WITH_PORT.fullmatch(name)))
     networking = proxy.spec.networking

@@ -190,6 +190,8 @@ def _inbounds(
 ) -> Iterator[Inbound]:
     preserves_address = client.redirect is not None and client.redirect.preserves_client_address
     networks = facts.networks
+    # With several addresses, a port may have several listeners, whose parts need different names.
+    shares_parts = client.shares_parts and not networks
     for inbound in facts.inbounds:
         planned = Inbound(
             facts=inbound,
@@ -201,6 +203,7 @@ def _inbounds(
             listener_keepalive=client.listener_keepalive,
             denies_early=client.denies_early,
             is_stable=client.has_stable_inbounds,
+            shares_parts=shares_parts and inbound.address == facts.address,
             security=security,
             proxy=proxy,
             source=source,

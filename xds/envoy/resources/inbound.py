@@ -5,9 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from mesh.naming import ALPN_CHECK, TRUST_BUNDLE_SECRET, contextual
+from mesh.proxies.listener_parts import shared_prefix
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 from mesh.resource import SERVICE_TAG, ZONE_TAG
-from xds.ecds.split import as_listener_variant, encode_listener
+from xds.ecds.split import as_listener_variant, encode_listener, with_own_fields
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, copy_draft, duration, named_extension, seconds, serialized, wrap_value
@@ -79,22 +80,40 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     facts, name = inbound.facts, inbound.listener_name
     # Without HTTP, the statistics of permissions are named after the listener's address.
     address = "" if is_http(facts.protocol) or inbound.security is None else facts.address
-    shared = _listener_body(ctx, _reduced(inbound, address, "", ((SERVICE_TAG, facts.service),)))
-    listener = msg(hcm.LISTENER).FromString(_listener_head(ctx, name, facts, inbound.envoy_zone) + shared)
-    if inbound.redirect_port:
-        listener.address.socket_address.port_value = inbound.redirect_port
-    # At a TCP port, only the chain for liveness checks has HTTP.
-    http = HttpDiscovery.MANAGER if is_http(facts.protocol) else HttpDiscovery.NONE
-    security = inbound.security
-    prefixes = security.trust_prefixes if security and security.ca_secret == TRUST_BUNDLE_SECRET else ()
-    options = SplitOptions(
-        http, bundle_prefixes=prefixes, denies_early=inbound.denies_early, omits_tags=inbound.is_stable
-    )
-    encoded = encode_listener(name, listener, options)
+    common = _reduced(inbound, address, "", ((SERVICE_TAG, facts.service),))
+    head = _listener_head(ctx, name, facts, inbound.envoy_zone)
+    if inbound.shares_parts:
+        encoded = with_own_fields(_shared_listener(ctx, common), name, head)
+    else:
+        listener = msg(hcm.LISTENER).FromString(head + _listener_body(ctx, common))
+        if inbound.redirect_port:
+            listener.address.socket_address.port_value = inbound.redirect_port
+        encoded = encode_listener(name, listener, _split_options(inbound))
     if inbound.share is None or inbound.share.instances == 1:
         return encoded
     alone = replace(inbound, share=inbound.share._replace(instances=1))
     return as_listener_variant(encoded, inbound_listener(ctx, alone))
+
+
+@derivation
+def _shared_listener(ctx: Context, inbound: Inbound) -> Encoded:
+    """The listener without a name, address and tags, which is split once for all instances of a service."""
+    listener = msg(hcm.LISTENER).FromString(_listener_body(ctx, inbound))
+    listener.traffic_direction = "INBOUND"
+    prefix = shared_prefix(inbound.listener_name)
+    return encode_listener(prefix, listener, _split_options(inbound)._replace(prefix=prefix))
+
+
+def _split_options(inbound: Inbound) -> SplitOptions:
+    security = inbound.security
+    prefixes = security.trust_prefixes if security and security.ca_secret == TRUST_BUNDLE_SECRET else ()
+    return SplitOptions(
+        # At a TCP port, only the chain for liveness checks has HTTP.
+        http=HttpDiscovery.MANAGER if is_http(inbound.facts.protocol) else HttpDiscovery.NONE,
+        bundle_prefixes=prefixes,
+        denies_early=inbound.denies_early,
+        omits_tags=inbound.is_stable,
+    )
 
 
 @derivation

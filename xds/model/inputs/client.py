@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum, IntFlag
 from typing import NamedTuple
 
+from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
 from mesh.proxies.types import EARLY_DENIAL_FEATURE, PROBE_FEATURE
 from mesh.records.loading import DELTA_FEATURE
 from xds.demand_requests import OnDemandRequest
@@ -216,6 +217,11 @@ class Client:
     def has_stable_inbounds(self) -> bool:
         """Whether its inbound listeners survive a change of their tags. Adding that later would drain them."""
         return STABLE_INBOUND_FEATURE in self.features
+
+    @property
+    def shares_parts(self) -> bool:
+        """Whether the filters and routes of its inbounds are named without its address (ADR 256)."""
+        return self.has_stable_inbounds and SHARED_PARTS_FEATURE in self.features
 
     @property
     def lean_stats(self) -> bool:

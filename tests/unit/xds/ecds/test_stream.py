@@ -11,13 +11,13 @@ import pytest
 from chaos.builders import policy
 from chaos.fake_envoy import FakeEnvoy
 from chaos.harness.mesh import permission
+from mesh.proxies.listener_parts import prefix_of
 from mesh.registry import policies_with
 from tests.applications.policy_changes import ROWS
 from tests.support.policies.tokens import FIXED_JWKS
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, TCP_IN, Sidecar
 from tests.support.xds.envoy.worlds import node
 from xds.ecds.access import HTTP_RBAC, WITH_MATCHER
-from xds.ecds.split import listener_of
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.limits import RETRY_RELATED_S, RETRY_S_MAX
 from xds.proto import msg, serialize
@@ -207,7 +207,7 @@ def test_a_filter_is_never_removed() -> None:
     proxy = Proxy(by_tags("a"))
     snapshot = {**snapshot_with(by_tags("a")), LISTENER: {}}
     responses = proxy.session.update(snapshot, [Delta(LISTENER, (), (TCP_IN,))], 0)
-    assert TCP_IN in map(listener_of, proxy.envoy.subscribed[FILTER])
+    assert TCP_IN in map(prefix_of, proxy.envoy.subscribed[FILTER])
     assert [response.type_url for response in responses if isinstance(response, Send)] == [LISTENER]
 
 
@@ -229,7 +229,7 @@ def test_a_rejected_filter_stays_rejected_although_envoy_skips_what_it_has_seen(
     proxy.envoy.judge = judge
     proxy.change(log)
     rejected = set(proxy.session.status.of(FILTER).rejections)
-    assert set(map(listener_of, rejected)) == INBOUNDS
+    assert set(map(prefix_of, rejected)) == INBOUNDS
 
     for now in (1, 2):
         proxy.reconnect(log, now=now)
@@ -263,4 +263,4 @@ def test_all_filters_with_an_unopened_file_are_rejected_at_once() -> None:
     proxy.deliver(proxy.session.receive(serialize(nack), 0))
 
     sent_again = [name for type_url, names, _ in proxy.envoy.received if type_url == FILTER for name in names]
-    assert list(map(listener_of, sent_again)) == [TCP_IN]
+    assert list(map(prefix_of, sent_again)) == [TCP_IN]

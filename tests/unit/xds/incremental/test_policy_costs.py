@@ -5,28 +5,33 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from unittest import mock
 
 import pytest
 
 from chaos.builders import mesh_service, policy
 from mesh.admission.defaults import default_policies
+from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
 from mesh.view import View
 from tests.support.peers import documents
 from tests.support.peers.documents import INSTANCES, MESH, PORT, Change, Json
 from tests.support.xds.envoy.worlds import node, resource
+from xds import encode
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.inputs.client import STABLE_INBOUND_FEATURE
 from xds.types import Delta
 
 PROXIES = 40
 SERVICES = PROXIES // INSTANCES
 PLANS = {"policy_sets.proxy_sets", "sidecar._outline", "sidecar.sidecar_plan"}
+FEATURES = [STABLE_INBOUND_FEATURE, SHARED_PARTS_FEATURE]
 OF_S1 = {"kind": "MeshSubset", "tags": {"kuma.io/service": "s1"}}
 
 
 class Mesh:
     """The mesh of the benchmark `peers`. told: what each proxy was notified of since the last change."""
 
-    def __init__(self) -> None:
+    def __init__(self, connected: int = PROXIES) -> None:
         services = (mesh_service(f"s{n}", PORT, mesh=MESH) for n in range(SERVICES))
         proxies = (documents.dataplane(n, PROXIES) for n in range(PROXIES))
         stored = [resource(each) for each in (*documents.settings(), *services, *proxies)]
@@ -34,8 +39,10 @@ class Mesh:
         self.slices: deque[Callable[[], None]] = deque()
         self.source = DerivedConfigSource(self.view, later=self.slices.append)
         self.told: dict[int, list[Sequence[Delta]]] = {}
-        for number in range(PROXIES):
-            self.source.connect(node(f"dp-{number}", mesh=MESH), partial(self._hear, number))
+        for number in range(connected):
+            self.source.connect(
+                node(f"dp-{number}", mesh=MESH, features=FEATURES), partial(self._hear, number)
+            )
         self.connecting = self._settle()
 
     def _hear(self, number: int, deltas: Sequence[Delta]) -> None:
@@ -141,3 +148,30 @@ def test_a_proxy_that_moves_to_another_group_never_gets_the_new_policy_with_its_
     }
     checked = [body for body in bodies if b"/checked" in body]
     assert checked and all(b"x-kuma-tags" in body for body in checked)
+
+
+def cost(mesh: Mesh, change: Change) -> tuple[int, int, int]:
+    """The derivations of a change, its encodings, and their bytes."""
+    with mock.patch.object(encode, "version_of", wraps=encode.version_of) as hashed:
+        derivations = mesh.put(change.document).total()
+    return derivations, hashed.call_count, sum(len(call.args[0]) for call in hashed.call_args_list)
+
+
+def test_what_a_further_instance_of_a_service_adds_to_a_change() -> None:
+    limits = {
+        documents.endpoint: (0, 0, 0),
+        documents.route: (0, 0, 0),
+        documents.timeout: (0, 0, 0),
+        documents.unused_fault: (0, 0, 0),
+        # The plan and the listener, which is encoded whole and without its parts.
+        documents.access_log: (2, 2, 4096),
+    }
+    few, more = Mesh(connected=SERVICES), Mesh(connected=2 * SERVICES)
+    for make, limit in limits.items():
+        for turn in (0, 1):
+            change = make(turn, PROXIES)
+            added = [
+                (high - low) / SERVICES
+                for low, high in zip(cost(few, change), cost(more, change), strict=True)
+            ]
+            assert all(each <= most for each, most in zip(added, limit, strict=True)), (make.__name__, added)

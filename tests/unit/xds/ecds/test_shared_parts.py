@@ -1,0 +1,55 @@
+"""The instances of a service share the filters and routes of their inbounds (ADR 256)."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesh.kinds.base import required
+from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
+from mesh.view import View
+from tests.support.peers import documents
+from tests.support.xds.envoy.worlds import node, resource
+from xds.ecds.split import encode_listener
+from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE, FilterDiscovery
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.inputs.client import STABLE_INBOUND_FEATURE
+from xds.types import FILTER, LISTENER, ROUTE, Delta, Encoded
+
+SHARING = (STABLE_INBOUND_FEATURE, SHARED_PARTS_FEATURE)
+
+
+def inbound(address: str = "10.0.0.1", features: tuple[str, ...] = SHARING, **tags: str) -> Encoded:
+    dataplane = documents.dataplane(0, 10)
+    dataplane["networking"]["address"] = address
+    dataplane["networking"]["inbound"][0]["tags"] |= tags
+    source = DerivedConfigSource(View.of([resource(each) for each in (*documents.settings(), dataplane)], 1))
+    stream = source.connect(node("dp-0", mesh=documents.MESH, features=list(features)), lambda deltas: None)
+    return required(stream.snapshot())[LISTENER][f"inbound:{address}:{documents.PORT}"]
+
+
+def test_sharing_changes_neither_the_whole_listener_nor_what_a_patch_starts_from() -> None:
+    shared = inbound()
+    assert shared.body == inbound(features=()).body
+    split = required(shared.split)
+    again = required(encode_listener(shared.name, shared.body, split.options).split)
+    assert (again.listener, again.filters, again.routes) == (split.listener, split.filters, split.routes)
+
+
+@pytest.mark.parametrize("features", [SHARING, (STABLE_INBOUND_FEATURE,)])
+def test_a_new_tag_does_not_change_the_served_listener(features: tuple[str, ...]) -> None:
+    before, after = inbound(features=features), inbound(features=features, color="green")
+    assert before.body != after.body
+    assert required(before.split).listener == required(after.split).listener
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_the_parts_stay_when_the_address_changes(order: int) -> None:
+    old, new = inbound(), inbound("10.0.0.2")
+    discovery = FilterDiscovery([TCP_FEATURE, HTTP_FEATURE])
+    discovery.follow({LISTENER: {old.name: old}}, ())
+    parts = {**discovery.snapshot[FILTER], **discovery.snapshot[ROUTE]}
+    deltas = [Delta(LISTENER, (new,), ()), Delta(LISTENER, (), (old.name,))]
+    discovery.follow({LISTENER: {new.name: new}}, deltas[::order])
+    assert parts and parts == {**discovery.snapshot[FILTER], **discovery.snapshot[ROUTE]}
+    assert list(discovery.snapshot[LISTENER]) == [new.name]
+    discovery.sent(parts.values())
