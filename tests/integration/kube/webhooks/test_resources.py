@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
+from aiohttp import ClientError
 from aiohttp.test_utils import TestClient, TestServer
 
 from chaos.builders import dataplane
@@ -20,6 +22,7 @@ from kube.webhooks.reviews import Request, Response
 from observe.diagnosis import consequences
 from observe.traffic.service import Traffic
 from raftstore.types import Key, Put, Txn
+from tests.support.certificates import Certificate, make_certificate
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.kubernetes.custom_resources import (
     ALL,
@@ -32,6 +35,7 @@ from tests.support.kubernetes.custom_resources import (
     service,
     timeout,
 )
+from tests.support.kubernetes.derived import settings
 from tests.support.observe.traffic.zone import API, DOCUMENTS, Zone, allowing, load
 from tests.support.policies.binding import BOUND
 
@@ -256,3 +260,35 @@ async def test_a_namespace_cannot_weaken_a_binding_policy(webhook: Webhook) -> N
         assert await webhook.review(passthrough("guest", "All", labels)) == Response(403, refusal)
     assert await webhook.review(passthrough("guest", "None")) == Response(warnings=[])
     assert await webhook.review(passthrough(SYSTEM, "All", BOUND)) == Response(warnings=[])
+
+
+async def test_with_a_client_ca_only_its_clients_are_served(tmp_path_factory: pytest.TempPathFactory) -> None:
+    own = make_certificate(tmp_path_factory.mktemp("webhook"))
+    api_server = make_certificate(tmp_path_factory.mktemp("api-server"), "api-server", is_client=True)
+    stranger = make_certificate(tmp_path_factory.mktemp("stranger"), "api-server", is_client=True)
+    config = settings(
+        RAFTMESH_RUNTIME_KUBERNETES_ADMISSION_SERVER_TLS_CERT_FILE=own.cert_path,
+        RAFTMESH_RUNTIME_KUBERNETES_ADMISSION_SERVER_TLS_KEY_FILE=own.key_path,
+        RAFTMESH_RUNTIME_KUBERNETES_ADMISSION_SERVER_CLIENT_CA_FILE=api_server.cert_path,
+    )
+    verified: list[bool] = []
+
+    async def handler(request: Request) -> Response:
+        verified.append(request.is_verified)
+        return Response()
+
+    def presenting(certificate: Certificate | None) -> ssl.SSLContext:
+        context = ssl.create_default_context(cafile=own.cert_path)
+        if certificate:
+            context.load_cert_chain(*certificate)
+        return context
+
+    listening = TestServer(server.create_app({"/hook": handler}, lambda *_: None))
+    await listening.start_server(ssl=server._tls_context(config))
+    review = review_of({"metadata": {}})
+    async with TestClient(listening) as client:
+        assert (await client.post("/hook", json=review, ssl=presenting(api_server))).status == 200
+        for certificate in (None, stranger):
+            with pytest.raises(ClientError):
+                await client.post("/hook", json=review, ssl=presenting(certificate))
+    assert verified == [True]

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from kds.apply.batch import Batch
+from kds.apply.deletions import DELETIONS_MAX
 from kds.apply.lists import Message, ReceivedCopies
 from kds.rules.held_changes import Age
 from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
@@ -356,3 +357,15 @@ def test_global_does_not_take_over_the_services_and_ingresses_of_a_zone(protocol
     sent = of_global(kind, "own")
     zone = Connection(protocol, FromGlobal(), [MESH, replace(sent, labels={"kuma.io/origin": "zone"})])
     assert "another resource of that name" in zone.send(sent)
+
+
+def test_explicit_deletions_by_global_are_not_held(protocol: str) -> None:
+    """Holding deletions protects a zone from a Global that has lost its state, not from a compromised one."""
+    policies = [of_global("MeshTimeout", f"policy-{number}") for number in range(2 * DELETIONS_MAX)]
+    zone = Connection(protocol, FromGlobal(), [MESH])
+    for policy in policies:
+        zone.send(policy)
+    assert len(zone.view.list("MeshTimeout")) == len(policies)
+    for policy in policies:
+        zone.send(policy, delete=True)
+    assert not zone.view.list("MeshTimeout")
