@@ -88,6 +88,8 @@ def _target_of(service: MeshService) -> dict[str, Any]:
     if selector and selector.dataplane_labels and selector.dataplane_labels.match_labels:
         return {"kind": "Dataplane", "labels": dict(selector.dataplane_labels.match_labels)}
     if selector and selector.dataplane_tags:
+        # This kind is deprecated, but only it selects by tags. A Dataplane need not have them as labels, and labels
+        # would also select the inbounds of its other services.
         return {"kind": "MeshSubset", "tags": dict(selector.dataplane_tags)}
     if selector and selector.dataplane_ref:
         return {"kind": "Dataplane", "name": selector.dataplane_ref.name}

@@ -1,0 +1,38 @@
+"""The target of the permission that `raftmesh mesh allow --to` writes."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.builders import Json, dataplane, mesh, policy
+from chaos.stored_resources import view_of
+from mesh.policy.matching.targetref import matched
+from mesh.proxies.callers import server_target
+
+
+@pytest.mark.parametrize(
+    ("selector", "kind", "ports"),
+    [
+        ({"dataplaneTags": {"kuma.io/service": "backend"}}, "MeshSubset", {80}),
+        ({"dataplaneLabels": {"matchLabels": {"app": "backend"}}}, "Dataplane", {90}),
+    ],
+)
+def test_the_target_selects_what_the_service_selects(selector: Json, kind: str, ports: set[int]) -> None:
+    tagged = dataplane("tagged", 80, service="backend")
+    tagged["networking"]["inbound"].append({"port": 81, "tags": {"kuma.io/service": "admin"}})
+    labelled = dataplane("labelled", 90, labels={"app": "backend"})
+    spec = {"selector": selector, "ports": [{"port": port} for port in ports]}
+    service = {"type": "MeshService", "mesh": "default", "name": "backend", "spec": spec}
+    documents = [mesh(), tagged, labelled, service]
+
+    target = server_target(view_of(documents), "default", "backend", "")
+
+    rules = [{"default": {"allow": [{"spiffeID": {"type": "Exact", "value": "spiffe://west/service/web"}}]}}]
+    permission = policy("MeshTrafficPermission", "web") | {"spec": {"targetRef": target, "rules": rules}}
+    view = view_of([*documents, permission])
+    selected = {
+        endpoint.port
+        for proxy in view.list("Dataplane")
+        for endpoint in matched(view, proxy, "MeshTrafficPermission").by_endpoint
+    }
+    assert (target["kind"], selected) == (kind, ports)
