@@ -34,34 +34,15 @@ sed -i "s|/opt/raftmesh-$current|/opt/raftmesh-$version|" docs/start/installatio
 sed -i "s/(version ${current%.*})/(version ${version%.*})/" README.md
 "$tools/bin/towncrier" build --yes --version "$version"
 
-rm -rf dist
-mkdir dist
-SOURCE_DATE_EPOCH=$(git log -1 --format=%ct) PYTHON=$venv/bin/python compose/wheels.sh
-cp compose/wheels/raftmesh-*.whl dist
+# The commit gets this time, too, so that a build from the tag has the same timestamps.
+released_at=$(date +%s)
+SOURCE_DATE_EPOCH=$released_at VENV=$venv HELM=$helm scripts/artifacts.sh "$tools"
+
 ALL_PYTHONS=yes scripts/test_wheel.sh dist/*.whl
-
-PYTHON=$venv/bin/python scripts/package/tree.sh dist/*.whl "$tools/tree"
-scripts/package/pack.sh "$tools/tree" dist
-
-docker build --quiet ${RAFTMESH_BASE:+--build-arg BASE="$RAFTMESH_BASE"} --tag "raftmesh:$version" \
-    --label "org.opencontainers.image.version=$version" .
-docker run --rm "raftmesh:$version" version | grep --fixed-strings "$version"
-docker save "raftmesh:$version" | gzip >"dist/raftmesh-$version-image.tar.gz"
-
-"$helm" lint --quiet --strict deploy/raftmesh
-"$helm" package deploy/raftmesh --destination dist >/dev/null
-
-make --silent docs
-tar -czf "dist/raftmesh-$version-site.tar.gz" -C build site
-
-"$tools/bin/cyclonedx-py" requirements requirements/run.txt --pyproject pyproject.toml --output-reproducible \
-    --output-file "dist/raftmesh-$version.cdx.json"
-(cd dist && sha256sum raftmesh* >SHA256SUMS)
-
 WHEEL=$(realpath dist/*.whl) "$venv/bin/python" -m pytest tests/e2e/howto/test_{journey,packages}.py -s -rs
 "$venv/bin/python" -m tests.support.kubernetes.guides --release dist
 
-git commit --quiet --all --message "Release $version"
+GIT_COMMITTER_DATE="@$released_at +0000" git commit --quiet --all --message "Release $version"
 git tag --annotate "v$version" --message "raftmesh $version"
 # A clone may lack the tags, and tests must find the release in it.
 echo "$version $(git rev-parse HEAD)" >>scripts/releases.txt

@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# Build the files of a release in dist/, for scripts/release.sh and the release workflow: scripts/artifacts.sh TOOLS
+# TOOLS is a virtual environment with requirements/release.txt. See docs/development/releasing.md.
+set -euo pipefail
+tools=$(realpath "$1")
+cd "$(dirname "$0")/.."
+python=${VENV:-.venv}/bin/python
+helm=${HELM:-helm}
+version=$(sed -n 's/^version = "\(.*\)"$/\1/p' pyproject.toml)
+export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+rm -rf dist
+mkdir dist
+PYTHON=$python compose/wheels.sh
+cp compose/wheels/raftmesh-*.whl dist
+cp requirements/run.txt "dist/raftmesh-$version-requirements.txt"
+
+PYTHON=$python scripts/package/tree.sh dist/*.whl "$work/tree"
+scripts/package/pack.sh "$work/tree" dist
+
+docker build --quiet ${RAFTMESH_BASE:+--build-arg BASE="$RAFTMESH_BASE"} --tag "raftmesh:$version" \
+    --label "org.opencontainers.image.version=$version" .
+docker run --rm "raftmesh:$version" version | grep --fixed-strings "$version"
+docker save "raftmesh:$version" | gzip >"dist/raftmesh-$version-image.tar.gz"
+
+"$helm" lint --quiet --strict deploy/raftmesh
+# Helm ignores SOURCE_DATE_EPOCH, and stores the times of the files.
+cp -r deploy/raftmesh "$work/chart"
+find "$work/chart" -exec touch --date "@$SOURCE_DATE_EPOCH" {} +
+"$helm" package "$work/chart" --destination dist >/dev/null
+
+make --silent docs
+tar -c -C build --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner site |
+    gzip --no-name >"dist/raftmesh-$version-site.tar.gz"
+
+"$tools/bin/cyclonedx-py" requirements requirements/run.txt --pyproject pyproject.toml --output-reproducible \
+    --output-file "$work/lock.json"
+"$python" scripts/bill_of_materials.py wheel <"$work/lock.json" >"dist/raftmesh-$version.cdx.json"
+"$python" scripts/bill_of_materials.py packages <"$work/lock.json" >"dist/raftmesh-$version-packages.cdx.json"
+docker run --rm --interactive --entrypoint python3 "raftmesh:$version" -c "$(<scripts/bill_of_materials.py)" image \
+    <"$work/lock.json" >"dist/raftmesh-$version-image.cdx.json"
+
+(cd dist && sha256sum raftmesh* >SHA256SUMS)
