@@ -90,3 +90,13 @@ def test_a_listener_is_dropped_if_no_version_has_its_filters(resources: Resource
     accept(mirror, LISTENER, body=b"a/http", a="3")
     mirror.request(request(FILTER, resource_names_subscribe=["a/http"], resource_names_unsubscribe=["a/tcp"]))
     assert versions_in(resources) == {"b": "1", "own": "1"}
+
+
+def test_an_inbound_waits_for_the_parts_that_are_named_without_its_address(resources: Resources) -> None:
+    listener, part = "inbound:10.0.0.1:80", "inbound::80/tcp"
+    mirror = Mirror(resources)
+    mirror.request(request(FILTER, resource_names_subscribe=[part]))
+    accept(mirror, LISTENER, body=part.encode(), **{listener: "1"})
+    assert listener not in versions_in(resources)
+    accept(mirror, FILTER, body=b"", **{part: "1"})
+    assert listener in versions_in(resources)
