@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum, IntFlag
 from typing import NamedTuple
 
+from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
 from mesh.proxies.types import EARLY_DENIAL_FEATURE, PROBE_FEATURE
 from mesh.records.loading import DELTA_FEATURE
 from xds.demand_requests import OnDemandRequest
@@ -20,6 +21,7 @@ LEAN_FEATURE = "feature-lean-stats"
 KEEPALIVE_FEATURE = "feature-listener-keepalive"
 DIRECT_IDENTITY_FEATURE = "feature-direct-access-identities"
 INSPECTOR_DISCOVERY_FEATURE = "feature-listener-filter-discovery"
+STABLE_INBOUND_FEATURE = "feature-stable-inbound-listeners"
 
 
 class Counting(IntFlag):
@@ -210,6 +212,16 @@ class Client:
     def discovers_inspectors(self) -> bool:
         """Whether its outbound passthrough listeners get their inspectors by ECDS. Adding that would drain them."""
         return INSPECTOR_DISCOVERY_FEATURE in self.features
+
+    @property
+    def has_stable_inbounds(self) -> bool:
+        """Whether its inbound listeners survive a change of their tags. Adding that later would drain them."""
+        return STABLE_INBOUND_FEATURE in self.features
+
+    @property
+    def shares_parts(self) -> bool:
+        """Whether the filters and routes of its inbounds are named without its address (ADR 256)."""
+        return self.has_stable_inbounds and SHARED_PARTS_FEATURE in self.features
 
     @property
     def lean_stats(self) -> bool:
