@@ -15,6 +15,7 @@ import logging
 import os
 import time
 from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -79,6 +80,9 @@ class Reconciler:
         self._listeners: list[Listening] = []
         self._ssh_ports: list[int] = []
         self._firewall_table = FirewallTable()
+        # A lookup is slowest when rules are missing, and must not delay their repair.
+        self._lookups = ThreadPoolExecutor(1)
+        self._lookup: Future[bool] | None = None
         self._lookup_due_s = 0.0
         self._failed_lookups = 0
         self.errors: list[str] = []
@@ -212,12 +216,16 @@ class Reconciler:
                 names.converge(settings.redirect.dns.resolv_config_path)
 
     def _check_lookup(self) -> None:
+        lookup = self._lookup
+        if lookup is not None and lookup.done():
+            self._lookup = None
+            self._failed_lookups = 0 if lookup.result() else self._failed_lookups + 1
         current = _recorded_settings()
         if current is None or not current.redirect.dns.enabled:
             self._failed_lookups = 0
-        elif self._failed_lookups or time.monotonic() >= self._lookup_due_s:
+        elif self._lookup is None and (self._failed_lookups or time.monotonic() >= self._lookup_due_s):
             self._lookup_due_s = time.monotonic() + LOOKUP_INTERVAL_S
-            self._failed_lookups = 0 if names.resolves(LOOKUP_S) else self._failed_lookups + 1
+            self._lookup = self._lookups.submit(names.resolves, LOOKUP_S)
         if self._failed_lookups >= LOOKUP_ATTEMPTS:
             self.obstacles.append(names.UNRESOLVED)
 

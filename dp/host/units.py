@@ -140,6 +140,8 @@ def rules(program: str) -> dict[str, str]:
         "[Service]",
         "Type=notify",
         f"ExecStart={_reconcile(program)}",
+        # A repair starts dozens of short programs, each of which would queue for the CPU of a busy host.
+        "Nice=-10",
         f"TimeoutStartSec={BOOT_S}",
         "Restart=always",
         "RestartSec=1",
