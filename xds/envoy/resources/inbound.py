@@ -83,7 +83,7 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     common = _reduced(inbound, address, "", ((SERVICE_TAG, facts.service),))
     head = _listener_head(ctx, name, facts, inbound.envoy_zone)
     if inbound.shares_parts:
-        encoded = with_own_fields(_shared_listener(ctx, common), name, head)
+        encoded = with_own_fields(_shared_parts(ctx, common), name, head)
     else:
         listener = msg(hcm.LISTENER).FromString(head + _listener_body(ctx, common))
         if inbound.redirect_port:
@@ -96,7 +96,7 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
 
 
 @derivation
-def _shared_listener(ctx: Context, inbound: Inbound) -> Encoded:
+def _shared_parts(ctx: Context, inbound: Inbound) -> Encoded:
     """The listener without a name, address and tags, which is split once for all instances of a service."""
     listener = msg(hcm.LISTENER).FromString(_listener_body(ctx, inbound))
     listener.traffic_direction = "INBOUND"
