@@ -94,6 +94,11 @@ async def lose_power(hosts: Hosts, host: SystemdMachine) -> None:
     assert await _boot(hosts, host, host.die) == ["first"]
 
 
+async def enable_forwarding(hosts: Hosts, host: SystemdMachine) -> None:
+    """Docker would do this itself, but /proc/sys is read-only in a container of systemd-nspawn."""
+    await host.run("sysctl", "net.ipv4.ip_forward=1")
+
+
 async def call_published_port(hosts: Hosts, host: SystemdMachine) -> None:
     await until_prints(
         hosts.site.outsider, "PONG", "redis-cli", "-h", host.address, "-p", str(PUBLISHED_PORT), "ping"
@@ -155,7 +160,13 @@ EVENTS = {
         f"echo nameserver {CLIENT_ADDRESS} > /etc/resolv.conf; systemctl disable --now systemd-resolved",
     ),
     "docker": Event(
-        [_RUN_CONTAINER, call_published_port, "systemctl restart docker", call_published_port],
+        [
+            enable_forwarding,
+            _RUN_CONTAINER,
+            call_published_port,
+            "systemctl restart docker",
+            call_published_port,
+        ],
         undo="docker rm --force cache; systemctl stop docker.socket docker containerd",
     ),
 }

@@ -18,7 +18,7 @@ from chaos.commands import CommandFailed, run
 from chaos.waiting import eventually
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.chart import CONTROL_PLANE, REPLICAS, SYSTEM_NAMESPACE
-from tests.support.kubernetes.cluster import BUSYBOX, SCRIPT, SECOND_NODE, Kubernetes
+from tests.support.kubernetes.cluster import BUSYBOX, SECOND_NODE, Kubernetes
 from tests.support.kubernetes.pods import session_in
 from tests.support.kubernetes.shop import README_MESH, Shop, server, service
 from tests.support.kubernetes.shop import pod as shop_pod
@@ -275,7 +275,7 @@ async def test_one_command_recovers_from_the_loss_of_a_node_with_two_replicas(
                     ]
                     await release.kubectl("delete", "--force", *lost)
                     await release.settled(3)
-                    await run(SCRIPT, "down", str(cluster.directory / SECOND_NODE))
+                    await cluster.destroy_second_node()
             # With their data, the two have had a quorum of their own all the time.
             for ordinal in (1, 2):
                 await release.until_logged(

@@ -112,11 +112,15 @@ class Kubernetes:
             await self._script("join")
             yield
         finally:
-            await run(SCRIPT, "down", str(self.directory / SECOND_NODE), timeout_s=START_S)
+            await self.destroy_second_node()
             # No kubelet is left to confirm that its pods have ended.
             there = f"--field-selector=spec.nodeName={SECOND_NODE}"
             await self.kubectl("delete", "node", SECOND_NODE, "--ignore-not-found")
             await self.kubectl("delete", "pods", "--all-namespaces", there, "--force", "--grace-period=0")
+
+    async def destroy_second_node(self) -> None:
+        """End its processes and delete its disk, without telling the API server."""
+        await run(SCRIPT, "down", str(self.directory / SECOND_NODE), timeout_s=START_S)
 
     @contextlib.asynccontextmanager
     async def second_node_cut_off(self) -> AsyncIterator[None]:
