@@ -239,7 +239,8 @@ async def _only_lacks_older_meshes(world: World, problem: Json) -> bool:
     older = {mesh["name"] for mesh in meshes if mesh.get("compatibility") != Line.V3}
 
     def is_expected(entry: Json) -> bool:
-        is_older = entry["kind"] == "ZoneIngress" or (entry["mesh"] or entry["name"]) in older
+        mesh = entry["mesh"] or entry["name"].removesuffix(" (in part)")
+        is_older = entry["kind"] == "ZoneIngress" or mesh in older
         return is_older and entry["side"] == "here"
 
     unexpected = [entry for entry in uncopied if not is_expected(entry)]
