@@ -11,6 +11,7 @@ connection manager is outdated, so that the client's next connection has the cur
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cache
@@ -162,9 +163,12 @@ class _Splitter:
 
     def _version(self) -> str:
         """The hash of the remaining listener. A shared one has the same with and without a proxy's own fields."""
-        if self._options.prefix:
-            return version_of(b"".join(map(serialize, self._listener.filter_chains)))
-        return version_of(serialize(self._listener))
+        if not self._options.prefix:
+            return version_of(serialize(self._listener))
+        shared = copy.copy(self._listener)
+        for own in ("name", "address", "metadata"):
+            shared.ClearField(own)
+        return version_of(serialize(shared))
 
     def _split_chain(self, chain: Any) -> tuple[str, ...]:
         if not chain.filters or (self._options.only_tls_chains and not chain.HasField("transport_socket")):

@@ -13,6 +13,7 @@ from xds.ecds.split import encode_listener
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE, FilterDiscovery
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.inputs.client import STABLE_INBOUND_FEATURE
+from xds.proto import msg_of_url
 from xds.types import FILTER, LISTENER, ROUTE, Delta, Encoded
 
 SHARING = (STABLE_INBOUND_FEATURE, SHARED_PARTS_FEATURE)
@@ -53,3 +54,13 @@ def test_the_parts_stay_when_the_address_changes(order: int) -> None:
     assert parts and parts == {**discovery.snapshot[FILTER], **discovery.snapshot[ROUTE]}
     assert list(discovery.snapshot[LISTENER]) == [new.name]
     discovery.sent(parts.values())
+
+
+def test_any_other_change_of_the_listener_replaces_its_chains() -> None:
+    def chains(listener: Encoded) -> object:
+        return msg_of_url(LISTENER).FromString(required(listener.split).listener.body).filter_chains
+
+    before = inbound()
+    patched = msg_of_url(LISTENER).FromString(before.body)
+    patched.stat_prefix = "other"
+    assert chains(encode_listener(before.name, patched, required(before.split).options)) != chains(before)
