@@ -108,8 +108,11 @@ def _is_worth_waiting(former: Service, new: Service, inputs: Inputs) -> bool:
     new_pods = [pod for pod in pods if new.selects(pod)]
     if new_pods and former.ports == new.ports and all(map(former.selects, new_pods)):
         return False
-    states = {pod.state for pod in pods if former.selects(pod)}
-    states |= {pod.state for pod in _unmeshed_pods(former, inputs)}
+    old_pods = [pod for pod in pods if former.selects(pod)]
+    # Such a pod may serve although it is not ready (readiness.py).
+    if any(former.publishes_unready or pod.is_lost for pod in old_pods):
+        return True
+    states = {pod.state for pod in old_pods} | {pod.state for pod in _unmeshed_pods(former, inputs)}
     return bool(states - {EndpointState.UNREADY})
 
 
