@@ -10,6 +10,7 @@ Requests come from the address that a transparent proxy lets through.
 
 from __future__ import annotations
 
+import re
 import socket
 import ssl
 import string
@@ -23,7 +24,7 @@ from urllib.parse import quote, unquote, urljoin, urlsplit
 
 from dp.http.client import Address, Failed, Response, pass_address, request
 from dp.http.messages import NO_RESPONSE, Request, ServerResponse
-from mesh.proxies.declared_probes import has_header, lists_headers
+from mesh.proxies.declared_probes import allowed_headers, lists_headers
 from mesh.proxies.types import PROBE_TTL
 
 TIMEOUT_S: Final = 1.0
@@ -44,8 +45,6 @@ _HARMLESS_HEADERS: Final = (
     "user-agent",
     "x-prometheus-scrape-timeout-seconds",
 )
-# The kubelet adds these to each probe.
-_KUBELET_HEADERS: Final = ("accept", "user-agent")
 HEALTHY: Final = ServerResponse(200, "HEALTHY\n")
 UNHEALTHY: Final = ServerResponse(503, "UNHEALTHY\n")
 UNKNOWN: Final = ServerResponse(503, "UNKNOWN\n")
@@ -70,6 +69,8 @@ class ProbeProxy:
 
     def respond(self, asked: Request) -> ServerResponse:
         """Return the state of the application that a path names."""
+        if any("\r" in value or "\n" in value for value in asked.headers.values()):
+            return ServerResponse(400, "a header must not span several lines\n")
         if self.declared is None:
             return self._probe(asked)
         declared = [path for path in self.declared if _normal(path) == _normal(asked.path)]
@@ -82,13 +83,11 @@ class ProbeProxy:
         if not any(map(lists_headers, declared)):
             return self._probe(asked)
         # The application may trust a header that only its sidecar can set for other requests.
-        headers = {
-            name: value
-            for name, value in asked.headers.items()
-            if name in _KUBELET_HEADERS
-            or any(has_header(path, name, value.encode("latin-1")) for path in declared)
-        }
-        return self._probe(Request(asked.path, headers), has_declared_headers=True)
+        choices = [allowed_headers(path, asked.headers) for path in declared]
+        matching = [headers for headers in choices if headers is not None]
+        if not matching:
+            return UNDECLARED
+        return self._probe(Request(asked.path, max(matching, key=len)), has_declared_headers=True)
 
     def _probe(self, asked: Request, *, has_declared_headers: bool = False) -> ServerResponse:
         kind, _, rest = asked.path.partition("#")[0].removeprefix("/").partition("/")
@@ -229,8 +228,8 @@ def _normal(path: str) -> tuple[str, str]:
 
 
 def _segments(path: str) -> list[str]:
-    """The unescaped segments of a path. For an application, an escaped slash may lead to another route."""
-    return [unquote(segment) for segment in path.partition("#")[0].partition("?")[0].split("/")]
+    """The delimiters of a path and its query, and the unescaped text between them. Escaping changes their meaning."""
+    return [unquote(segment) for segment in re.split("([/?&=])", path.partition("#")[0])]
 
 
 def _timeout_s(settings: Mapping[str, str]) -> float:

@@ -87,7 +87,12 @@ def test_in_a_pod_only_the_declared_probes_bypass_mtls(application: int) -> None
     proxy = ProbeProxy("127.0.0.1", [f"/{application}/200%20ok?full=1"])
     headers = {"x-kuma-probes-host": "shop.test"}
     assert proxy.respond(Request(f"/{application}/200%20%6Fk?full=1", headers)).status == 200
-    for path in (f"/{application}/200", f"/{application}/200%20ok?full=2", f"/tcp/{application}"):
+    for path in (
+        f"/{application}/200",
+        f"/{application}/200%20ok?full=2",
+        f"/{application}/200%20ok?full%3D1",
+        f"/tcp/{application}",
+    ):
         assert proxy.respond(Request(path, headers)).status == 403
 
 
@@ -151,7 +156,8 @@ def test_in_a_pod_only_the_declared_headers_reach_the_application() -> None:
     )
     with serve_http(listening, answer):
         proxy.respond(Request(path, {"x-check": "deep", "x-user": "a"}))
-        proxy.respond(Request(path, {"x-check": "other"}))
-    assert seen == [{"x-check": "deep"}, {}]
+        assert proxy.respond(Request(path, {"x-check": "other"})).status == 403
+        assert proxy.respond(Request(path, {"x-check": "deep", "accept": "a,\r\n b"})).status == 400
+    assert seen == [{"x-check": "deep"}]
     # Nor can a client make a probe wait for as long as a hook.
-    assert proxy.respond(Request("/1/", {"x-kuma-probes-hook": "preStop"})).status == 503
+    assert proxy.respond(Request("/1/", {"x-user": "a", "x-kuma-probes-hook": "preStop"})).status == 503
