@@ -27,7 +27,8 @@ async def test_no_request_fails(cluster: Kubernetes, tmp_path: Path) -> None:
     labels = INJECTED | {"kuma.io/mesh": MESH}
     await cluster.apply_when_ready(
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop", "labels": labels}},
-        *application("backend", "shop", 2),
+        # Kuma injects no hook, so the application must outlast its endpoint itself, as it must without a mesh.
+        *application("backend", "shop", 2, stop_delay_s=5),
     )
     # It has no Deployment, so it keeps its kuma-dp until the test deletes it.
     account, service, deployment = application("web", "shop")
