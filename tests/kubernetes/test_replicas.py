@@ -273,7 +273,7 @@ async def test_one_command_recovers_from_the_loss_of_a_node_with_two_replicas(
                     lost = [
                         f"{kind}{CONTROL_PLANE}-{each}" for kind in ("pvc/data-", "pod/") for each in (1, 2)
                     ]
-                    await release.kubectl("delete", "--force", *lost)
+                    await release.kubectl("delete", "--force", "--wait=false", *lost)
                     await release.settled(3)
                     await cluster.destroy_second_node()
             # With their data, the two have had a quorum of their own all the time.
