@@ -25,7 +25,8 @@ CHANGES = HARMLESS | HARMFUL
 RIGHT_SHARE_MIN = 0.95
 # Processes that all start at once would delay the calls of the baselines.
 _STAGGER_S = 5.0
-CHANGES_AT_ONCE = 14
+# More would saturate two cores. The latency of the first changes then rises, and their guards rightly report that.
+CHANGES_AT_ONCE = 8
 
 pytestmark = [pytest.mark.isolated(root=True, shared=True, timeout_s=1800), pytest.mark.long]
 
