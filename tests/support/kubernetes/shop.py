@@ -170,11 +170,14 @@ async def _keep_connection(client: Pod, address: str, failures: list[str]) -> No
             connection = socket.socket()
         connection.setblocking(False)
         try:
-            await asyncio.wait_for(loop.sock_connect(connection, (address, ECHO_PORT)), REQUEST_S)
+            # Not `wait_for`, which in Python 3.11 loses a cancellation that coincides with the result.
+            async with asyncio.timeout(REQUEST_S):
+                await loop.sock_connect(connection, (address, ECHO_PORT))
             line = b"ping\n"
             while line == b"ping\n":
                 await loop.sock_sendall(connection, line)
-                line = await asyncio.wait_for(loop.sock_recv(connection, 99), REQUEST_S)
+                async with asyncio.timeout(REQUEST_S):
+                    line = await loop.sock_recv(connection, 99)
                 await asyncio.sleep(0.2)
             if line != b"reconnect\n":
                 raise ConnectionError("closed")
