@@ -98,7 +98,10 @@ def test_the_block_of_the_readme_ends_in_a_report() -> None:
     # The example has weaknesses, which the exit status reports.
     assert " passed, " in shell(as_it_is, status=1)
     shell("\n".join(add_mesh))
-    assert shell(with_mesh).endswith(" passed, 0 failed")
+    assert " passed, " in shell(with_mesh, status=1)
+    # The example never reconnects to its database, and the restart of either sidecar ends that connection.
+    failed = {name for name, result in results().items() if result["status"] == "failed"}
+    assert failed == {"restart-sidecar:db", "restart-sidecar:vote", "restart-sidecar:vote-2"}
 
 
 def test_none_is_reported_for_the_mended_twin() -> None:
