@@ -4,9 +4,9 @@
     MANAGER   [connection limit] [HTTP connection manager, with a closer] --> [routes, with the HTTP filters]
     FILTERS   [connection limit] HTTP connection manager --> [HTTP filters] [routes]
 
-Each pair of brackets is a resource, named LISTENER/PART. A connection keeps the network filters with which it began,
-whereas the resources after an arrow apply to its next request. The closer gracefully ends an HTTP connection whose
-connection manager is outdated, so that the client's next connection has the current one.
+Each pair of brackets is a resource (mesh/proxies/listener_parts.py has the names). A connection keeps the network
+filters with which it began, whereas the resources after an arrow apply to its next request. The closer gracefully ends
+an HTTP connection whose connection manager is outdated, so that the client's next connection has the current one.
 """
 
 from __future__ import annotations
