@@ -189,13 +189,16 @@ async def test_prometheus_scrapes_annotated_pods_and_only_declared_paths_are_ope
             prometheus.kill()
             await prometheus.wait()
         assert (await get(outsider, f"http://{address}:{APP_PORT}/metrics"))[0] == NO_RESPONSE
-        assert await get(outsider, f"http://{address}:9001/{APP_PORT}/stop") == (200, "HEALTHY\n")
+        declared = {"X-Kuma-Probes-Hook": "preStop"}
+        async with outsider.get(f"http://{address}:9001/{APP_PORT}/stop", headers=declared) as response:
+            assert (response.status, await response.text()) == (200, "HEALTHY\n")
         for path in (
             "scrape/8080/",
             "scrape/8080/stop",
             "scrape/8080/metrics?a=b",
             "scrape/8081/metrics",
             "8080/other",
+            "8080/stop",  # without its header
         ):
             assert (await get(outsider, f"http://{address}:9001/{path}"))[0] == 403
 
