@@ -391,7 +391,15 @@ def node(name: str, *features: str, **metadata: Any) -> NodeInfo:
 PROXIES = (
     node("web", **ADMIN),
     node("web", *UNIFIED, **ADMIN),
-    node("web", "feature-dynamic-routes", "feature-embedded-dns", "feature-otel-via-kuma-dp", **ADMIN),
+    node(
+        "web",
+        "feature-dynamic-routes",
+        "feature-stable-inbound-listeners",
+        "feature-shared-listener-parts",
+        "feature-embedded-dns",
+        "feature-otel-via-kuma-dp",
+        **ADMIN,
+    ),
     node("api-1", *UNIFIED, "feature-opa-agent", workDir="/tmp"),
     node("old-3"),
     node("rpc-6"),
