@@ -78,6 +78,7 @@ from mesh.proxies.serving import has_deregistered
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
+from mesh.tasks.token_bucket import TokenBucket
 from mesh.view import View
 from raftstore.types import Absent, Commit, Exists, Key, Op, Precondition, Put, VersionIs, Write
 from xds.config_source import StreamRefused
@@ -87,6 +88,8 @@ from xds.config_source import StreamRefused
 ADMISSION_S = 5.0
 # Connects and disconnects within this time are written together.
 GATHER_S = 0.05
+# When many proxies connect, they share transactions. Each commit costs all workers CPU time, and memory for its view.
+TRANSACTIONS_PER_S, TRANSACTIONS_BURST = 5, 50
 # Within this time, a runner stops a new Envoy that rejects listeners, and the old one serves on (ADR 151).
 HANDOVER_S = 10.0
 
@@ -201,7 +204,8 @@ class ServedProxies:
         slot: Slot,
         wall_time: Callable[[], str],
     ) -> None:
-        self.reconciler = Reconciler("proxy-registration", self.reconcile)
+        pace = TokenBucket(TRANSACTIONS_PER_S, TRANSACTIONS_BURST)
+        self.reconciler = Reconciler("proxy-registration", self.reconcile, pace)
         self._plan_dataplane = plan_dataplane
         self._slot = slot
         self._stale_at = math.inf

@@ -16,6 +16,7 @@ in the queue.
 - Writes for one key that follow each other quickly are delayed more and more, whether their preconditions fail or
   another writer undoes them: two writers that disagree must not fill the log.
 - Writes of many keys share a transaction. When a precondition fails, the others are retried without that key.
+- A reconciler with a `pace` pauses once it exceeds that rate of transactions, so that the next one is fuller.
 - An exception concerns only its key, which is retried with back-off.
 """
 
@@ -33,6 +34,7 @@ from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.reconciliation.work_queue import WorkQueue
 from mesh.resource import ResourceKey
 from mesh.tasks.backoff import Backoff
+from mesh.tasks.token_bucket import TokenBucket
 from mesh.view import View
 from raftstore.errors import Overloaded, StoreError, TooLarge, UnknownOutcome
 from raftstore.types import Outcome, Precondition, Txn, Write
@@ -121,6 +123,9 @@ class _Recent(NamedTuple):
 class Reconciler(Generic[K]):
     """See the module.
 
+    Args:
+        pace: Limits the rate of transactions while no further key is due. A backlog is never slowed down.
+
     Attributes:
         name: Of the controller, for the log and the metrics.
         jobs: What reconcile functions have returned to be awaited. The driver removes each job, awaits it, and calls
@@ -128,7 +133,12 @@ class Reconciler(Generic[K]):
         results: The number of reconciliations by result (ok, retry, error). The driver resets it.
     """
 
-    def __init__(self, name: str, reconcile: Callable[[K, View, float], Result | Awaitable[Result]]) -> None:
+    def __init__(
+        self,
+        name: str,
+        reconcile: Callable[[K, View, float], Result | Awaitable[Result]],
+        pace: TokenBucket | None = None,
+    ) -> None:
         self.name = name
         self.jobs: dict[K, Awaitable[Result]] = {}
         self.results: Counter[str] = Counter()
@@ -142,6 +152,8 @@ class Reconciler(Generic[K]):
         self._alone: set[K] = set()
         self._store_backoff = Backoff(STORE_PAUSE_S_MIN, STORE_PAUSE_S_MAX)
         self._store_resumes_at = 0.0
+        self._pace = pace
+        self._gathers_until = 0.0
 
     def __len__(self) -> int:
         """Return the number of keys that are due, delayed or in progress."""
@@ -155,8 +167,11 @@ class Reconciler(Generic[K]):
     @property
     def idle(self) -> bool:
         """No key is due and no write is pending; keys may be delayed."""
+        return not self._pending and not self._has_backlog()
+
+    def _has_backlog(self) -> bool:
         due_at = self._queue.next_s()
-        return not self._pending and not self._unsent and (due_at is None or due_at > self._now)
+        return bool(self._unsent) or (due_at is not None and due_at <= self._now)
 
     def enqueue(self, key: K, at: float = 0.0) -> None:
         """Reconcile the key at the next step, or at the first one at or after `at`, unless it is due earlier."""
@@ -175,7 +190,7 @@ class Reconciler(Generic[K]):
     def step(self, view: View, now: float) -> list[Attempt[K]]:
         """Reconcile what is due, and return the transactions to submit."""
         self._now = now
-        if now < self._store_resumes_at:
+        if now < max(self._store_resumes_at, self._gathers_until):
             return []
         for key in self._queue.take(now, BATCH_MAX) if self._pending < PENDING_MAX else ():
             try:
@@ -187,7 +202,11 @@ class Reconciler(Generic[K]):
             except Exception as error:  # noqa: BLE001 - it must not stop the other keys
                 self.raised(key, error, now)
         repeated, self._repeated = self._repeated, []
-        return repeated + self._batch()
+        attempts = self._batch()
+        if attempts and self._pace is not None and not self._has_backlog():
+            self._pace.take(now)
+            self._gathers_until = now + self._pace.wait(now)
+        return repeated + attempts
 
     def returned(self, key: K, result: Result) -> None:
         """Record the result of a reconcile function."""
@@ -215,7 +234,7 @@ class Reconciler(Generic[K]):
         at = self._queue.next_s() if self._pending < PENDING_MAX else None
         if self._repeated or self._unsent:
             at = self._now
-        return None if at is None else max(at, self._store_resumes_at)
+        return None if at is None else max(at, self._store_resumes_at, self._gathers_until)
 
     def _batch(self) -> list[Attempt[K]]:
         """Combine the unsent writes into transactions."""

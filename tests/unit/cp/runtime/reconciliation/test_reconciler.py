@@ -15,6 +15,7 @@ from cp.runtime.reconciliation.reconciler import (
     Writes,
 )
 from mesh.resource import ResourceKey
+from mesh.tasks.token_bucket import TokenBucket
 from mesh.view import View
 from raftstore.errors import Overloaded, StoreError, TooLarge, Unavailable, UnknownOutcome
 from raftstore.types import Absent, Key, Outcome, Put
@@ -29,10 +30,10 @@ def key(name: str) -> ResourceKey:
 class Rig:
     """Everything in `missing` is to be written."""
 
-    def __init__(self) -> None:
+    def __init__(self, pace: TokenBucket | None = None) -> None:
         self.missing: set[str] = set()
         self.broken: set[str] = set()
-        self.reconciler = Reconciler("test", self.reconcile)
+        self.reconciler = Reconciler("test", self.reconcile, pace)
 
     def reconcile(self, asked: ResourceKey, view: View, now: float) -> Writes | float | None:
         if asked.name in self.broken:
@@ -184,3 +185,20 @@ def test_a_delayed_key_is_not_starved_by_a_stream_of_events() -> None:
             rig.reconciler.enqueue(key(f"{now}-{number}"))
         written += map(names, rig.step(now))
     assert written == [["delayed"]]
+
+
+def test_beyond_its_pace_later_keys_share_one_transaction() -> None:
+    rig = Rig(TokenBucket(rate=4, burst=2))
+    written = []
+    for name in "abcde":
+        rig.want(name)
+        written += map(names, rig.step())
+    assert written == [["a"], ["b"]]
+    assert rig.reconciler.deadline() == 0.25
+    assert list(map(names, rig.step(0.25))) == [["c", "d", "e"]]
+
+
+def test_the_pace_does_not_slow_down_a_backlog() -> None:
+    rig = Rig(TokenBucket(rate=4, burst=1))
+    rig.want(*map(str, range(3 * BATCH_MAX)))
+    assert [len(rig.step()) for _ in range(3)] == [1, 1, 1]
