@@ -14,7 +14,7 @@ from mesh.kinds.proxies.dataplane_networking import Inbound, Listener
 from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
 from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
 from mesh.policy.matching.destination import resolve_outbound
-from mesh.policy.matching.proxy import item_of
+from mesh.policy.matching.proxy import meta_of
 from mesh.proxies.identity import identity_for, is_in_use, valid_id
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -136,7 +136,7 @@ def destinations_of(reader: Reader, dataplane: Resource, ref: Any) -> list[Resou
         "labels": dict(ref.labels or {}),
         "namespace": getattr(ref, "namespace", ""),
     }
-    keys = resolve_outbound(reader, item_of(dataplane).meta, target)
+    keys = resolve_outbound(reader, meta_of(dataplane), target)
     return [service for key in keys if (service := reader.get(*key)) is not None]
 
 

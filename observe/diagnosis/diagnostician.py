@@ -45,6 +45,7 @@ from observe.traffic.limits import LARGE_ZONE_PROXIES
 from observe.traffic.service import Traffic
 from observe.traffic.summary import Summary
 from raftstore.types import Commit
+from xds.server.idle import IdleQueue
 
 # The rates are those of two reports, or of WINDOW_S if their interval is automatic.
 WINDOW_S, WINDOW_MIN_S = 30.0, 6.0
@@ -55,6 +56,8 @@ STALE_S = 20.0
 # Certificates expire and grace periods end without a write. The background renews a list before it is too old.
 RESULT_AGE_S_MAX, RENEWED_AFTER_S = 15.0, 9.0
 _CATCH_UP_S = 1.0
+# The background lets this much CPU time of other work go first, such as a change for all proxies.
+_YIELDED_CPU_S_MAX = 3.0
 
 
 class _Result(NamedTuple):
@@ -137,6 +140,10 @@ class Diagnostician:
             self._is_keeper = self._has_kept_list = False
 
     async def _refresh(self) -> None:
+        # The thread of the diagnosis would take half of the interpreter's time from the event loop.
+        is_idle = asyncio.Event()
+        IdleQueue(busy_s_max=_YIELDED_CPU_S_MAX).submit(is_idle.set)
+        await is_idle.wait()
         await self._observe()
         # This leaves little to do for a request, however long ago the last one was.
         request = ProblemsRequest(0, with_advice=self._result.observation is None)

@@ -20,9 +20,13 @@ class IdleQueue:
 
     Args:
         cpu_clock: Returns the CPU seconds that the process has used.
+        busy_s_max: The CPU seconds after which a function is called although the process is not idle.
     """
 
-    def __init__(self, cpu_clock: Callable[[], float] = time.process_time) -> None:
+    def __init__(
+        self, cpu_clock: Callable[[], float] = time.process_time, busy_s_max: float = BUSY_CPU_S_MAX
+    ) -> None:
+        self._busy_s_max = busy_s_max
         self._cpu_clock = cpu_clock
         self._callbacks: dict[Callable[[], object], None] = {}
         self._is_sampling = False
@@ -39,7 +43,7 @@ class IdleQueue:
 
     def _wake(self, before_s: float, busy_s: float) -> None:
         used_s = self._cpu_clock() - before_s
-        if used_s >= IDLE_CPU_S and busy_s + used_s < BUSY_CPU_S_MAX:
+        if used_s >= IDLE_CPU_S and busy_s + used_s < self._busy_s_max:
             self._sleep(busy_s + used_s)
             return
         callback = next(iter(self._callbacks))

@@ -41,7 +41,7 @@ def check_service_references(resource: Resource, context: AnalysisContext) -> It
     """Report the references to services that do not fit `meshServices.mode` of their mesh."""
     mode = context.shared(mesh_services_mode, resource.mesh or resource.name)
     if mode == "Disabled":
-        problems = _without_mesh_services(context.view, resource)
+        problems = _without_mesh_services(context, resource)
     elif mode == "Exclusive" and resource.kind == "Dataplane":
         problems = _tags_of_dataplane(context.view, resource)
     elif mode == "Exclusive" and resource.kind != "Mesh":
@@ -85,16 +85,22 @@ def omitted_mode_errors(
             return
 
 
-def _without_mesh_services(reader: Reader, resource: Resource) -> Problems:
+def _has_mesh_services(context: AnalysisContext, mesh: str) -> bool:
+    return bool(context.view.list("MeshService", mesh))
+
+
+def _without_mesh_services(context: AnalysisContext, resource: Resource) -> Problems:
     if resource.kind == "Mesh":
         # With an explicit `Disabled`, the author wants them to be deleted.
-        if resource.spec.mesh_services is None and doomed_services(reader, resource):
+        if resource.spec.mesh_services is None and doomed_services(context.view, resource):
             yield (
                 "mesh-services-disabled",
                 "has no meshServices.mode, which means Disabled: its generated MeshServices will be deleted, and "
                 "requests to them will fail",
             )
-    elif (path := next(_mesh_service_refs(resource), "")) and not reader.list("MeshService", resource.mesh):
+        return
+    path = next(_mesh_service_refs(resource), "")
+    if path and not context.shared(_has_mesh_services, resource.mesh):
         yield "mesh-services-disabled", f"refers to a MeshService in {path}, but its mesh generates none"
 
 

@@ -91,11 +91,11 @@ def item_of(resource: Resource) -> Item:
     takes ten times as long as a cache lookup.
     """
     if isinstance(resource.spec, Mapping):
-        return _item(_meta(resource), resource.spec)
+        return _item(meta_of(resource), resource.spec)
     slot = _slot(resource.kind, resource.mesh, resource.name)
     last = slot[0]  # Read it only once, because another thread may replace it.
     if last is None or (last[0] is not resource and last[0] != resource):
-        last = slot[0] = resource, _item(_meta(resource), plain(resource.spec))
+        last = slot[0] = resource, _item(meta_of(resource), plain(resource.spec))
     return last[1]
 
 
@@ -114,7 +114,8 @@ def _slot(kind: str, mesh: str, name: str) -> list[tuple[Resource, Item] | None]
     return [None]
 
 
-def _meta(resource: Resource) -> Meta:
+def meta_of(resource: Resource) -> Meta:
+    """Return a resource's key and labels. Unlike `item_of`, this neither converts nor caches its spec."""
     return Meta(resource.kind, resource.mesh, resource.name, resource.labels)
 
 
@@ -124,7 +125,7 @@ def proxy_in(reader: Reader, dataplane: Resource[Dataplane]) -> Proxy:
     This is cheaper than `proxy_of(reader, item_of(dataplane))`: it skips the outbounds, and caches no conversion.
     """
     networking = replace(required(dataplane.spec.networking), outbound=(), transparent_proxying=None)
-    return proxy_of(reader, Item(_meta(dataplane), {"networking": plain(networking)}))
+    return proxy_of(reader, Item(meta_of(dataplane), {"networking": plain(networking)}))
 
 
 def proxy_of(reader: Reader, dataplane: Item) -> Proxy:

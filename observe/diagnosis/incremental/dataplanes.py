@@ -126,6 +126,20 @@ def _is_service_tag(ctx: Context, mesh: str, name: str) -> bool:
     return bool(ctx.lookup("dataplane_by_service", mesh, name))
 
 
+@derivation
+def _service_ports(ctx: Context, kind: str, mesh: str, name: str) -> list[int]:
+    """A derivation of its own, so that a change of a service's status does not concern all its clients."""
+    service = ctx.get(kind, mesh, name)
+    return [] if service is None else [port.port for port in ports_of(service)]
+
+
+def _ports_behind(ctx: Context, dataplane: Resource, ref: Any) -> list[int]:
+    """Return the ports of the services to which an outbound's `backendRef` refers."""
+    if ref.name and (ports := _service_ports(ctx, ref.kind, dataplane.mesh, ref.name)):
+        return ports
+    return [port.port for service in destinations_of(ctx, dataplane, ref) for port in ports_of(service)]
+
+
 def _has_unresolved_outbound(ctx: Context, dataplane: Resource) -> bool:
     """Return False if each outbound leads to a service's port. explanations/destinations.py examines the others."""
     for outbound in dataplane.spec.networking.outbound:
@@ -133,9 +147,7 @@ def _has_unresolved_outbound(ctx: Context, dataplane: Resource) -> bool:
         if ref is None:
             is_resolved = _is_service_tag(ctx, dataplane.mesh, outbound.service)
         else:
-            ports = [
-                port.port for service in destinations_of(ctx, dataplane, ref) for port in ports_of(service)
-            ]
+            ports = _ports_behind(ctx, dataplane, ref)
             is_resolved = ref.port in ports if ref.port else bool(ports)
         if not is_resolved:
             return True

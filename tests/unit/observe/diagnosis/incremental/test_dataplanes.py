@@ -82,3 +82,15 @@ def test_a_write_costs_only_the_proxies_that_it_concerns(document: Json, proxies
     after = topology_of(view, "east", before)
     assert analysis.engine.runs["dataplanes._analyze"] == 50 + proxies
     assert sum(new is not old for new, old in zip(after.services, before.services, strict=True)) == proxies
+
+
+def test_a_service_that_keeps_its_ports_does_not_concern_its_clients() -> None:
+    client = proxy("p1", web="Ready")
+    backend = {"kind": "MeshService", "name": "api", "port": 80}
+    client["networking"]["outbound"] = [{"port": 9000, "backendRef": backend}]
+    view = view_of([MESH, client, mesh_service("api")], "east")
+    analysis = DataplaneAnalysis()
+    analysis.update(view, context_of(view))
+    view = written(view, mesh_service("api", selector={"dataplaneTags": {"kuma.io/service": "db"}}))
+    analysis.update(view, context_of(view))
+    assert analysis.engine.runs["dataplanes._analyze"] == 1
