@@ -56,7 +56,10 @@ async def grades(
 
 @pytest.mark.parametrize("name", CHANGES)
 def test_change(grades: dict[str, str], name: str) -> None:
-    """A verdict is statistical, so a wrong one only fails if too many of its kind are wrong."""
+    """A verdict is statistical, so a wrong one only fails if too many of its kind are wrong.
+
+    So select all harmless or all harmful changes. The option `-s` shows the evidence of each verdict.
+    """
     of_kind = [
         grade for other, grade in grades.items() if CHANGES[other].is_harmful == CHANGES[name].is_harmful
     ]
