@@ -156,10 +156,11 @@ def _of_all_meshes(config: Config, reader: Reader) -> Iterator[Need]:
 
 
 def _signing_key(keys: tokens.Keys, reader: Reader) -> Iterator[Need]:
-    if not keys.exist(reader) and keys.shared_serials(reader):
+    is_missing = not keys.exist(reader)
+    if is_missing and keys.shared_serials(reader):
         # This zone has left a Global. A key with the name of Global's would conflict when it joins again.
         yield Need(f"signing key {keys.local.prefix}", keys.mesh, partial(_new_local_key, keys.local))
-    elif not keys.exist(reader):
+    elif is_missing:
         yield Need(f"signing key {keys.prefix}", keys.mesh, partial(_new_key, keys))
     elif (serial := max(keys.shared_serials(reader), default=0)) and keys.known_to_zone(reader, str(serial)):
         make = partial(_new_key, keys, serial=serial + 1)

@@ -240,6 +240,9 @@ def unknown_fields(document: Mapping[str, Any]) -> list[str]:
         document = from_kubernetes(dict(document), kind)
     if not kind.wrapped:
         own = {key: value for key, value in document.items() if key not in {*_HEAD_NAMES, "status"}}
+        # Normalizing is costly, and is only needed if a field may have another spelling.
+        if not structural.unknown_fields(kind.spec_type, own, ""):
+            return []
         return structural.unknown_fields(kind.spec_type, protobuf_json.normalize(kind.spec_type, own), "")
     beside = sorted(str(key) for key in document.keys() - _HEAD_NAMES - {"spec", "status", "snis"})
     return [*beside, *structural.unknown_fields(kind.spec_type, document.get("spec", {}), "spec")]

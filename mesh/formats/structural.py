@@ -223,18 +223,23 @@ _WALKERS: dict[type[mi.Type], Callable[[Any, Any, str], Iterator[FieldError]]] =
 }
 
 
+@lru_cache(maxsize=4096)
+def _field_types(struct: Any) -> dict[str, mi.Type]:
+    return {field.encode_name: field.type for field in _fields(struct)}
+
+
 def _unknown(info: mi.Type, value: Any, path: str) -> Iterator[str]:
     while isinstance(info, mi.Metadata):
         info = info.type
     if isinstance(info, mi.UnionType):
         info = next((t for t in info.types if not isinstance(t, mi.NoneType)), info)
     if isinstance(info, mi.StructType) and isinstance(value, dict):
-        known = {field.encode_name: field for field in _fields(info.cls)}
+        known = _field_types(info.cls)
         for name, item in value.items():
-            if name in known:
-                yield from _unknown(known[name].type, item, join(path, name))
-            else:
+            if name not in known:
                 yield join(path, name)
+            elif isinstance(item, dict | list):
+                yield from _unknown(known[name], item, join(path, name))
     elif isinstance(info, mi.VarTupleType) and isinstance(value, list):
         for position, item in enumerate(value):
             yield from _unknown(info.item_type, item, f"{path}[{position}]")
