@@ -28,6 +28,8 @@ LABEL org.opencontainers.image.title="raftmesh" \
 # The init container redirects a pod's traffic with iptables. The Compose overlay also needs `ip`.
 RUN command -v iptables-restore >/dev/null && command -v ip >/dev/null \
  || { apt-get update && apt-get install -y --no-install-recommends iptables iproute2 && rm -rf /var/lib/apt/lists/*; }
+# The official images lack the bytecode of the standard library, so each start of a container would compile it again.
+RUN python3 -m compileall -q -x '/(tests?|site-packages)/' "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 RUN useradd --system --uid 5678 --home-dir /var/lib/raftmesh --create-home raftmesh \
  && install -d -o raftmesh /certs /tokens
 COPY --from=build /opt/raftmesh /opt/raftmesh

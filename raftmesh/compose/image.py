@@ -19,6 +19,11 @@ PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 DEFAULT_BASE = f"python:{PYTHON}-slim"
 PACKAGES = ("cp", "dp", "kds", "kube", "mesh", "observe", "raftmesh", "raftmesh_api", "raftstore", "xds")
 _SITE = f"/opt/raftmesh/lib/python{PYTHON}/site-packages"
+# The official images lack this bytecode, so each start of a container would compile it again.
+COMPILE_STANDARD_LIBRARY = (
+    "python3 -m compileall -q -x '/(tests?|site-packages)/' "
+    """\"$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')\""""
+)
 _DOCKERFILE = f"""\
 RUN command -v iptables-restore && command -v ip \\
  || {{ apt-get update && apt-get install -y --no-install-recommends iptables iproute2 && rm -rf /var/lib/apt/lists/*; }}
@@ -27,6 +32,7 @@ RUN python{PYTHON} -m venv --without-pip /opt/raftmesh \\
  && printf '#!/bin/sh\\nexec python -m raftmesh.cli "$@"\\n' >/opt/raftmesh/bin/raftmesh \\
  && chmod 755 /opt/raftmesh/bin/raftmesh
 ENV PATH=/opt/raftmesh/bin:$PATH
+RUN {COMPILE_STANDARD_LIBRARY}
 COPY dependencies {_SITE}
 RUN python -m compileall -qq {_SITE} || true
 COPY own {_SITE}
