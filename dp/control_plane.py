@@ -38,6 +38,8 @@ REQUEST_TIMEOUT_S = 10.0
 # How long a runner that has a cached bootstrap waits for a new one.
 PATIENCE_S = 3.0
 BACKOFF_FIRST_S = 0.1
+# With "json", Envoy's bootstrap is not YAML, which costs both sides more. Kuma and earlier releases ignore it.
+FORMAT_HEADER = "X-Raftmesh-Bootstrap-Format"
 
 # Features of this runner; the control plane enables some functions only for runners that announce them.
 FEATURES = (
@@ -69,7 +71,7 @@ REDIRECTION_FEATURE = "feature-transparent-proxy-in-dataplane-metadata"
 
 
 class Bootstrap(NamedTuple):
-    """What the control plane answers. config: Envoy's bootstrap (YAML). address: the proxy's own, as others reach it.
+    """The control plane's response. config: Envoy's bootstrap (JSON or YAML). address: the proxy's, as others reach it.
 
     applications: those whose metrics `Mesh.metrics` publishes, as the fields of dp.metrics.applications.Application.
     networking: the part of the Dataplane's that concerns redirection; None from Kuma and earlier releases.
@@ -403,7 +405,8 @@ async def _post(
 
 async def _request(context: ssl.SSLContext, address: str, options: Options, envoy_version: str) -> Bootstrap:
     body = bootstrap_request(options, urlsplit(address).hostname or "", envoy_version)
-    response = await _post(context, address, "/bootstrap", body, {"Accept": "application/json"})
+    headers = {"Accept": "application/json", FORMAT_HEADER: "json"}
+    response = await _post(context, address, "/bootstrap", body, headers)
     content = response.body
     if len(content) > BOOTSTRAP_BYTES_MAX:
         raise BootstrapRefused(f"{address}: the bootstrap exceeds the limit of {BOOTSTRAP_BYTES_MAX} bytes")

@@ -17,7 +17,6 @@ from urllib.parse import urlsplit
 from dp.errors import BadInput
 from dp.workdir import PATH_BYTES_MAX, TOKEN
 from mesh.errors import Invalid
-from mesh.formats.yaml_loader import YamlError, load
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 
 if TYPE_CHECKING:
@@ -247,6 +246,8 @@ def load_resource(text: str, variables: Mapping[str, str], proxy_type: str) -> d
 
     The control plane checks it, and `check_resource` if there is no bootstrap for it.
     """
+    from mesh.formats.yaml_loader import YamlError, load  # the runner of a pod has no such file
+
     try:
         document = load(render_template(text, variables))
     except YamlError as error:

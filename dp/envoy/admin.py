@@ -5,13 +5,13 @@ https://www.envoyproxy.io/docs/envoy/latest/operations/admin
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any
 
 from dp.errors import EnvoyFailed
 from dp.http.client import Address, Failed, request_async
-from mesh.formats.yaml_loader import load
 
 REQUEST_TIMEOUT_S = 5.0
 
@@ -20,10 +20,20 @@ REQUEST_TIMEOUT_S = 5.0
 def parse_bootstrap(bootstrap: bytes) -> Mapping[str, Any]:
     """Return a bootstrap as JSON values, which must not be changed. Raises EnvoyFailed."""
     try:
-        document = load(bootstrap.decode())
+        document = _load(bootstrap.decode())
     except ValueError as error:
         raise EnvoyFailed(f"bootstrap: the control plane sent invalid YAML: {error}") from None
     return document if isinstance(document, dict) else {}
+
+
+def _load(text: str) -> object:
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError):
+        # Only Kuma and earlier releases send YAML, whose parser is expensive to import.
+        from mesh.formats.yaml_loader import load
+
+        return load(text)
 
 
 def admin_address(bootstrap: bytes) -> Address:

@@ -14,7 +14,6 @@ The `extra` of a field's `msgspec.Meta` may have `duration` (seconds, written as
 from __future__ import annotations
 
 import contextlib
-import difflib
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -23,7 +22,6 @@ from typing import Annotated, Any, Generic, Literal, TypeVar, get_args, get_orig
 import msgspec
 from msgspec import Struct
 
-from mesh.formats import yaml_loader
 from mesh.formats.booleans import parse_bool
 from mesh.formats.durations import format_s, parse_s
 
@@ -86,6 +84,8 @@ class Setting:
         if get_origin(declared) not in (list, tuple, dict):
             return text
         if _unwrap(get_args(declared)[0])[0] not in (str, int):
+            from mesh.formats import yaml_loader
+
             return yaml_loader.load(text)
         items = [item.strip() for item in re.split(self.separator, text) if item.strip()]
         if get_origin(declared) is dict:
@@ -193,6 +193,8 @@ class Loader(Generic[S]):
 
     def add_yaml(self, text: str, source: str) -> None:
         """Add the text of a file. `source` names it in errors."""
+        from mesh.formats import yaml_loader  # the runner of a pod has only variables
+
         try:
             document = yaml_loader.load(text)
         except yaml_loader.YamlError as error:
@@ -297,6 +299,8 @@ def _with_values(section: S, values: Mapping[str, Any], prefix: str = "") -> S:
 
 
 def _suggest(name: str, names: Iterable[str]) -> str:
+    import difflib
+
     known = list(names)
     close = difflib.get_close_matches(name, known, n=1, cutoff=0.6)
     if not close:  # the right name in the wrong section

@@ -39,7 +39,7 @@ from cp.proxies.server.bootstrap_config import (
     to_yaml,
 )
 from cp.proxies.server.bootstrap_request import BootstrapError, BootstrapRequest, decode_request, metadata_of
-from dp.control_plane import BALANCED_FEATURE, RENEWAL_FEATURE
+from dp.control_plane import BALANCED_FEATURE, FORMAT_HEADER, RENEWAL_FEATURE
 from dp.envoy.token_file import can_read_token, reading_token
 from mesh.admission.validation import outbound_namespace_errors, validate
 from mesh.documents.codec import decode
@@ -164,7 +164,10 @@ class Bootstrap:
             response = await self.respond(asked, plain_address(request.remote) if request.remote else "")
         except BootstrapError as error:
             return web.Response(status=error.status, text=error.text)
-        text = to_yaml(response.config)
+        if request.headers.get(FORMAT_HEADER) == "json":
+            text = orjson.dumps(response.config, option=orjson.OPT_INDENT_2 | orjson.OPT_SORT_KEYS).decode()
+        else:
+            text = to_yaml(response.config)
         if "application/json" not in request.headers.get("Accept", ""):
             return web.Response(text=text, content_type="text/x-yaml")
         encoded = base64.b64encode(text.encode()).decode()

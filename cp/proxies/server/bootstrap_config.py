@@ -5,7 +5,7 @@ additions. A sidecar creates fewer statistics, and its clusters on first use (AD
 With `traffic.enabled`, Envoy sends statistics of its traffic (ADR 94), or else load reports (ADR 47).
 And if the data-plane runner lists several control planes, all of them become endpoints of the ADS
 cluster, so that Envoy can fail over, and HTTP/2 keep-alives detect a dead one. Afterwards, bootstrap.py may add the
-filter that reads the token from its file (ADR 59).
+filter that reads the token from its file (ADR 59), and sends our own runner the same values as JSON.
 """
 
 from __future__ import annotations

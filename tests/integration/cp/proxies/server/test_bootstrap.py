@@ -19,7 +19,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from chaos.memory.admission import AdmitAll
 from cp.limits import BODY_BYTES_MAX
 from cp.proxies.server.bootstrap import NOT_A_CA, TOKEN_REQUIRED, Bootstrap, Settings
+from dp.control_plane import FORMAT_HEADER
 from mesh.documents.codec import decode
+from mesh.formats import yaml_loader
 from mesh.resource import Resource
 from raftstore.net.certificate_parts import certificate_builder, common_name, new_ec_key
 from tests.support.certificates import make_certificate
@@ -403,3 +405,14 @@ async def test_envoy_offers_tls_1_2_and_1_3_to_the_control_plane(certificate: by
     )
     versions = ads["transportSocket"]["typedConfig"]["commonTlsContext"]["tlsParams"]
     assert versions == {"tlsMinimumProtocolVersion": "TLSv1_2", "tlsMaximumProtocolVersion": "TLSv1_3"}
+
+
+async def test_our_runner_gets_the_same_bootstrap_as_json(certificate: bytes) -> None:
+    async with serving(Settings(cert_pem=certificate, listen_port=5678)) as client:
+        as_yaml = await (await client.post("/bootstrap", json=REQUEST)).text()
+        as_json = await (
+            await client.post("/bootstrap", json=REQUEST, headers={FORMAT_HEADER: "json"})
+        ).text()
+    assert json.loads(as_json) == yaml.safe_load(as_yaml)
+    # After a rollback, an earlier runner reads the cached bootstrap as YAML.
+    assert yaml_loader.load(as_json) == json.loads(as_json)
