@@ -1,6 +1,7 @@
-"""Profiles a request by ablation, because Envoy's binary has no symbols.
+"""Profiles a request and a handshake by ablation, because Envoy's binary has no symbols.
 
-Each ablation is a service in the same two Envoys, from whose listeners a MeshProxyPatch removes one feature.
+Each ablation is a service in the same two Envoys, from whose listeners a MeshProxyPatch removes one feature, or in
+whose cluster it changes one TLS setting.
 """
 
 from __future__ import annotations
@@ -27,6 +28,24 @@ ABLATIONS = {
     "no-upgrade-pool": Ablation("the filter that pools WebSockets apart", ("/httpFilters/0",)),
 }
 
+HANDSHAKES = {
+    "never-resumed": ("/maxSessionKeys", 0),
+    "always-resumed": ("/maxSessionKeys", 32),
+    "not-post-quantum": ("/commonTlsContext/tlsParams/ecdhCurves", ["X25519", "P-256"]),
+    "tls-1-2": ("/commonTlsContext/tlsParams/tlsMaximumProtocolVersion", "TLSv1_2"),
+}
+"""A path in the caller's TLS context and its value, by service."""
+
+
+def handshake_patch(mesh: BenchMesh) -> dict[str, Any]:
+    """Return the MeshProxyPatch for all HANDSHAKES."""
+    modifications = []
+    for service, (path, value) in HANDSHAKES.items():
+        match = {"name": f"{MESH}_{service}__default_msvc_{mesh.inbound_port(service)}"}
+        patch = {"op": "add", "path": f"/transportSocket/typedConfig{path}", "value": value}
+        modifications.append({"cluster": {"operation": "Patch", "match": match, "jsonPatches": [patch]}})
+    return _proxy_patch(modifications)
+
 
 def ablation_patch(mesh: BenchMesh) -> dict[str, Any]:
     """Return the MeshProxyPatch for all ablations."""
@@ -37,6 +56,10 @@ def ablation_patch(mesh: BenchMesh) -> dict[str, Any]:
         for listener, paths in ((outbound, ablation.at_caller), (inbound, ablation.at_server)):
             if paths:
                 modifications.append(_removal(listener, paths))
+    return _proxy_patch(modifications)
+
+
+def _proxy_patch(modifications: list[dict[str, Any]]) -> dict[str, Any]:
     spec = {"default": {"appendModifications": modifications}}
     return {"type": "MeshProxyPatch", "mesh": MESH, "name": "ablations", "spec": spec}
 

@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 
 from bench.data_path import balancing, load
-from bench.data_path.ablation import ABLATIONS, ablation_patch
+from bench.data_path.ablation import ABLATIONS, HANDSHAKES, ablation_patch, handshake_patch
 from bench.data_path.meshes import ECHO_MODULE, BenchMesh, System
 from bench.harness import Figure, Report, digits, percentile
 from chaos.harness import kit
@@ -31,11 +31,15 @@ from raftmesh.demo.launcher import THIS_BUILD
 OURS = "raftmesh"
 KUMA = "Kuma"
 FORMER = "d1564a98"
+AGAINST = "other-build"
 # The cases in one zone, with their numbers of instances. Memory comes first, because Envoy reuses what it has freed.
 INSTANCES = {"memory": 1, "cpu": 1, "large": 1, "slow": 5, "failing": 5, "dropped": 2}
-DEFAULT_CASES = (*INSTANCES, "balancing", "zones")
+DEFAULT_CASES = (*INSTANCES, "connection", "balancing", "zones")
 ROUND_TRIP_S = 0.05
 REQUESTS_PER_TURN = 1000
+CONNECTIONS_PER_TURN = 80
+# A caller can resume a TLS session only at the instance that began it.
+TCP_INSTANCES = {"one-instance": 1, "three-instances": 3}
 
 Meshes = Mapping[str, BenchMesh]
 
@@ -52,7 +56,8 @@ def run(report: Report) -> None:
             f"RAFTMESH_BENCH_CASES: {min(unknown)!r} is unknown; use {', '.join(DEFAULT_CASES)} or profile"
         )
     with tempfile.TemporaryDirectory(prefix="bench-") as directory:
-        command = [sys.executable, "-m", __name__, directory, "quick" if report.quick else "full", *cases]
+        length = "quick" if report.quick else "full"
+        command = [sys.executable, "-m", __name__, directory, length, str(report.against or ""), *cases]
         subprocess.run(isolated(command, all_users=True), check=True)
         saved = json.loads(Path(directory, "data_path.json").read_text())
     report.figures += [Figure(**figure) for figure in saved["figures"]]
@@ -72,6 +77,8 @@ class Benchmark:
         systems = await self._systems()
         if services := {case: count for case, count in INSTANCES.items() if case in cases}:
             await self._in_one_zone(systems, services)
+        if "connection" in cases:
+            await self._connection(systems[0])
         if "balancing" in cases:
             await self._balancing(systems[0])
         if "zones" in cases:
@@ -159,6 +166,31 @@ class Benchmark:
             for name, responses in outcomes.items()
         }
         self._compare("one of two gets no packets, served after more than 1 s", delayed, "%", FORMER)
+
+    async def _connection(self, ours: System) -> None:
+        systems = [ours]
+        if self._report.against is not None:
+            systems.append(System(AGAINST, kit.build_in(self._report.against)))
+        services = TCP_INSTANCES | dict.fromkeys(HANDSHAKES, 1)
+        async with contextlib.AsyncExitStack() as stack:
+            meshes = {}
+            for system in systems:
+                meshes[system.name] = await stack.enter_async_context(self._mesh(system, "tcp", services))
+            await asyncio.gather(*(mesh.start_for_tcp([handshake_patch(mesh)]) for mesh in meshes.values()))
+            for service in TCP_INSTANCES:
+                measure = partial(self._cpu_us, meshes, service, "close", CONNECTIONS_PER_TURN, turns=4)
+                runs = [await measure() for _ in range(3)]
+                used = {name: statistics.median(run[name] for run in runs) for name in meshes}
+                self._compare(f"sidecar CPU for a new TCP connection, {service}", used, "us", AGAINST, 0.75)
+            await self._profile_handshakes(meshes[OURS])
+
+    async def _profile_handshakes(self, mesh: BenchMesh) -> None:
+        measure = partial(load.cpu_per_request_us, mesh, path="close", count=CONNECTIONS_PER_TURN)
+        used = await _in_turns(["one-instance", *HANDSHAKES], measure, self._scaled(10))
+        for service in HANDSHAKES:
+            self._report.figure(
+                f"profile, {service}", used[service], "us", used["one-instance"], "a connection"
+            )
 
     async def _balancing(self, system: System) -> None:
         if self._report.quick:
@@ -253,8 +285,13 @@ def _failed_percent(outcomes: Mapping[str, load.Responses]) -> dict[str, float]:
     return {name: 100 * responses.failed / responses.sent for name, responses in outcomes.items()}
 
 
-async def _run_isolated(directory: str, length: str, *cases: str) -> None:
-    report = Report("data_path", quick=length == "quick", results=Path(directory))
+async def _run_isolated(directory: str, length: str, against: str, *cases: str) -> None:
+    report = Report(
+        "data_path",
+        quick=length == "quick",
+        against=Path(against) if against else None,
+        results=Path(directory),
+    )
     async with Network(0) as network:
         await Benchmark(report, Path(directory), network).run(cases)
     report.save()

@@ -47,7 +47,7 @@ async def at_fixed_rate(mesh: BenchMesh, service: str, path: str, duration_s: in
 
 async def cpu_per_request_us(mesh: BenchMesh, service: str, path: str, count: int) -> float:
     """Return the CPU time of both Envoys for a request, under full load. Raises RigFailed if one fails."""
-    pids = mesh.envoy_pids()
+    pids = mesh.envoy_pids(service)
     before_s = sum(map(cpu_s, pids))
     options = (f"--clients={CONNECTIONS}", f"--requests={count}")
     output = await mesh.caller.run("h2load", "--h1", *options, mesh.url(service, path))
@@ -59,17 +59,17 @@ async def cpu_per_request_us(mesh: BenchMesh, service: str, path: str, count: in
 
 async def paused_download_mb(mesh: BenchMesh, service: str) -> float:
     """Return the resident memory that both Envoys gain while a client does not read its response."""
-    before_mb = _resident_mb(mesh)
+    before_mb = _resident_mb(mesh, service)
     with await mesh.caller.connect("127.0.0.1", mesh.outbound_port(service)) as connection:
         connection.send(b"GET /200MB HTTP/1.1\r\nHost: bench\r\n\r\n")
         await asyncio.sleep(PAUSE_S)
-        return _resident_mb(mesh) - before_mb
+        return _resident_mb(mesh, service) - before_mb
 
 
-def _resident_mb(mesh: BenchMesh) -> float:
+def _resident_mb(mesh: BenchMesh, service: str) -> float:
     """Return the anonymous memory, which leaves out the program's own pages."""
     pages = 0
-    for pid in mesh.envoy_pids():
+    for pid in mesh.envoy_pids(service):
         _, resident, shared, *_ = Path(f"/proc/{pid}/statm").read_text().split()
         pages += int(resident) - int(shared)
     return pages * os.sysconf("SC_PAGE_SIZE") / 1e6

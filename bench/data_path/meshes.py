@@ -37,6 +37,7 @@ http {{
         root {home};
         set $instance {name};
         location = / {{ return 200 {name}; }}
+        location /close {{ keepalive_timeout 0; return 200 ok; }}
         location /healthy {{ {healthy} }}
         location /slow {{ {slow} }}
         location /failing {{ {failing} }}
@@ -95,6 +96,7 @@ class BenchMesh:
         self.system = system
         self.harness = MeshHarness(directory, network, build=system.program)
         self._services = services
+        self._protocol = "http"
         self._link: FaultProxy | None = None
 
     def inbound_port(self, service: str) -> int:
@@ -106,15 +108,24 @@ class BenchMesh:
     def url(self, service: str, path: str) -> str:
         return f"http://127.0.0.1:{self.outbound_port(service)}/{path}"
 
-    def envoy_pids(self) -> list[int]:
-        """Return the Envoys of the caller and of the first server."""
-        pids = (*self.caller.pids(), *self.servers[0].pids())
+    def envoy_pids(self, service: str) -> list[int]:
+        """Return the Envoys of the caller and of a service's instances."""
+        proxies = (self.caller, *self.servers[: self._services[service]])
+        pids = [pid for proxy in proxies for pid in proxy.pids()]
         return [pid for pid in pids if Path(f"/proc/{pid}/exe").resolve().name == "envoy"]
 
     async def start(self, policies: Sequence[Mapping[str, Any]] = ()) -> None:
         """Start all machines in one zone. Raises RigFailed."""
         self.cluster = await self._start_cluster("cp", {})
         await self._create_mesh()
+        await self.cluster.put(*policies)
+        await self._start_proxies(self.cluster, self.cluster)
+
+    async def start_for_tcp(self, policies: Sequence[Mapping[str, Any]] = ()) -> None:
+        """Start all machines in the README's mesh, with TCP as the protocol of all services. Raises RigFailed."""
+        self._protocol = "tcp"
+        self.cluster = await self._start_cluster("cp", {})
+        await self.harness.mesh(self.cluster, skipCreatingInitialPolicies=[])
         await self.cluster.put(*policies)
         await self._start_proxies(self.cluster, self.cluster)
 
@@ -171,12 +182,17 @@ class BenchMesh:
         self.servers = await asyncio.gather(*(self._start_server(server_zone, number) for number in numbers))
         self.caller = await self._add_proxy(caller_zone, "caller")
         self.caller.document["networking"]["outbound"] = [
-            {"port": self.outbound_port(service), "tags": {"kuma.io/service": service}}
-            for service in self._services
+            self._outbound(service) for service in self._services
         ]
         await self.caller.start()
         for service in self._services:
             await self._until_all_serve(service)
+
+    def _outbound(self, service: str) -> dict[str, Any]:
+        if self._protocol == "tcp":  # the README's mesh has only MeshServices
+            reference = {"kind": "MeshService", "name": service, "port": self.inbound_port(service)}
+            return {"port": self.outbound_port(service), "backendRef": reference}
+        return {"port": self.outbound_port(service), "tags": {"kuma.io/service": service}}
 
     async def _start_server(self, cluster: Cluster, number: int) -> Proxy:
         server = await self._add_proxy(cluster, f"server-{number}")
@@ -186,7 +202,7 @@ class BenchMesh:
                 "serviceAddress": "127.0.0.1",
                 # Inbounds with one application port would share their run of errors.
                 "servicePort": NGINX_PORT + list(self._services).index(service),
-                "tags": {"kuma.io/service": service, "kuma.io/protocol": "http"},
+                "tags": {"kuma.io/service": service, "kuma.io/protocol": self._protocol},
             }
             for service, instances in self._services.items()
             if number < instances

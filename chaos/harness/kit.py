@@ -84,7 +84,11 @@ async def former_build(name: str = "") -> list[str]:
 
     It runs with the dependencies of this one.
     """
-    tree = await former_tree(name)
+    return build_in(await former_tree(name))
+
+
+def build_in(tree: Path) -> list[str]:
+    """Return the command that runs `raftmesh` from another checkout."""
     return ["env", f"--chdir={tree}", f"PYTHONPATH={tree}", sys.executable, "-m", cli_module(tree)]
 
 

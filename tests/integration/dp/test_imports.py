@@ -1,15 +1,35 @@
-"""The runner is small, and starts fast, because it imports only what every proxy needs."""
+"""The runner is small, and starts fast, because it imports only what it needs."""
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
-NEEDLESS = "grpc aiohttp pysyncobj importlib.metadata shutil http.server mesh.registry dp.dns dp.metrics"
+from raftmesh.compose.image import COMPILE_STANDARD_LIBRARY
+
+ROOT = Path(__file__).parents[3]
+NEEDLESS = {"aiohttp", "pysyncobj", "importlib.metadata", "yaml", "difflib", "mesh.registry", "dp.metrics"}
+ON_DEMAND = {"grpc", "shutil", "http.server", "dp.dns"}
+START = """
+import sys
+from raftmesh.cli import root
+from dp.envoy.admin import parse_bootstrap
+from dp.envoy.process import bundled_envoy, envoy_version
+root.commands["dp"]
+envoy_version(bundled_envoy())
+parse_bootstrap(b"{}")
+print(*sys.modules)
+"""
 
 
 @pytest.mark.slow
 def test_a_runner_imports_only_what_every_proxy_needs() -> None:
-    program = "import sys; from raftmesh.cli import root; root.commands['dp']; print(*sys.modules)"
-    imported = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert set(NEEDLESS.split()) & set(imported.stdout.split()) == set()
+    imported = subprocess.check_output([sys.executable, "-c", START], text=True)
+    assert (NEEDLESS | ON_DEMAND) & set(imported.split()) == set()
+
+
+def test_the_last_stage_of_the_image_compiles_the_standard_library() -> None:
+    last_stage = (ROOT / "Dockerfile").read_text().rpartition("\nFROM ")[2]
+    as_root = last_stage.partition("\nUSER ")[0]
+    assert f"RUN {COMPILE_STANDARD_LIBRARY}" in as_root.splitlines()
