@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
-import sys
 from functools import cache
 
 # kumactl refuses a control plane whose `/` names another product, and warns if the minor versions differ. So `/`
@@ -16,13 +13,7 @@ BASED_ON_KUMA = "2.14.3"
 @cache
 def installed_version(package: str) -> str:
     """Return the version of a distribution, e.g. "0.1.0"; "" if it is not installed."""
-    # The name of a wheel's metadata has the version. Reading it saves each runner the import of twenty modules.
-    for directory in sys.path:
-        with contextlib.suppress(OSError):
-            for name in os.listdir(directory or "."):
-                if name.startswith(f"{package}-") and name.endswith(".dist-info"):
-                    return name.removeprefix(f"{package}-").removesuffix(".dist-info")
-    from importlib import metadata
+    from importlib import metadata  # most commands do not need it
 
     try:
         return metadata.version(package)

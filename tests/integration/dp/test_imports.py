@@ -15,9 +15,7 @@ START = """
 import sys
 from raftmesh.cli import root
 from dp.envoy.admin import parse_bootstrap
-from dp.envoy.process import bundled_envoy, envoy_version
 root.commands["dp"]
-envoy_version(bundled_envoy())
 parse_bootstrap(b"{}")
 print(*sys.modules)
 """

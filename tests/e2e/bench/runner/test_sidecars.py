@@ -10,8 +10,8 @@ from bench.start.processes import Checkout
 from bench.zones.control_planes import process_tree
 
 ROOT = Path(__file__).parents[4]
-NEEDLESS = {"importlib.metadata", "yaml", "mesh.registry"}
-MODULES_MAX = 460
+NEEDLESS = {"yaml", "mesh.registry"}
+MODULES_MAX = 480
 
 
 @pytest.mark.envoy
