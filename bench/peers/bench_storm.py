@@ -1,35 +1,32 @@
 """All proxies connect at once to a replica with little CPU, as after the loss of another one. Needs root.
 
-300 proxies at 3 % of a core are a rough model of 10,000 on a whole one. They have Envoy's connect timeout and back-off.
+300 proxies at 3 % of a core are a rough model of 10,000 on a whole one. They reconnect as real proxies do.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import os
-import random
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 from bench.harness import Report, scratch_directory
-from bench.peers.fleet import address_of, client_tls
+from bench.peers.fleet import address_of
 from bench.peers.race import Race
-from bench.xds.envoys import READ_BYTES, Envoy, open_many_files
+from bench.peers.reconnecting import ReconnectingProxy
+from bench.xds.envoys import Envoy, open_many_files
 from bench.zones.control_planes import HOST, ControlPlane, a_durable_zone
 from tests.support.peers import documents
 from tests.support.peers.documents import MESH
-from xds.types import ENDPOINT, ROUTE
 
 PROXIES, QUICK = 300, 20
 QUOTA_US, PERIOD_US = 3_000, 100_000
-# The timeout is that of our bootstrap, and includes the TLS handshake. The back-off is Envoy's default for xDS.
-CONNECT_S, BACKOFF_S, BACKOFF_S_MAX = 1.0, 0.5, 30.0
 WRITE_EVERY_S, WRITE_S = 5.0, 10.0
 STORM_S_MAX = 600.0
-CGROUPS = Path("/sys/fs/cgroup")
+IS_UNIFIED = Path("/sys/fs/cgroup/cgroup.controllers").exists()
+CGROUPS = Path("/sys/fs/cgroup" if IS_UNIFIED else "/sys/fs/cgroup/cpu")
 
 
 def run(report: Report) -> None:
@@ -67,11 +64,10 @@ def _measure(proxies: int, source: Path | None) -> dict[tuple[str, str], float]:
 @contextlib.contextmanager
 def _limited_cgroup() -> Iterator[Path]:
     """Create a cgroup with the CPU quota, and yield the file to which the IDs of its processes are written."""
-    is_unified = (CGROUPS / "cgroup.controllers").exists()
-    cgroup = (CGROUPS if is_unified else CGROUPS / "cpu") / f"raftmesh-storm-{os.getpid()}"
+    cgroup = CGROUPS / f"raftmesh-storm-{os.getpid()}"
     cgroup.mkdir()
     try:
-        if is_unified:
+        if IS_UNIFIED:
             (cgroup / "cpu.max").write_text(f"{QUOTA_US} {PERIOD_US}")
         else:
             (cgroup / "cpu.cfs_period_us").write_text(str(PERIOD_US))
@@ -95,7 +91,6 @@ class _Storm:
         self._plane = plane
         self._proxies = proxies
         self._race = Race(plane, proxies, 1)
-        self._tls = client_tls()
 
     async def run(self, cgroup_members: Path) -> None:
         await self._race.register()
@@ -103,15 +98,22 @@ class _Storm:
         await self._race.quiet()
         for pid in self._plane.pids():
             cgroup_members.write_text(str(pid))
+        proxies = [
+            ReconnectingProxy(Envoy(f"{MESH}.dp-{number}", False, set()), address_of(number))
+            for number in range(self._proxies)
+        ]
         start = time.monotonic()
         async with asyncio.TaskGroup() as group:
-            proxies = [
-                group.create_task(self._stay_connected(number, start)) for number in range(self._proxies)
+            tasks = [
+                group.create_task(proxy.run([HOST], self._plane.ports["DP_SERVER"])) for proxy in proxies
             ]
-            while len(self.served_s) < self._proxies and time.monotonic() < start + STORM_S_MAX:
+            while not all(proxy.served_at for proxy in proxies) and time.monotonic() < start + STORM_S_MAX:
                 await asyncio.gather(self._write(), asyncio.sleep(WRITE_EVERY_S))
-            for proxy in proxies:
-                proxy.cancel()
+            for task in tasks:
+                task.cancel()
+        for number, proxy in enumerate(proxies):
+            if proxy.served_at:
+                self.served_s[number] = proxy.served_at - start
 
     async def _write(self) -> None:
         try:
@@ -120,23 +122,3 @@ class _Storm:
             self.writes.append(False)
         else:
             self.writes.append(True)
-
-    async def _stay_connected(self, number: int, start: float) -> None:
-        envoy = Envoy(f"{MESH}.dp-{number}", False, set())
-        jitter = random.Random(number)
-        for attempt in itertools.count():
-            await asyncio.sleep(jitter.uniform(0, min(BACKOFF_S * 2**attempt, BACKOFF_S_MAX)))
-            with contextlib.suppress(OSError):
-                async with asyncio.timeout(CONNECT_S):
-                    reader, writer = await asyncio.open_connection(
-                        HOST,
-                        self._plane.ports["DP_SERVER"],
-                        ssl=self._tls,
-                        local_addr=(address_of(number), 0),
-                    )
-                with contextlib.closing(writer):
-                    writer.write(envoy.hello())
-                    while data := await reader.read(READ_BYTES):
-                        writer.write(envoy.receive(data))
-                        if envoy.count(ROUTE) and envoy.count(ENDPOINT):
-                            self.served_s.setdefault(number, time.monotonic() - start)

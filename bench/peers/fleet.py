@@ -6,6 +6,7 @@ import asyncio
 import ssl
 import time
 from collections.abc import Sequence
+from functools import cache
 from typing import cast
 
 from bench.xds.envoys import Envoy, request
@@ -13,6 +14,7 @@ from bench.zones.control_planes import HOST
 from tests.support.peers.documents import MESH
 
 
+@cache
 def client_tls() -> ssl.SSLContext:
     """Return the TLS settings of a simulated proxy."""
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -44,7 +46,10 @@ class Fleet:
 
     async def connect(self, number: int, node_id: str = "", token: str = "") -> None:
         """Open the stream of one proxy, from an address of its own. Raises OSError."""
-        envoy = Envoy(node_id or f"{MESH}.dp-{number}", False, set(), token, self.features)
+        await self.add(number, Envoy(node_id or f"{MESH}.dp-{number}", False, set(), token, self.features))
+
+    async def add(self, number: int, envoy: Envoy) -> None:
+        """Connect a proxy that the caller has created. Raises OSError."""
         address = address_of(number)
         self._open[number] = await asyncio.get_running_loop().create_connection(
             lambda: _Connection(self, number, envoy), HOST, self._port, ssl=self._tls, local_addr=(address, 0)

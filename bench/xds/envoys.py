@@ -22,7 +22,8 @@ import select
 import socket
 import struct as structs
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
 
 from hpack import Encoder
 
@@ -86,18 +87,30 @@ def request(
 
 
 class Envoy:
-    """One simulated proxy; it keeps its resources when it reconnects."""
+    """One simulated proxy; it keeps its resources when it reconnects.
+
+    Args:
+        metadata: Replaces the node metadata of our runner.
+    """
 
     def __init__(
-        self, node_id: str, ack_only: bool, secrets: set[str], token: str = "", features: Sequence[str] = ()
+        self,
+        node_id: str,
+        ack_only: bool,
+        secrets: set[str],
+        token: str = "",
+        features: Sequence[str] = (),
+        *,
+        metadata: Mapping[str, Any] | None = None,
     ) -> None:
         self._opening = opening(token)
         self._node_id = node_id
         # Without a port for DNS, Kuma sends no names.
         dns = {"dataplane.dns.port": "15053"} if "feature-embedded-dns" in features else {}
-        metadata = serialize(struct({"features": [*FEATURES, *features], **dns}))
-        self._node = field(1, node_id.encode()) + field(2, b"bench") + field(3, metadata)
+        encoded = serialize(struct(metadata or {"features": [*FEATURES, *features], **dns}))
+        self._node = field(1, node_id.encode()) + field(2, b"bench") + field(3, encoded)
         self._ack_only = ack_only
+        self.responses = 0
         self.on_response: Callable[[bytes], None] = lambda message: None
         self._versions: dict[str, dict[str, bytes]] = {}
         self._subscribed: dict[str, set[str]] = {ENDPOINT: set(), ROUTE: set(), SECRET: secrets}
@@ -160,6 +173,7 @@ class Envoy:
         return b"".join(out)
 
     def _answer(self, message: bytes) -> bytes:
+        self.responses += 1
         self.on_response(message)
         type_url, nonce = "", b""
         resources: list[bytes] = []
