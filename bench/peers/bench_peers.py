@@ -1,18 +1,21 @@
-"""One replica of raftmesh beside one of Kuma with PostgreSQL, and beside a former build, with the same proxies.
+"""One replica of raftmesh beside Kuma with PostgreSQL, istiod and a former build, with the same proxies.
 
-The path of a kuma-cp comes from KUMA_CP, the former build from --against, and the numbers of proxies from
-RAFTMESH_BENCH_PROXIES. RAFTMESH_BENCH_MESH names a variant of meshes.py. The sides run one after the other, because an
-idle Kuma takes up to a core from the others.
+The paths of kuma-cp and istiod come from KUMA_CP and ISTIOD, the former build from --against, and the numbers of
+proxies from RAFTMESH_BENCH_PROXIES. RAFTMESH_BENCH_MESH names a variant of meshes.py. The sides run one after the
+other, because an idle Kuma takes up to a core from the others.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import statistics
+import time
 from pathlib import Path
 
 from bench.harness import Report, digits, scratch_directory
+from bench.peers import istiod, profiles, targets
 from bench.peers.meshes import MeshVariant
 from bench.peers.race import Race, Samples
 from bench.xds.envoys import open_many_files
@@ -20,8 +23,8 @@ from bench.zones.control_planes import a_durable_zone, kuma
 from tests.support.peers.documents import INSTANCES
 
 SIZES, QUICK = "300,1000", "20"
-RUNS = TURNS = 3
-OURS, FORMER, KUMA = "raftmesh", "the other build", "Kuma"
+RUNS, TURNS = 3, 5
+OURS, FORMER, KUMA, ISTIOD = "raftmesh", "the other build", "Kuma", "istiod"
 
 
 def sizes(text: str) -> list[int]:
@@ -37,30 +40,75 @@ def sizes(text: str) -> list[int]:
 def run(report: Report) -> None:
     """Report each row with its ratios, and save a table of all sides for each size."""
     open_many_files()
-    sides = [OURS] if report.against is None else [FORMER, OURS] * (1 if report.quick else RUNS)
-    if kuma():
-        sides.append(KUMA)
-    else:
-        report.note("KUMA_CP is not set, or PostgreSQL is not installed: Kuma is left out")
+    mesh = MeshVariant(os.environ.get("RAFTMESH_BENCH_MESH") or MeshVariant.KUMA)
+    sides = _sides(report, mesh)
+    by_size: dict[int, targets.Medians] = {}
     for proxies in sizes(os.environ.get("RAFTMESH_BENCH_PROXIES") or (QUICK if report.quick else SIZES)):
         found: dict[str, Samples] = {}
         for side in sides:
-            for row, values in _measured(report, side, proxies).items():
+            for row, values in _measured(report, side, proxies, mesh).items():
                 found.setdefault(side, {}).setdefault(row, []).extend(values)
-        _print(report, proxies, found)
+        medians = {side: _medians(samples) for side, samples in found.items()}
+        by_size[proxies] = medians[OURS]
+        _print(report, proxies, medians)
+        if FORMER in medians:
+            missed = targets.judge(report, proxies, mesh, ours=medians[OURS], former=medians[FORMER])
+            _profile(report, proxies, mesh, phases=missed)
+    targets.report_growth(report, by_size)
 
 
-def _measured(report: Report, side: str, proxies: int) -> Samples:
+def _sides(report: Report, mesh: MeshVariant) -> list[str]:
+    """Return the side of each run, in order, and note which are left out."""
+    sides = [OURS] if report.against is None else [FORMER, OURS]
+    if reason := istiod.unavailable(mesh):
+        report.note(f"{reason}: istiod is left out")
+    else:
+        sides.append(ISTIOD)
+    if report.against is not None and not report.quick:
+        sides *= RUNS
+    if mesh is not MeshVariant.KUMA:
+        report.note("RAFTMESH_BENCH_MESH is not kuma: Kuma is left out")
+    elif kuma():
+        sides.append(KUMA)
+    else:
+        report.note("KUMA_CP is not set, or PostgreSQL is not installed: Kuma is left out")
+    return sides
+
+
+def _measured(report: Report, side: str, proxies: int, mesh: MeshVariant) -> Samples:
+    start = time.monotonic()
     load, (used_before, stolen_before) = os.getloadavg()[0], _ticks()
     program, source = kuma() if side == KUMA else "", report.against if side == FORMER else None
     turns = 1 if report.quick or side == KUMA else TURNS
-    mesh = MeshVariant(os.environ.get("RAFTMESH_BENCH_MESH") or MeshVariant.KUMA)
-    with scratch_directory() as scratch, a_durable_zone(Path(scratch), program, source) as plane:
-        samples = asyncio.run(Race(plane, proxies, turns, quick=report.quick, mesh=mesh).run())
+    with scratch_directory() as scratch:
+        if side == ISTIOD:
+            samples = asyncio.run(istiod.measure(Path(scratch), proxies, turns, quick=report.quick))
+        else:
+            with a_durable_zone(Path(scratch), program, source) as plane:
+                samples = asyncio.run(Race(plane, proxies, turns, quick=report.quick, mesh=mesh).run())
     used, stolen = _ticks()
     share = (stolen - stolen_before) / (used - used_before)
-    report.note(f"{side}, {proxies} proxies: load average {load:.1f} at the start, steal time {share:.0%}")
+    report.note(
+        f"{side}, {proxies} proxies: {time.monotonic() - start:.0f} s, "
+        f"load average {load:.1f} at the start, steal time {share:.0%}"
+    )
     return samples
+
+
+def _profile(report: Report, proxies: int, mesh: MeshVariant, *, phases: set[str]) -> None:
+    """Save the profiles of some phases. They come from another run, because the profiler slows it down."""
+    if not phases:
+        return
+    if not shutil.which(profiles.PROGRAM):
+        report.note(f"{profiles.PROGRAM} is not in PATH: the missed targets get no profile")
+        return
+    turns = 1 if report.quick else TURNS
+    with scratch_directory() as scratch, a_durable_zone(Path(scratch)) as plane:
+        profiler = profiles.Profiler(plane.process.pid, phases)
+        asyncio.run(Race(plane, proxies, turns, quick=report.quick, mesh=mesh, phase=profiler.phase).run())
+    path = report.beside(f"{proxies}-{mesh}-profile.txt")
+    path.write_text("\n".join(profiler.sections))
+    report.note(f"the profiles of the missed targets are in {path}")
 
 
 def _ticks() -> tuple[int, int]:
@@ -69,11 +117,17 @@ def _ticks() -> tuple[int, int]:
     return user + nice + system + irq + softirq + steal, steal
 
 
-def _print(report: Report, proxies: int, found: dict[str, Samples]) -> None:
+def _medians(samples: Samples) -> targets.Medians:
+    return {row: statistics.median(values) for row, values in samples.items()}
+
+
+def _print(report: Report, proxies: int, found: dict[str, targets.Medians]) -> None:
     table = [[f"{proxies} proxies", *found], ["---"] * (1 + len(found))]
     for name, unit in found[OURS]:
-        medians = {side: statistics.median(samples[name, unit]) for side, samples in found.items()}
-        table.append([f"{name}, {unit}", *map(digits, medians.values())])
+        medians = {side: rows[name, unit] for side, rows in found.items() if (name, unit) in rows}
+        table.append(
+            [f"{name}, {unit}", *(digits(medians[side]) if side in medians else "" for side in found)]
+        )
         title, ours = f"{proxies} proxies: {name}", medians.pop(OURS)
         if not medians:
             report.figure(title, ours, unit)

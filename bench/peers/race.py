@@ -8,6 +8,7 @@ import statistics
 import time
 from collections import defaultdict
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any
 
@@ -26,16 +27,30 @@ TIMEOUT_S = 600.0
 QUIET_S, QUIET_CPU_S = 0.3, 0.02
 # Both write the status of their proxies every ten seconds, at most 500 at a time.
 STATUS_S, STATUSES = 12.0, 500
+LOG_POLL_S = 3.0
 # Includes all periodic work: pings, and the check of the view.
 IDLE_S = 60.0
 REQUESTS = 21
 
+# The phases of a run. The names of their rows begin with these.
+WRITING = "all Dataplanes written"
+CONNECTING = "all proxies connect"
+IDLE = "idle"
+ENDPOINT_CHANGE = "endpoint changed"
+ROUTE = "route"
+ACCESS_LOG = "MeshAccessLog for all inbounds"
+UNUSED_FAULT = "MeshFaultInjection for nobody"
+TIMEOUT = "MeshTimeout for all outbounds"
+
+MakeChange = Callable[[int, int], Change]
+"""Takes the number of the turn, and the number of proxies."""
+
 # In this order; each stays in the mesh.
-POLICIES = {
-    "route": documents.route,
-    "MeshAccessLog for all inbounds": documents.access_log,
-    "MeshFaultInjection for nobody": documents.unused_fault,
-    "MeshTimeout for all outbounds": documents.timeout,
+POLICIES: dict[str, MakeChange] = {
+    ROUTE: documents.route,
+    ACCESS_LOG: documents.access_log,
+    UNUSED_FAULT: documents.unused_fault,
+    TIMEOUT: documents.timeout,
 }
 
 Samples = dict[tuple[str, str], list[float]]
@@ -43,8 +58,13 @@ Samples = dict[tuple[str, str], list[float]]
 
 
 class Race:
-    """One control plane with `proxies` proxies. turns: how often each change is made. quick: without the waits that
-    only make the results exact."""
+    """One control plane with `proxies` proxies.
+
+    Args:
+        turns: How often each change is made.
+        quick: Leaves out the waits that only make the results exact.
+        phase: Takes the name of a phase, and returns the context in which it runs, such as that of a profiler.
+    """
 
     def __init__(
         self,
@@ -54,7 +74,10 @@ class Race:
         *,
         quick: bool = False,
         mesh: MeshVariant = MeshVariant.KUMA,
+        phase: Callable[[str], AbstractContextManager[object]] = nullcontext,
     ) -> None:
+        self._phase = phase
+        self._quick = quick
         self._mesh = mesh
         self.fleet = Fleet(plane.ports["DP_SERVER"])
         self.samples: Samples = defaultdict(list)
@@ -70,34 +93,50 @@ class Race:
             await self.connect()
             reporting = asyncio.create_task(self._report())
             try:
+                if self._mesh is MeshVariant.README and not self._quick:
+                    # The first report of a proxy costs more than its later ones.
+                    await asyncio.sleep(LARGE_ZONE_INTERVAL_S)
                 await self.rest()
             finally:
                 # The reports would blur the CPU time of single changes. Their counts stay in the control plane.
                 reporting.cancel()
-            await self._requests()
-            for turn in range(self._turns):
-                await self.measure("endpoint changed", documents.endpoint(turn, self._proxies))
-            for name, make in POLICIES.items():
-                await self._policy(name, make)
+            await self._changes()
         finally:
             self.fleet.close()
         return self.samples
 
+    async def _changes(self) -> None:
+        # Only the comparison with Kuma has rows for requests, and for a policy that selects nothing.
+        has_all_rows = self._mesh is MeshVariant.KUMA
+        if has_all_rows:
+            await self._requests()
+        await self._repeat(ENDPOINT_CHANGE, documents.endpoint)
+        for name, make in POLICIES.items():
+            if has_all_rows or name != UNUSED_FAULT:
+                await self._policy(name, make)
+
     async def register(self) -> None:
         """Write the mesh and its Dataplanes, one after the other."""
-        plane, services = self._plane, self._proxies // INSTANCES
+        plane = self._plane
         self._empty_mb = plane.memory_mb()
         self.samples["memory without proxies", "MB"].append(self._empty_mb)
-        for document in self._mesh.settings():
+        for document in self._settings():
             await self.write("PUT", document)
         await self.quiet()
-        before = plane.cpu_s()
+        with self._phase(WRITING):
+            before = plane.cpu_s()
+            await self._write_workloads()
+            await self.quiet()
+            self.samples[f"{WRITING}, CPU", "ms"].append((plane.cpu_s() - before) * 1e3)
+
+    def _settings(self) -> list[Json]:
+        return self._mesh.settings()
+
+    async def _write_workloads(self) -> None:
         for number in range(self._proxies):
             await self.write("PUT", self._mesh.dataplane(number, self._proxies))
-        await self.until(
-            lambda: plane.call("GET", f"/meshes/{MESH}/meshservices?size=1")["total"] == services
-        )
-        self.samples["all Dataplanes written, CPU", "ms"].append((plane.cpu_s() - before) * 1e3)
+        path = f"/meshes/{MESH}/meshservices?size=1"
+        await self.until(lambda: self._plane.call("GET", path)["total"] == self._proxies // INSTANCES)
 
     async def _report(self) -> None:
         """Let the proxies of the README's mesh report their traffic, until this is cancelled."""
@@ -114,26 +153,62 @@ class Race:
         """Write the mesh, and connect its proxies."""
         plane, services = self._plane, self._proxies // INSTANCES
         await self.register()
-        self._registered_mb, before = plane.memory_mb(), plane.cpu_s()
-        for number in range(self._proxies):
-            await self.fleet.connect(number)
-        await self.until(
-            lambda: (
-                self.fleet.have(ENDPOINT, min(UPSTREAMS, services))
-                and self.fleet.have(SECRET, self._mesh.secrets)
+        self._registered_mb = plane.memory_mb()
+        with self._phase(CONNECTING):
+            before = plane.cpu_s()
+            for number in range(self._proxies):
+                await self._connect_proxy(number)
+            await self.until(
+                lambda: (
+                    self.fleet.have(ENDPOINT, min(UPSTREAMS, services))
+                    and self.fleet.have(SECRET, self._mesh.secrets)
+                )
             )
-        )
-        self.samples["all proxies connect, CPU", "ms"].append((plane.cpu_s() - before) * 1e3)
+            # Routes and the parts of listeners may follow the endpoints.
+            received = 0
+            while received != self.fleet.bytes:
+                received = self.fleet.bytes
+                await asyncio.sleep(QUIET_S)
+            self.samples[f"{CONNECTING}, CPU", "ms"].append((plane.cpu_s() - before) * 1e3)
+        self.samples["first configuration of a proxy", "kB"].append(self.fleet.bytes / 1024 / self._proxies)
+
+    async def _connect_proxy(self, number: int) -> None:
+        await self.fleet.connect(number)
+
+    async def _settle(self, workers: int) -> tuple[float, float]:
+        """Wait until the statuses are written. Returns the time and the CPU time at which the rest began."""
+        # Twice: the first status makes services ready for TLS, which changes their clients.
+        longest_s = 2 * self._status_s * -(-self._proxies // workers // STATUSES)
+        if self._quick or self._plane.refresh_s:
+            # Kuma has no log that shows its writes.
+            await asyncio.sleep(longest_s)
+            return self._clocks()
+        # No status is left once the log has stood still for a whole interval, which then counts as rest.
+        index = self._commit_index()
+        start, before = self._clocks()
+        deadline = start + longest_s
+        while time.perf_counter() - start < STATUS_S and start < deadline:
+            await asyncio.sleep(LOG_POLL_S)
+            latest = self._commit_index()
+            if latest != index:
+                index = latest
+                start, before = self._clocks()
+        return start, before
+
+    def _commit_index(self) -> int:
+        return int(self._plane.call("GET", "/cluster")["commitIndex"])
+
+    def _clocks(self) -> tuple[float, float]:
+        return time.perf_counter(), self._plane.cpu_s()
 
     async def rest(self, workers: int = 1) -> None:
         """Wait until the statuses of the proxies are written, then measure the control plane at rest."""
         plane = self._plane
-        # Twice: the first status makes services ready for TLS, which changes their clients.
-        await asyncio.sleep(2 * self._status_s * -(-self._proxies // workers // STATUSES))
-        start, before = time.perf_counter(), plane.cpu_s()
-        await asyncio.sleep(self._idle_s)
-        self._idle = (plane.cpu_s() - before) / (time.perf_counter() - start)
-        self.samples["idle", "% of a core"].append(self._idle * 100)
+        start, before = await self._settle(workers)
+        with self._phase(IDLE):
+            await asyncio.sleep(start + self._idle_s - time.perf_counter())
+            self._idle = (plane.cpu_s() - before) / (time.perf_counter() - start)
+        self.samples[IDLE, "% of a core"].append(self._idle * 100)
         self.samples["memory", "MB"].append(plane.memory_mb())
         for name, since_mb in (("", self._registered_mb), (", with its Dataplane", self._empty_mb)):
             self.samples[f"memory per proxy{name}", "kB"].append(
@@ -157,14 +232,14 @@ class Race:
             self.samples[name, "ms"].append(statistics.median(seconds) * 1e3)
         await self.quiet()
 
-    async def _policy(self, name: str, make: Callable[[int, int], Change]) -> None:
-        for turn in range(self._turns):
-            first = make(2 * turn, self._proxies)
-            if turn:
-                await self.write("DELETE", first.document)
-                await self.quiet()
-            await self.measure(f"first {name}", first)
-            await self.measure(f"{name} changed", make(2 * turn + 1, self._proxies))
+    async def _policy(self, name: str, make: MakeChange) -> None:
+        await self.measure(f"first {name}", make(0, self._proxies))
+        await self._repeat(f"{name} changed", make)
+
+    async def _repeat(self, name: str, make: MakeChange) -> None:
+        with self._phase(name):
+            for turn in range(1, 1 + self._turns):
+                await self.measure(name, make(turn, self._proxies))
 
     async def measure(self, name: str, change: Change) -> None:
         """Make a change; note the time until the last proxy has it, and the CPU time until all is quiet."""
