@@ -59,7 +59,20 @@ jobs:
         with:
           go-version-file: tests/support/proxyless/go/go.mod
           cache: false
+      # Each night continues with the ledger of the night before, until a newer one is committed.
+      - if: github.event_name == 'schedule'
+        id: ledger
+        uses: actions/cache/restore@v4
+        with:
+          path: tests/ledger.jsonl
+          key: ledger-${{ hashFiles('tests/ledger.jsonl') }}-${{ github.run_id }}
+          restore-keys: ledger-${{ hashFiles('tests/ledger.jsonl') }}-
       - run: .ci/run ${{ github.event_name == 'schedule' && 'test-long MINUTES=240' || '' }}
         env:
           # Fail, instead of skipping tests, if a program is missing or a stage cannot run.
           STRICT_CI: "yes"
+      - if: always() && github.event_name == 'schedule'
+        uses: actions/cache/save@v4
+        with:
+          path: tests/ledger.jsonl
+          key: ${{ steps.ledger.outputs.cache-primary-key }}

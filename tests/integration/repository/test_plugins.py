@@ -98,3 +98,27 @@ def test_only_a_run_of_the_whole_suite_forgets_deleted_tests(tmp_path: Path) -> 
     assert results(tmp_path) == ["failed", "passed"]
     run(tmp_path, "-m", "long", "--ledger")
     assert results(tmp_path) == ["passed"]
+
+
+@pytest.mark.parametrize(
+    ("statement", "option", "expected"),
+    [
+        ("os._exit(0)", "-q", "failed"),
+        ("raise KeyboardInterrupt", "-q", "skipped"),
+        ("assert False", "--setup-plan", "skipped"),
+        ("os.remove('.gitignore')", "-q", "skipped"),
+    ],
+)
+def test_only_a_finished_test_of_the_commit_has_passed(
+    tmp_path: Path, statement: str, option: str, expected: str
+) -> None:
+    repository(tmp_path, test_a=f"{LONG}    {statement}")
+    run(tmp_path, "--ledger", option)
+    assert results(tmp_path) == [expected]
+
+
+def test_the_next_run_continues_after_a_failure(tmp_path: Path) -> None:
+    repository(tmp_path, test_a=LONG, test_b=LONG)
+    run(tmp_path, "--ledger", "--minutes=0", result="fail")
+    run(tmp_path, "--ledger", "--minutes=0")
+    assert results(tmp_path) == ["failed", "passed"]

@@ -109,10 +109,13 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
     if _REPORTS not in item.stash:
         of_module = [other for other in item.session.items if other.path == item.path]
         _run(of_module if isolation.shared else [item], isolation)
+    # The fixtures that other tests of this process have left may fail as they end.
+    teardown = pytest.CallInfo.from_call(lambda: pass_over(item, nextitem), "teardown", KeyboardInterrupt)
+    if teardown.excinfo is not None:
+        item.stash[_REPORTS].append(pytest.TestReport.from_item_and_call(item, teardown))
     for report in item.stash[_REPORTS]:
         item.ihook.pytest_runtest_logreport(report=report)
     item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
-    pass_over(item, nextitem)
     return True
 
 

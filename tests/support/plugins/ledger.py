@@ -36,6 +36,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
         seconds: The duration. The first test of a module includes the fixtures that all of them share.
         passed_at: When the test last passed, in UTC; "" if it never has.
         cause: Why it last failed.
+        failed_at: When it failed, in UTC, if that is its last result.
     """
 
     test: str
@@ -44,6 +45,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     seconds: int = 0
     passed_at: str = ""
     cause: str = ""
+    failed_at: str = ""
 
 
 def updated(before: Entry | None, run: Entry) -> Entry:
@@ -142,6 +144,9 @@ class _Recorder:
         self._deadline = None if minutes is None else time.monotonic() + 60 * minutes
         self._unit = ""
         self._reports: list[pytest.TestReport] = []
+        # The long test that this process is about to run, and once it has begun, its entry from before.
+        self._test = ""
+        self._before: dict[str, Entry | None] = {}
 
     @pytest.hookimpl(specname="pytest_collection_modifyitems", tryfirst=True)
     def pytest_forget_deleted_tests(self, session: pytest.Session, items: list[pytest.Item]) -> None:
@@ -168,7 +173,8 @@ class _Recorder:
             times = passed_at.setdefault(_unit_of(item), [])
             # A test that is always skipped must not keep its module at the front.
             if entry is None or entry.result != "skipped":
-                times.append(entry.passed_at if entry else "")
+                # Nor must one that keeps failing.
+                times.append(max(entry.passed_at, entry.failed_at) if entry else "")
         oldest = {unit: min(times, default="") for unit, times in passed_at.items()}
         items.sort(key=lambda item: oldest[_unit_of(item)])
 
@@ -184,23 +190,49 @@ class _Recorder:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self._reports.append(report)
 
+    def pytest_runtest_logstart(self) -> None:
+        if self._test:
+            self._before[self._test] = read(self._path).get(self._test)
+            # This entry stays if the test hangs, or ends this process.
+            self._record("failed")
+
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
         self._reports = []
-        handled = yield
-        if self._reports and item.get_closest_marker("long"):
-            outcomes = {report.outcome for report in self._reports}
-            result: Result = (
-                "failed" if "failed" in outcomes else "skipped" if "skipped" in outcomes else "passed"
-            )
-            run = Entry(
-                test=name_of(item),
-                result=result,
-                commit=self._commit,
-                seconds=round(sum(report.duration for report in self._reports)),
-                passed_at=time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime()) if result == "passed" else "",
-                cause=self._cause,
-            )
-            with _editing(self._path) as entries:
-                entries[run.test] = updated(entries.get(run.test), run)
+        self._test = name_of(item) if item.get_closest_marker("long") else ""
+        try:
+            handled = yield
+        except KeyboardInterrupt:
+            self._record("skipped")
+            raise
+        if self._test not in self._before:
+            return handled
+        if _git(item.config, "diff", "--name-only", self._commit, "--", ".", f":!{LEDGER}"):
+            self._record("skipped")
+            pytest.exit("the checkout has changed during the run; use another work tree for --ledger", 1)
+        self._record(_result_of(self._reports))
         return handled
+
+    def _record(self, result: Result) -> None:
+        """Write the result of the present test, if it has begun."""
+        if self._test not in self._before:
+            return
+        now = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime())
+        run = Entry(
+            test=self._test,
+            result=result,
+            commit=self._commit,
+            seconds=round(sum(report.duration for report in self._reports)),
+            passed_at=now if result == "passed" else "",
+            failed_at=now if result == "failed" else "",
+            cause=self._cause,
+        )
+        with _editing(self._path) as entries:
+            entries[run.test] = updated(self._before[run.test], run)
+
+
+def _result_of(reports: Collection[pytest.TestReport]) -> Result:
+    if any(report.failed for report in reports):
+        return "failed"
+    # With an option such as --setup-plan, nothing fails, but the test is not called.
+    return "passed" if any(report.passed and report.when == "call" for report in reports) else "skipped"
