@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
+import math
 import select
 import socket
+import time
 from collections import deque
+from collections.abc import Callable
 from typing import NamedTuple
 
 from xds.server.idle import IdleQueue
@@ -20,49 +22,59 @@ FREQUENT, RECENT = 8, 512
 class _Waiter(NamedTuple):
     connection: socket.socket
     network: str
-    may_begin: asyncio.Future[bool]
+    on_turn: Callable[[bool], None]
+    deadline: float
 
 
 class HandshakeQueue:
     """The accepted connections that wait for their handshake.
 
     The newest goes first: Envoy gives up after a second, so the oldest would mostly be served too late. A handshake
-    occupies no slot, so a client that stalls in it delays nobody.
+    occupies no slot, so a client that stalls in it delays nobody. A waiting connection has neither a task nor a timer,
+    because in a storm most clients give up, and those would take all the CPU time.
     """
 
-    def __init__(self, idle: IdleQueue) -> None:
+    def __init__(self, idle: IdleQueue, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
         self._idle = idle
         self._ordinary: deque[_Waiter] = deque()
         self._frequent: deque[_Waiter] = deque()
         self._recent: deque[str] = deque(maxlen=RECENT)
 
-    async def turn(self, connection: socket.socket, network: str) -> None:
-        """Wait until the handshake of a connection from a client network may begin.
+    def add(self, connection: socket.socket, network: str, on_turn: Callable[[bool], None]) -> None:
+        """Queue a connection from a client network.
 
-        Raises:
-            ConnectionAbortedError: The client has given up, or too many newer connections wait.
+        Args:
+            on_turn: Is called once: with True when the handshake may begin, or with False if the client has given up,
+                it has waited too long, or too many newer connections wait.
         """
-        waiter = _Waiter(connection, network, asyncio.get_running_loop().create_future())
+        waiter = _Waiter(connection, network, on_turn, time.monotonic() + self._timeout_s)
         _append(self._frequent if self._is_frequent(network) else self._ordinary, waiter)
         self._idle.submit(self._begin_some)
-        if not await waiter.may_begin:
-            raise ConnectionAbortedError("it has waited too long, because this replica is overloaded")
+
+    def close(self) -> None:
+        """Refuse all waiting connections."""
+        self._expire(math.inf)
+
+    def _expire(self, now: float) -> None:
+        for queue in (self._ordinary, self._frequent):
+            while queue and queue[0].deadline <= now:
+                queue.popleft().on_turn(False)
 
     def _is_frequent(self, network: str) -> bool:
         return self._recent.count(network) >= FREQUENT
 
     def _begin_some(self) -> None:
+        self._expire(time.monotonic())
         begun = 0
         while begun < AT_ONCE and (queue := self._ordinary or self._frequent):
             waiter = queue.pop()
-            if waiter.may_begin.cancelled():
-                continue
             if queue is self._ordinary and self._is_frequent(waiter.network):
                 _append(self._frequent, waiter)
             elif _has_hung_up(waiter.connection):
-                waiter.may_begin.set_result(False)
+                waiter.on_turn(False)
             else:
-                waiter.may_begin.set_result(True)
+                waiter.on_turn(True)
                 self._recent.append(waiter.network)
                 begun += 1
         if self._ordinary or self._frequent:
@@ -72,9 +84,7 @@ class HandshakeQueue:
 def _append(queue: deque[_Waiter], waiter: _Waiter) -> None:
     queue.append(waiter)
     if len(queue) > WAITING_MAX:
-        oldest = queue.popleft()
-        if not oldest.may_begin.cancelled():
-            oldest.may_begin.set_result(False)
+        queue.popleft().on_turn(False)
 
 
 def _has_hung_up(connection: socket.socket) -> bool:

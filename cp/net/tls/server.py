@@ -12,6 +12,7 @@ import socket
 import ssl
 import time
 from collections.abc import Callable
+from functools import partial
 
 from cp.net.address_limit import PerAddress
 from cp.net.tls.alerts import CONNECTION
@@ -61,7 +62,7 @@ class TlsServer:
         cpu: CpuBudget | None = None,
         idle: IdleQueue | None = None,
     ) -> None:
-        self._queue = HandshakeQueue(idle) if idle is not None else None
+        self._queue = HandshakeQueue(idle, handshake_timeout_s) if idle is not None else None
         self._cpu = cpu if cpu is not None else CpuBudget()
         self._listening = listening
         self._tls = tls
@@ -78,7 +79,9 @@ class TlsServer:
         self._listen()
 
     def close(self) -> None:
-        """Close the listening socket. Connections that were already accepted stay open. Idempotent."""
+        """Close the listening socket. Connections whose handshake has begun stay open. Idempotent."""
+        if self._queue is not None:
+            self._queue.close()
         if self._retry is not None:
             self._retry.cancel()
         if self._listening.fileno() >= 0:
@@ -100,10 +103,19 @@ class TlsServer:
                 self._loop.remove_reader(self._listening)
                 self._retry = self._loop.call_later(ACCEPT_RETRY_S, self._listen)
                 return
-            if self._handshakes.open(address):
-                self._tasks.start("TLS handshake", self._welcome(connection, address))
-            else:
+            if not self._handshakes.open(address):
                 connection.close()
+            elif self._queue is None:
+                self._on_turn(connection, address, may_begin=True)
+            else:
+                self._queue.add(connection, network_of(address), partial(self._on_turn, connection, address))
+
+    def _on_turn(self, connection: socket.socket, address: str, may_begin: bool) -> None:
+        if may_begin:
+            self._tasks.start("TLS handshake", self._welcome(connection, address))
+        else:
+            connection.close()
+            self._handshakes.close(address)
 
     async def _welcome(self, connection: socket.socket, address: str) -> None:
         """Perform an accepted connection's TLS handshake and attach its protocol. Close it if that fails."""
@@ -112,8 +124,6 @@ class TlsServer:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             async with asyncio.timeout(self._handshake_timeout_s):
                 await self._cpu.turn(network_of(address), HANDSHAKE_CPU_S)
-                if self._queue is not None:
-                    await self._queue.turn(connection, network_of(address))
             if self._unbuffered and self._tls is not None:
                 peer = connection.getpeername()
                 secured = await handshake(connection, self._tls, self._handshake_timeout_s)
