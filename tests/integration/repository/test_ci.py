@@ -19,7 +19,8 @@ REQUIRED = {program for programs in (SYSTEM_PROGRAMS | CONDA_PROGRAMS).values() 
 
 def test_the_public_workflow_installs_micromamba_and_is_strict() -> None:
     workflow = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())
-    *preparation, tests = workflow["jobs"]["test-all"]["steps"]
+    *preparation, tests, saving = workflow["jobs"]["test-all"]["steps"]
+    assert saving["with"]["path"] == "tests/ledger.jsonl" and "always()" in saving["if"]
     assert any("setup-micromamba" in step.get("uses", "") for step in preparation)
     assert tests["run"].startswith(".ci/run")
     assert tests["env"]["STRICT_CI"]
