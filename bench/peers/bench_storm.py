@@ -16,6 +16,7 @@ from bench.harness import Report, scratch_directory
 from bench.peers.fleet import address_of
 from bench.peers.race import Race
 from bench.peers.reconnecting import ReconnectingProxy
+from bench.peers.targets import verdict
 from bench.xds.envoys import Envoy, open_many_files
 from bench.zones.control_planes import HOST, ControlPlane, a_durable_zone
 from tests.support.peers import documents
@@ -25,6 +26,11 @@ PROXIES, QUICK = 300, 20
 QUOTA_US, PERIOD_US = 3_000, 100_000
 WRITE_EVERY_S, WRITE_S = 5.0, 10.0
 STORM_S_MAX = 600.0
+FAILED_PERCENT_MAX = 5
+TIME_RATIO_MAX = 0.5
+FAILED_WRITES = ("failed writes", "%")
+SERVED = ("proxies served", "%")
+LAST_SERVED = ("the last proxy served", "s")
 IS_UNIFIED = Path("/sys/fs/cgroup/cgroup.controllers").exists()
 CGROUPS = Path("/sys/fs/cgroup" if IS_UNIFIED else "/sys/fs/cgroup/cpu")
 
@@ -36,28 +42,37 @@ def run(report: Report) -> None:
         return
     open_many_files()
     proxies = QUICK if report.quick else PROXIES
-    ours = _measure(proxies, None)
-    theirs = _measure(proxies, report.against) if report.against else {}
-    report.note(f"a proxy that was never served counts with {STORM_S_MAX:g} s")
+    ours = _measure(proxies, None, STORM_S_MAX)
+    # The other build may never finish, so it only runs until the target is decided.
+    limit_s = ours[LAST_SERVED] / TIME_RATIO_MAX
+    theirs = _measure(proxies, report.against, limit_s) if report.against else {}
+    report.note("a proxy that was never served counts with the time limit of its run")
     for (name, unit), value in ours.items():
         report.figure(name, value, unit, theirs.get((name, unit)), "the other build's")
+    has_few_failures = ours[FAILED_WRITES] <= FAILED_PERCENT_MAX
+    report.note(f"{verdict(has_few_failures)}: at most {FAILED_PERCENT_MAX} % of the writes fail")
+    if theirs:
+        is_fast = ours[SERVED] == 100 and theirs[LAST_SERVED] >= limit_s
+        report.note(
+            f"{verdict(is_fast)}: the last proxy is served in {TIME_RATIO_MAX} x the other build's time"
+        )
 
 
-def _measure(proxies: int, source: Path | None) -> dict[tuple[str, str], float]:
+def _measure(proxies: int, source: Path | None, limit_s: float) -> dict[tuple[str, str], float]:
     with (
         scratch_directory() as scratch,
         _limited_cgroup() as members,
         a_durable_zone(Path(scratch), source=source) as plane,
     ):
         storm = _Storm(plane, proxies)
-        asyncio.run(storm.run(members))
-    served_s = sorted(storm.served_s.get(number, STORM_S_MAX) for number in range(proxies))
+        asyncio.run(storm.run(members, limit_s))
+    served_s = sorted(storm.served_s.get(number, limit_s) for number in range(proxies))
     return {
-        ("failed writes", "%"): 100 * storm.writes.count(False) / len(storm.writes),
-        ("proxies served", "%"): 100 * len(storm.served_s) / proxies,
+        FAILED_WRITES: 100 * storm.writes.count(False) / len(storm.writes),
+        SERVED: 100 * len(storm.served_s) / proxies,
         ("a tenth of the proxies served", "s"): served_s[proxies // 10],
         ("half of the proxies served", "s"): served_s[proxies // 2],
-        ("the last proxy served", "s"): served_s[-1],
+        LAST_SERVED: served_s[-1],
     }
 
 
@@ -92,7 +107,7 @@ class _Storm:
         self._proxies = proxies
         self._race = Race(plane, proxies, 1)
 
-    async def run(self, cgroup_members: Path) -> None:
+    async def run(self, cgroup_members: Path, limit_s: float) -> None:
         await self._race.register()
         await self._race.write("PUT", documents.spare(0))
         await self._race.quiet()
@@ -107,7 +122,7 @@ class _Storm:
             tasks = [
                 group.create_task(proxy.run([HOST], self._plane.ports["DP_SERVER"])) for proxy in proxies
             ]
-            while not all(proxy.served_at for proxy in proxies) and time.monotonic() < start + STORM_S_MAX:
+            while not all(proxy.served_at for proxy in proxies) and time.monotonic() < start + limit_s:
                 await asyncio.gather(self._write(), asyncio.sleep(WRITE_EVERY_S))
             for task in tasks:
                 task.cancel()

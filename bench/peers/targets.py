@@ -41,6 +41,11 @@ TARGETS = [
 ]
 
 
+def verdict(is_met: bool) -> str:
+    """Return the word with which the line about a target begins."""
+    return "met" if is_met else "MISSED"
+
+
 def judge(report: Report, proxies: int, mesh: MeshVariant, *, ours: Medians, former: Medians) -> set[str]:
     """Note each target as met or missed, and return the phases that need a profile."""
     report.note(
@@ -52,8 +57,9 @@ def judge(report: Report, proxies: int, mesh: MeshVariant, *, ours: Medians, for
         ratio_max = 1 if mesh is MeshVariant.UNEQUAL else target.ratio_max
         ratio = ours[target.row, target.unit] / former[target.row, target.unit]
         is_met = ratio <= ratio_max
-        verdict = "met" if is_met else "MISSED"
-        report.note(f"{verdict}: {proxies} proxies: {target.row}: {digits(ratio)} x, at most {ratio_max:g} x")
+        report.note(
+            f"{verdict(is_met)}: {proxies} proxies: {target.row}: {digits(ratio)} x, at most {ratio_max:g} x"
+        )
         # A CPU profile does not explain memory.
         if not is_met and target is not MEMORY:
             phases.add(target.row.partition(",")[0])
