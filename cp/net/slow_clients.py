@@ -25,8 +25,8 @@ from aiohttp import web
 from cp.limits import HANDSHAKE_S, HTTP_UNAUTHENTICATED_BYTES_MAX, HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX
 from cp.net.address_limit import PerAddress
 from cp.net.tls.server import TlsServer
+from raftstore.net.slots import network_of
 from xds.limits import CALL_CPU_S, HANDSHAKE_CPU_S, PARSED_BYTE_CPU_S
-from xds.server.addresses import network_of
 from xds.server.budgets import CpuBudget, MemoryBudget
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]

@@ -13,8 +13,8 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from raftstore.net.slots import network_of
 from raftstore.net.throttled_log import ThrottledLog
-from xds.server.addresses import network_of
 
 log = logging.getLogger(__name__)
 

@@ -8,12 +8,13 @@ connection is the oldest. Connections from other addresses never take the slot o
 
 from __future__ import annotations
 
-import ipaddress
+import socket
 from collections import Counter
 from collections.abc import Collection
 from typing import Generic, TypeVar
 
 C = TypeVar("C")
+_IPV4_MAPPED = bytes(10) + b"\xff\xff"
 
 
 class Slots(Generic[C]):
@@ -54,10 +55,13 @@ class Slots(Generic[C]):
 
 def network_of(address: str) -> str:
     """The network that one client controls: an IPv4 address, or the /64 of an IPv6 address. Else `address` itself."""
-    try:
-        ip = ipaddress.ip_address(address.partition("%")[0])
-    except ValueError:
+    if ":" not in address:
         return address
-    if isinstance(ip, ipaddress.IPv6Address):
-        return str(ip.ipv4_mapped or ipaddress.ip_network((ip, 64), strict=False))
-    return str(ip)
+    # The ipaddress module would cost more than accepting the connection does.
+    try:
+        packed = socket.inet_pton(socket.AF_INET6, address.partition("%")[0])
+    except (OSError, ValueError):
+        return address
+    if packed.startswith(_IPV4_MAPPED):  # an IPv4 client of a dual-stack socket
+        return socket.inet_ntoa(packed.removeprefix(_IPV4_MAPPED))
+    return socket.inet_ntop(socket.AF_INET6, packed[:8] + bytes(8)) + "/64"

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping
 
+from raftstore.net.slots import network_of
 from xds import limits
 from xds.config_source import AdmittedHeaders, StreamRefused
-from xds.server.addresses import network_of
 from xds.server.budgets import MemoryBudget
 from xds.server.grpc_call import Call
 

@@ -18,8 +18,8 @@ from h2 import events
 from h2.errors import ErrorCodes
 from h2.exceptions import ProtocolError
 
+from raftstore.net.slots import network_of
 from xds import limits
-from xds.server.addresses import network_of
 from xds.server.budgets import CpuBudget, MemoryBudget
 from xds.server.grpc_call import Call
 from xds.server.h2_server import H2Server

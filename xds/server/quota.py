@@ -11,8 +11,8 @@ import logging
 from collections import Counter
 from typing import Protocol
 
+from raftstore.net.slots import network_of
 from xds.limits import STREAMS_PER_PROXY_MAX, UNADMITTED_PER_ADDRESS_MAX
-from xds.server.addresses import network_of
 
 log = logging.getLogger(__name__)
 
