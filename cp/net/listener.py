@@ -127,6 +127,8 @@ class DpServer:
         self._timeouts: ClientTimeouts | None = None
         if tls is not None:
             tls.set_alpn_protocols(ALPN)
+            # Only this process could resume a session, and its clients reconnect when it has ended.
+            tls.num_tickets = 0
         self._grpc = grpc
         self._tls = tls
         self._runner = web.AppRunner(
