@@ -30,13 +30,10 @@ UNMESHED = {"raftmesh.io/unmeshed": True}
 _Pairs = tuple[tuple[str, str], ...]
 _WORK_PER_TAG = 4
 _VERSION_BYTES = 8
-_VARINT = tuple(bytes((n,)) if n < 0x80 else bytes((n & 0x7F | 0x80, n >> 7)) for n in range(1 << 14))
 
 
 def varint(number: int) -> bytes:
     """Return a non-negative integer in protobuf's base-128 encoding."""
-    if number < 1 << 14:
-        return _VARINT[number]
     out = bytearray()
     while number > 0x7F:
         out.append(number & 0x7F | 0x80)
@@ -47,7 +44,12 @@ def varint(number: int) -> bytes:
 
 def field(number: int, body: bytes) -> bytes:
     """Return a length-delimited field (message, string or bytes) with its tag. `number` is below 16."""
-    return b"%c%b%b" % (number << 3 | 2, varint(len(body)), body)
+    return _field_head(number, len(body)) + body
+
+
+@lru_cache(maxsize=4096)
+def _field_head(number: int, length: int) -> bytes:
+    return bytes((number << 3 | 2,)) + varint(length)
 
 
 def version_of(body: bytes) -> str:

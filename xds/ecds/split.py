@@ -29,7 +29,7 @@ from xds.ecds.access import (
 )
 from xds.ecds.conditions import ALWAYS, NEVER, Condition, all_of, any_of
 from xds.ecds.early_denial import connect_after_handshake, denial_filter
-from xds.encode import as_variant, encode, version_of
+from xds.encode import as_variant, encode, field, version_of
 from xds.proto import TYPE_PREFIX, msg, msg_of_url, pack_any, serialize, unpack_any
 from xds.types import FILTER, LISTENER, ROUTE, Access, Encoded, HttpDiscovery, SplitListener, SplitOptions
 
@@ -198,9 +198,9 @@ class _Splitter:
         """Replace the configuration of a filter by a reference to a new resource."""
         name = self._prefix + part
         type_url = inline.typed_config.type_url
-        self._filters[name] = encode(
-            FILTER, name, msg_of_url(FILTER)(name=name, typed_config=inline.typed_config)
-        )
+        # TypedExtensionConfig{name = 1, typed_config = 2}
+        body = field(1, name.encode()) + field(2, serialize(inline.typed_config))
+        self._filters[name] = encode(FILTER, name, body)
         inline.name = name
         inline.config_discovery.CopyFrom(_config_discovery(type_url))
         self._note_access(name, admitted)

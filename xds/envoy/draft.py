@@ -16,7 +16,7 @@ from typing import Any
 from mesh.formats.decimals import decimal
 from mesh.formats.durations import parse_ns
 from mesh.work import spend
-from xds.proto import msg, pack_any, serialize, struct
+from xds.proto import TYPE_PREFIX, msg, serialize, struct
 
 Draft = dict[str, Any]
 _SCALARS = frozenset({str, int, bool})
@@ -56,19 +56,26 @@ def serialized(name: str, draft: Mapping[str, Any]) -> bytes:
 
 def _members(draft: Mapping[str, Any]) -> dict[str, Any]:
     spend(_WORK_PER_MESSAGE + len(draft))
-    return {key: value if type(value) in _SCALARS else _built(value) for key, value in draft.items()}
+    members = dict(draft)
+    for key, value in draft.items():
+        if type(value) is dict:
+            members[key] = _members(value)
+        elif type(value) not in _SCALARS:
+            members[key] = _built(value)
+    return members
 
 
 def _built(value: Any) -> Any:
     if type(value) is dict:
         return _members(value)
     if isinstance(value, Typed):
-        return pack_any(message(value.name, value))
+        # A constructor would encode and parse an Any once more.
+        return {"type_url": TYPE_PREFIX + value.name, "value": serialized(value.name, value)}
     if isinstance(value, Fields):
         spend(_WORK_PER_MESSAGE * len(value))
         return struct(value)
-    if isinstance(value, list | tuple):
-        return [_built(item) for item in value]
+    if isinstance(value, (list, tuple)):
+        return list(map(_built, value))
     return value
 
 

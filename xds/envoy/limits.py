@@ -10,8 +10,9 @@ PROXIES_MAX = 10_000
 PLAN_BYTES_MAX = 128 * 2**20
 
 
-# Derivations per slice, after which the event loop runs other tasks: at 0.1 to 0.5 ms each a few milliseconds.
-SLICE = 16
+# Derivations per slice, after which the event loop runs other tasks: at 0.1 to 0.5 ms each some milliseconds.
+# With half as many, a slice serves two proxies, and switching between tasks takes a tenth of the time.
+SLICE = 32
 
 # In every n-th slice, proxies that just connected or changed have no priority: there may always be more of them, and a
 # change of the mesh must reach the other proxies, too. With 2, each group gets half of the time if both have work.

@@ -38,7 +38,7 @@ class Layer:
         for item in items:
             wanted.setdefault((item.type_url, item.name), item.query)
         added = {name: query for name, query in wanted.items() if self.queries.get(name) != query}
-        removed = {name: query for name, query in self.queries.items() if wanted.get(name) != query}
+        removed = {name: query for name, query in self.queries.items() if name in added or name not in wanted}
         self.queries = wanted
         return added, removed
 
