@@ -5,6 +5,8 @@
 # packages. If compose/wheels.sh has built the wheels, the build needs nothing else; otherwise it uses a package index.
 ARG BASE=python:3.11-slim
 FROM ${BASE} AS build
+# If this is set, bytecode records the hash of its source instead of a time, and the build is reproducible.
+ARG SOURCE_DATE_EPOCH
 # Dependencies have their own layer, so that a change of our code does not install them again.
 COPY requirements/build.txt requirements/run.txt /build/requirements/
 COPY compose/wheels/dependencies /build/dependencies
@@ -22,6 +24,7 @@ RUN set -- /build/source/compose/wheels/raftmesh-*.whl \
 
 # Without sources, wheels and build tools.
 FROM ${BASE}
+ARG SOURCE_DATE_EPOCH
 LABEL org.opencontainers.image.title="raftmesh" \
       org.opencontainers.image.description="A service-mesh control plane for Envoy that needs no database" \
       org.opencontainers.image.licenses="Apache-2.0"

@@ -20,10 +20,9 @@ cp requirements/run.txt "dist/raftmesh-$version-requirements.txt"
 PYTHON=$python scripts/package/tree.sh dist/*.whl "$work/tree"
 scripts/package/pack.sh "$work/tree" dist
 
-docker build --quiet ${RAFTMESH_BASE:+--build-arg BASE="$RAFTMESH_BASE"} --tag "raftmesh:$version" \
-    --label "org.opencontainers.image.version=$version" .
+scripts/image.sh "$version" "dist/raftmesh-$version-image.tar.gz"
+docker load --quiet --input "dist/raftmesh-$version-image.tar.gz"
 docker run --rm "raftmesh:$version" version | grep --fixed-strings "$version"
-docker save "raftmesh:$version" | gzip >"dist/raftmesh-$version-image.tar.gz"
 
 "$helm" lint --quiet --strict deploy/raftmesh
 # Helm ignores SOURCE_DATE_EPOCH, and stores the times of the files.

@@ -30,7 +30,7 @@ jobs:
       - uses: azure/setup-helm@v4
         with:
           version: v4.2.0
-      - run: sudo apt-get update -qq && sudo apt-get install -y -qq --no-install-recommends rpm
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq --no-install-recommends buildah rpm
       - run: make setup
       - run: scripts/artifacts.sh "$RUNNER_TEMP/tools"
       - uses: actions/upload-artifact@v4
