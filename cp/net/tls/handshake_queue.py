@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import bisect
+import itertools
 import math
 import select
 import socket
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -15,31 +17,43 @@ from xds.server.idle import IdleQueue
 # More handshakes begin than streams. A proxy that has its connection waits for its turn; one without it backs off.
 AT_ONCE = 2
 WAITING_MAX = 1024
-# A client network that has had so many of the most recent handshakes waits behind the others. A proxy needs a few.
-FREQUENT, RECENT = 8, 512
+# The numbers of recent connections from which a client network counts as retrying, and as flooding.
+RETRYING, FLOODING = 8, 64
+HALF_LIFE_S = 30.0
+NETWORKS_MAX = 20_000
+# Envoy has given up by then, so a client that still waits has a long timeout, such as a runner.
+PATIENT_S = 2.0
 
 
 class _Waiter(NamedTuple):
     connection: socket.socket
-    network: str
     on_turn: Callable[[bool], None]
-    deadline: float
+    since: float
 
 
 class HandshakeQueue:
     """The accepted connections that wait for their handshake.
 
-    The newest goes first: Envoy gives up after a second, so the oldest would mostly be served too late. A handshake
-    occupies no slot, so a client that stalls in it delays nobody. A waiting connection has neither a task nor a timer,
-    because in a storm most clients give up, and those would take all the CPU time.
+    New, retrying and flooding client networks have a queue each, and these take turns. So a proxy that starts does not
+    wait behind a storm, nor a storm behind a flood. A queue alternates between its newest connection, because Envoy
+    gives up after a second, and its oldest patient one, which would otherwise never be reached.
+
+    A handshake occupies no slot, so a client that stalls in it delays nobody. A waiting connection has neither a task
+    nor a timer, because in a storm most clients give up, and those would take all the CPU time.
     """
 
-    def __init__(self, idle: IdleQueue, timeout_s: float) -> None:
+    def __init__(
+        self, idle: IdleQueue, timeout_s: float, clock: Callable[[], float] = time.monotonic
+    ) -> None:
         self._timeout_s = timeout_s
         self._idle = idle
-        self._ordinary: deque[_Waiter] = deque()
-        self._frequent: deque[_Waiter] = deque()
-        self._recent: deque[str] = deque(maxlen=RECENT)
+        self._clock = clock
+        self._queues: list[deque[_Waiter]] = [deque(), deque(), deque()]
+        self._turns = itertools.cycle(
+            itertools.product((self._begin_newest, self._begin_patient), self._queues)
+        )
+        self._attempts: Counter[str] = Counter()
+        self._halved_at = clock()
 
     def add(self, connection: socket.socket, network: str, on_turn: Callable[[bool], None]) -> None:
         """Queue a connection from a client network.
@@ -48,43 +62,60 @@ class HandshakeQueue:
             on_turn: Is called once: with True when the handshake may begin, or with False if the client has given up,
                 it has waited too long, or too many newer connections wait.
         """
-        waiter = _Waiter(connection, network, on_turn, time.monotonic() + self._timeout_s)
-        _append(self._frequent if self._is_frequent(network) else self._ordinary, waiter)
+        now = self._clock()
+        self._decay(now)
+        queue = self._queues[bisect.bisect((RETRYING, FLOODING), self._attempts[network])]
+        self._attempts[network] += 1
+        queue.append(_Waiter(connection, on_turn, now))
+        if len(queue) > WAITING_MAX:
+            queue.popleft().on_turn(False)
         self._idle.submit(self._begin_some)
 
     def close(self) -> None:
         """Refuse all waiting connections."""
         self._expire(math.inf)
 
+    def _decay(self, now: float) -> None:
+        halvings = int((now - self._halved_at) / HALF_LIFE_S) + (len(self._attempts) > NETWORKS_MAX)
+        if halvings:
+            self._halved_at = now
+            # The unary plus drops the networks whose count has reached 0.
+            self._attempts = +Counter(
+                {network: count >> halvings for network, count in self._attempts.items()}
+            )
+
     def _expire(self, now: float) -> None:
-        for queue in (self._ordinary, self._frequent):
-            while queue and queue[0].deadline <= now:
+        for queue in self._queues:
+            while queue and queue[0].since + self._timeout_s <= now:
                 queue.popleft().on_turn(False)
 
-    def _is_frequent(self, network: str) -> bool:
-        return self._recent.count(network) >= FREQUENT
-
     def _begin_some(self) -> None:
-        self._expire(time.monotonic())
+        self._expire(self._clock())
         begun = 0
-        while begun < AT_ONCE and (queue := self._ordinary or self._frequent):
-            waiter = queue.pop()
-            if queue is self._ordinary and self._is_frequent(waiter.network):
-                _append(self._frequent, waiter)
-            elif _has_hung_up(waiter.connection):
-                waiter.on_turn(False)
-            else:
-                waiter.on_turn(True)
-                self._recent.append(waiter.network)
-                begun += 1
-        if self._ordinary or self._frequent:
+        while begun < AT_ONCE and any(self._queues):
+            begin, queue = next(self._turns)
+            begun += begin(queue)
+        if any(self._queues):
             self._idle.submit(self._begin_some)
 
+    def _begin_newest(self, queue: deque[_Waiter]) -> bool:
+        while queue:
+            if _begin(queue.pop()):
+                return True
+        return False
 
-def _append(queue: deque[_Waiter], waiter: _Waiter) -> None:
-    queue.append(waiter)
-    if len(queue) > WAITING_MAX:
-        queue.popleft().on_turn(False)
+    def _begin_patient(self, queue: deque[_Waiter]) -> bool:
+        while queue and queue[0].since + PATIENT_S <= self._clock():
+            if _begin(queue.popleft()):
+                return True
+        return False
+
+
+def _begin(waiter: _Waiter) -> bool:
+    """Let a handshake begin unless its client has given up, and return whether it begins."""
+    may_begin = not _has_hung_up(waiter.connection)
+    waiter.on_turn(may_begin)
+    return may_begin
 
 
 def _has_hung_up(connection: socket.socket) -> bool:

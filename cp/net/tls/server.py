@@ -7,17 +7,18 @@ nothing would not be counted, and could use up the process's file descriptors.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import socket
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from functools import partial
 
 from cp.net.address_limit import PerAddress
 from cp.net.tls.alerts import CONNECTION
 from cp.net.tls.handshake_queue import HandshakeQueue
-from cp.net.tls.sockets import TlsTransport, handshake
+from cp.net.tls.sockets import TlsTransport, handshake, until_ready
 from cp.runtime.background_tasks import BackgroundTasks
 from raftstore.net.slots import network_of
 from raftstore.net.throttled_log import ThrottledLog
@@ -31,6 +32,8 @@ log = logging.getLogger(__name__)
 ACCEPTED_AT_ONCE = 64
 # The pause after accepting has failed, for example because the process has no file descriptor left.
 ACCEPT_RETRY_S = 0.5
+# With more unfinished handshakes of one client network, its oldest is ended, so that stalled ones keep no other out.
+UNFINISHED_MAX = 1024
 
 
 class TlsServer:
@@ -72,6 +75,7 @@ class TlsServer:
         self._handshake_timeout_s = handshake_timeout_s
         self._shutdown_timeout_s = shutdown_timeout_s
         self._loop = asyncio.get_running_loop()
+        self._deadlines: dict[str, dict[asyncio.Timeout, None]] = {}  # by client network, the oldest first
         self._tasks = BackgroundTasks()
         self._retry: asyncio.TimerHandle | None = None
         self._log = ThrottledLog(log, time.monotonic)
@@ -122,23 +126,48 @@ class TlsServer:
         try:
             connection.setblocking(False)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            async with asyncio.timeout(self._handshake_timeout_s):
-                await self._cpu.turn(network_of(address), HANDSHAKE_CPU_S)
-            if self._unbuffered and self._tls is not None:
-                peer = connection.getpeername()
-                secured = await handshake(connection, self._tls, self._handshake_timeout_s)
-                TlsTransport(secured, peer, self._make_protocol(), self._shutdown_timeout_s or 0.0)
-                return
-            CONNECTION.set(connection)
-            await self._loop.connect_accepted_socket(
-                self._make_protocol,
-                connection,
-                ssl=self._tls,
-                ssl_handshake_timeout=self._handshake_timeout_s if self._tls is not None else None,
-                ssl_shutdown_timeout=self._shutdown_timeout_s if self._tls is not None else None,
-            )
+            network = network_of(address)
+            async with self._deadline(network):
+                await self._attach(connection, network)
         except OSError as error:  # the client does not speak TLS, has an untrusted certificate, or timed out
             log.debug("no TLS handshake with %s: %s", address, error)
             connection.close()
         finally:
             self._handshakes.close(address)
+
+    @contextlib.asynccontextmanager
+    async def _deadline(self, network: str) -> AsyncIterator[None]:
+        """Raise TimeoutError if the block takes too long, or too many newer ones of the network have begun."""
+        async with asyncio.timeout(self._handshake_timeout_s) as deadline:
+            deadlines = self._deadlines.setdefault(network, {})
+            deadlines[deadline] = None
+            if len(deadlines) > UNFINISHED_MAX:
+                oldest = next(iter(deadlines))
+                del deadlines[oldest]
+                if not oldest.expired():
+                    oldest.reschedule(self._loop.time())
+            try:
+                yield
+            finally:
+                if deadline in deadlines:
+                    del deadlines[deadline]
+                    if not deadlines:
+                        del self._deadlines[network]
+
+    async def _attach(self, connection: socket.socket, network: str) -> None:
+        if self._tls is not None:
+            # A silent client costs no handshake, so it must not use up the budget of others at its address.
+            await until_ready(connection.fileno(), self._loop.add_reader, self._loop.remove_reader)
+        await self._cpu.turn(network, HANDSHAKE_CPU_S)
+        if self._unbuffered and self._tls is not None:
+            peer = connection.getpeername()
+            secured = await handshake(connection, self._tls, self._handshake_timeout_s)
+            TlsTransport(secured, peer, self._make_protocol(), self._shutdown_timeout_s or 0.0)
+            return
+        CONNECTION.set(connection)
+        await self._loop.connect_accepted_socket(
+            self._make_protocol,
+            connection,
+            ssl=self._tls,
+            ssl_shutdown_timeout=self._shutdown_timeout_s if self._tls is not None else None,
+        )

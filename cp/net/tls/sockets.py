@@ -35,9 +35,9 @@ async def handshake(connection: socket.socket, tls: ssl.SSLContext, timeout_s: f
                 try:
                     secured.do_handshake()
                 except ssl.SSLWantReadError:
-                    await _ready(secured.fileno(), loop.add_reader, loop.remove_reader)
+                    await until_ready(secured.fileno(), loop.add_reader, loop.remove_reader)
                 except ssl.SSLWantWriteError:
-                    await _ready(secured.fileno(), loop.add_writer, loop.remove_writer)
+                    await until_ready(secured.fileno(), loop.add_writer, loop.remove_writer)
                 else:
                     return secured
     except BaseException:
@@ -47,7 +47,7 @@ async def handshake(connection: socket.socket, tls: ssl.SSLContext, timeout_s: f
         raise
 
 
-async def _ready(
+async def until_ready(
     fd: int, add: Callable[[int, Callable[[], None]], None], remove: Callable[[int], bool]
 ) -> None:
     """Wait until a file descriptor is readable or writable, using the loop's matching add and remove methods."""

@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import pytest
 
 from cp.net.tls import handshake_queue
-from cp.net.tls.handshake_queue import FREQUENT, HandshakeQueue
+from cp.net.tls.handshake_queue import FLOODING, HALF_LIFE_S, PATIENT_S, RETRYING, HandshakeQueue
 from xds.server.idle import IdleQueue
 
 
-async def begun(networks: Sequence[str], hung_up: Collection[str] = (), timeout_s: float = 60) -> list[str]:
-    """Let a client of each network connect at once, and return the networks in the order of their handshakes."""
-    queue = HandshakeQueue(IdleQueue(cpu_clock=float), timeout_s)
+async def begun(
+    networks: Sequence[str],
+    hung_up: Collection[str] = (),
+    timeout_s: float = 3600,
+    pauses_s: Mapping[str, float] = {},
+) -> list[str]:
+    """Queue a client of each network, some with a pause after them, and return the order of their handshakes."""
+    elapsed_s: list[float] = []
+    queue = HandshakeQueue(IdleQueue(cpu_clock=float), timeout_s, lambda: sum(elapsed_s))
     order = []
 
     async def connect(network: str) -> None:
@@ -26,6 +32,7 @@ async def begun(networks: Sequence[str], hung_up: Collection[str] = (), timeout_
                 client.close()
             may_begin = asyncio.get_running_loop().create_future()
             queue.add(server, network, may_begin.set_result)
+            elapsed_s.append(pauses_s.get(network, 0))
             if await may_begin:
                 order.append(network)
 
@@ -37,10 +44,22 @@ async def test_the_newest_goes_first_and_those_that_gave_up_cost_no_handshake() 
     assert await begun(["a", "b", "c", "d"], hung_up=["c"]) == ["d", "b", "a"]
 
 
-async def test_a_network_with_many_connections_waits_behind_the_others() -> None:
-    order = await begun(["proxy", *["busy"] * 50])
-    assert order.index("proxy") == FREQUENT
-    assert order.count("busy") == 50
+async def test_a_new_client_waits_neither_behind_a_storm_nor_behind_a_flood() -> None:
+    storm = [f"retrying-{number}" for number in range(20)]
+    earlier = [*storm * RETRYING, *["flood"] * FLOODING]
+    order = await begun([*earlier, "new", *storm, *["flood"] * 50])
+    assert order[:3] == ["new", storm[-1], "flood"]
+
+
+async def test_a_client_with_a_long_timeout_is_not_buried_by_newer_ones() -> None:
+    order = await begun(["runner", *"abcdef"], pauses_s={"runner": PATIENT_S})
+    assert order[:3] == ["f", "runner", "e"]
+
+
+async def test_the_attempts_of_a_network_are_forgotten() -> None:
+    networks = [*["a"] * RETRYING, "b", "a"]
+    assert (await begun(networks))[0] == "b"
+    assert (await begun(networks, pauses_s={"b": HALF_LIFE_S}))[0] == "a"
 
 
 async def test_the_oldest_is_refused_when_too_many_wait(monkeypatch: pytest.MonkeyPatch) -> None:
