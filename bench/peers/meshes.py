@@ -6,9 +6,8 @@ from enum import StrEnum
 
 from chaos import traffic_reports
 from tests.support.peers import documents
-from tests.support.peers.documents import INSTANCES, MESH, PORT, UPSTREAMS, Json
+from tests.support.peers.documents import INSTANCES, MESH, PORT, TRUST_DOMAIN, UPSTREAMS, Json
 
-TRUST_DOMAIN = f"{MESH}.default.mesh.local"
 _REQUESTS = 100
 
 
@@ -33,22 +32,7 @@ class MeshVariant(StrEnum):
         """Return the Mesh, and the resources that secure it."""
         if self is MeshVariant.KUMA:
             return documents.settings()
-        mesh = {"type": "Mesh", "name": MESH, "meshServices": {"mode": "Exclusive"}}
-        if self is not MeshVariant.README:
-            return [mesh]
-        bundled = {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True}
-        identity = {
-            "selector": {"dataplane": {"matchLabels": {}}},
-            "spiffeID": {"trustDomain": TRUST_DOMAIN, "path": "/service/{{ .Service }}"},
-            "provider": {"type": "Bundled", "bundled": bundled},
-        }
-        clients = {"spiffeID": {"type": "Prefix", "value": f"spiffe://{TRUST_DOMAIN}/"}}
-        permission = {"rules": [{"default": {"allow": [clients]}}]}
-        return [
-            mesh,
-            {"type": "MeshIdentity", "mesh": MESH, "name": "main", "spec": identity},
-            {"type": "MeshTrafficPermission", "mesh": MESH, "name": "allow-all", "spec": permission},
-        ]
+        return documents.readme_settings() if self is MeshVariant.README else documents.plain_settings()
 
     def dataplane(self, number: int, proxies: int) -> Json:
         """Return one proxy of a mesh with so many. The first one is the same in all variants."""

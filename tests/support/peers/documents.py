@@ -18,6 +18,7 @@ INSTANCES = 10
 UPSTREAMS = 10
 PORT = 8080
 NOBODY = {"kind": "Dataplane", "labels": {"app": "nobody"}}
+TRUST_DOMAIN = f"{MESH}.default.mesh.local"
 
 
 class Change(NamedTuple):
@@ -35,6 +36,28 @@ def settings() -> list[Json]:
     return [
         {"type": "Mesh", "name": MESH, "meshServices": {"mode": "Exclusive"}, "mtls": mtls},
         _policy("MeshTrafficPermission", {"from": allowed}),
+    ]
+
+
+def plain_settings() -> list[Json]:
+    """A Mesh without mTLS."""
+    return [{"type": "Mesh", "name": MESH, "meshServices": {"mode": "Exclusive"}}]
+
+
+def readme_settings() -> list[Json]:
+    """The Mesh, the identity and the permission of `raftmesh mesh init --allow-all`."""
+    bundled = {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True}
+    identity = {
+        "selector": {"dataplane": {"matchLabels": {}}},
+        "spiffeID": {"trustDomain": TRUST_DOMAIN, "path": "/service/{{ .Service }}"},
+        "provider": {"type": "Bundled", "bundled": bundled},
+    }
+    clients = {"spiffeID": {"type": "Prefix", "value": f"spiffe://{TRUST_DOMAIN}/"}}
+    permission = {"rules": [{"default": {"allow": [clients]}}]}
+    return [
+        *plain_settings(),
+        {"type": "MeshIdentity", "mesh": MESH, "name": "main", "spec": identity},
+        {"type": "MeshTrafficPermission", "mesh": MESH, "name": "allow-all", "spec": permission},
     ]
 
 

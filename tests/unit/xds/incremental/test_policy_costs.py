@@ -25,16 +25,24 @@ PROXIES = 40
 SERVICES = PROXIES // INSTANCES
 PLANS = {"policy_sets.proxy_sets", "sidecar._outline", "sidecar.sidecar_plan"}
 FEATURES = [STABLE_INBOUND_FEATURE, SHARED_PARTS_FEATURE]
+REDIRECTED = {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}
 OF_S1 = {"kind": "MeshSubset", "tags": {"kuma.io/service": "s1"}}
 
 
 class Mesh:
-    """The mesh of the benchmark `peers`. told: what each proxy was notified of since the last change."""
+    """The mesh of the benchmark `peers`. told: what each proxy was notified of since the last change.
 
-    def __init__(self, connected: int = PROXIES) -> None:
+    of_pods: with a MeshIdentity and redirected traffic.
+    """
+
+    def __init__(self, connected: int = PROXIES, *, of_pods: bool = False) -> None:
         services = (mesh_service(f"s{n}", PORT, mesh=MESH) for n in range(SERVICES))
-        proxies = (documents.dataplane(n, PROXIES) for n in range(PROXIES))
-        stored = [resource(each) for each in (*documents.settings(), *services, *proxies)]
+        proxies = [documents.dataplane(n, PROXIES) for n in range(PROXIES)]
+        settings = documents.readme_settings() if of_pods else documents.settings()
+        for proxy in proxies if of_pods else ():
+            del proxy["networking"]["outbound"]
+            proxy["networking"]["transparentProxying"] = REDIRECTED
+        stored = [resource(each) for each in (*settings, *services, *proxies)]
         self.view = View.of([*stored, *default_policies(stored[0])], 1)
         self.slices: deque[Callable[[], None]] = deque()
         self.source = DerivedConfigSource(self.view, later=self.slices.append)
@@ -157,16 +165,19 @@ def cost(mesh: Mesh, change: Change) -> tuple[int, int, int]:
     return derivations, hashed.call_count, sum(len(call.args[0]) for call in hashed.call_args_list)
 
 
-def test_what_a_further_instance_of_a_service_adds_to_a_change() -> None:
+@pytest.mark.parametrize("of_pods", [False, True], ids=["machines", "pods"])
+def test_what_a_further_instance_of_a_service_adds_to_a_change(of_pods: bool) -> None:
     limits = {
-        documents.endpoint: (0, 0, 0),
         documents.route: (0, 0, 0),
         documents.timeout: (0, 0, 0),
         documents.unused_fault: (0, 0, 0),
         # The plan and the listener, which is encoded whole and without its parts.
         documents.access_log: (2, 2, 4096),
+        # This is last, because the Dataplane that it writes is no pod.
+        documents.endpoint: (0, 0, 0),
     }
-    few, more = Mesh(connected=SERVICES), Mesh(connected=2 * SERVICES)
+    few = Mesh(connected=SERVICES, of_pods=of_pods)
+    more = Mesh(connected=2 * SERVICES, of_pods=of_pods)
     for make, limit in limits.items():
         for turn in (0, 1):
             change = make(turn, PROXIES)
