@@ -136,7 +136,7 @@ RESUMED_PROXY_WAIT_S = 60.0
 QUORUM_CHECK_S = 2.0
 # A worker is cut off when these checks have failed for this long, and for three election timeouts.
 CUT_OFF_S = 5.0
-# The same if there is a quorum, but the view lags behind it: other replicas may be as busy.
+# The same if there is a quorum, but the view lags or the replica is overloaded: other replicas may be as busy.
 LAGGING_S = 15.0
 # How long a worker that is cut off keeps a proxy at its first, second and each later visit.
 STAYS_S = (2.0, 10.0, RESUMED_PROXY_WAIT_S)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+OVERLOADED = "is overloaded, and cannot keep up with Raft; retry at another replica, or give it more CPU"
+"""Follows a replica's name in the reason of Unavailable, if it has a leader and reaches a majority."""
+
 
 class StoreError(Exception):
     """The base class of all errors that the store raises.

@@ -289,7 +289,7 @@ class Session:
         if self._discovery is None or (response := self._probe(address)) is None:
             return
         if self._leave_if_stale(address, response):
-            raise Unreachable(f"{address}: has no quorum")
+            raise Unreachable(f"{address}: is overloaded or has no quorum")
         self._note_response(address, response, [])
 
     def _probe(self, address: str) -> Response | None:
@@ -311,7 +311,7 @@ class Session:
         for other in self._candidates(""):
             probe = None if other == address else self._probe(other)
             if probe is not None and STALE_HEADER not in probe.headers:
-                log.warning("%s: has no quorum; using the replica at %s", address, other)
+                log.warning("%s: is overloaded or has no quorum; using the replica at %s", address, other)
                 self._addresses.sort(key=lambda url: url == address)
                 self._note_response(other, probe, [])
                 return True

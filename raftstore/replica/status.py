@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from raftstore.consensus.node import Node
 from raftstore.driver.interface import Links
+from raftstore.errors import OVERLOADED
 from raftstore.log.group_commit import GroupCommit
 from raftstore.membership.addresses import Addresses
 from raftstore.membership.controller import Membership
@@ -72,7 +73,7 @@ class StatusReporter:
                 f"reached; try {others}, which may have one"
             )
         if node.leader is not None and self._is_overloaded():
-            return f"{me} is overloaded, and cannot keep up with Raft; retry at another replica, or give it more CPU"
+            return f"{me} {OVERLOADED}"
         if node.is_leader:
             return (
                 f"no majority of {', '.join(node.voters)} has confirmed in time that {me} is still the leader"

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import logging
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
@@ -25,7 +26,11 @@ from xds.limits import ADMITTED_AT_ONCE
 from xds.server.call_budgets import TokenId
 from xds.server.idle import IdleQueue
 
+log = logging.getLogger(__name__)
+
 Waiter = asyncio.Future[None]
+LONG_WAIT_S = 10.0
+"""A stream that has waited this long causes a warning, at most once in this time."""
 
 
 class RateLimiter:
@@ -51,6 +56,7 @@ class RateLimiter:
         self._fresh: deque[Waiter] = deque()
         self._resumed: deque[Waiter] = deque()
         self._is_scheduled = False
+        self._warnings = TokenBucket(1 / LONG_WAIT_S, 1)
 
     def __len__(self) -> int:
         """Return the number of waiting streams."""
@@ -69,7 +75,16 @@ class RateLimiter:
         (self._resumed if resumed else self._fresh).append(waiter)
         if not self._is_scheduled:
             self._schedule()
+        began = self._clock()
         await waiter
+        waited_s = self._clock() - began
+        if waited_s >= LONG_WAIT_S and self._warnings.take(self._clock()):
+            log.warning(
+                "this replica is overloaded: a proxy has waited %.0f s for admission, and %d more wait; "
+                "add replicas or CPU, or check xdsServer.streams.admissionPerSecond",
+                waited_s,
+                len(self),
+            )
 
     def _schedule(self) -> None:
         self._is_scheduled = True

@@ -35,7 +35,7 @@ from mesh.kinds.mesh import MESH
 from mesh.records import CLUSTER_ID, LAST_BACKUP
 from mesh.registry import KINDS, PolicyKind
 from raftmesh_api.version import BASED_ON_KUMA, PRODUCT, version
-from raftstore.errors import StoreError
+from raftstore.errors import OVERLOADED, StoreError
 from raftstore.port import Status
 
 HEALTH_PATHS = ("/healthy", "/ready", "/consistent", "/metrics")
@@ -133,7 +133,7 @@ async def get_readiness(context: Context) -> web.Response:
     """
     live = context.live
     status = None if live.cut_off else await _status(context)
-    reason = "no quorum confirms this replica's view; see `raftmesh cluster members`" if live.cut_off else ""
+    reason = _public_reason(live.cut_off) if live.cut_off else ""
     if status is not None and any(member.role == "removed" for member in status.members):
         reason = "this replica was removed from the cluster"
     elif not (reason or (live.ready and live.has_synced_view and live.was_current)):
@@ -146,6 +146,13 @@ async def get_readiness(context: Context) -> web.Response:
         "writable": bool(status and status.has_quorum and status.leader and not status.read_only_reason),
     }
     return json_response(body) if ready else json_response(body | {"reason": reason}, 503)
+
+
+def _public_reason(cut_off: str) -> str:
+    """Say why the view may be stale, without the names of members, because anyone may ask."""
+    if OVERLOADED in cut_off:
+        return f"this replica {OVERLOADED}"
+    return "no quorum confirms this replica's view; see `raftmesh cluster members`"
 
 
 @route(

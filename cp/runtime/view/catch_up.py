@@ -34,7 +34,7 @@ from cp.limits import (
 )
 from cp.runtime.view.live import LiveView
 from mesh.tasks.concurrency import race
-from raftstore.errors import StoreError
+from raftstore.errors import OVERLOADED, StoreError
 from raftstore.port import Store
 from xds.config_source import StreamRefused
 
@@ -182,7 +182,9 @@ class CatchUp:
         try:
             committed = await self._store.read_index(timeout_s=QUORUM_CHECK_S if is_check else INDEX_WAIT_S)
         except StoreError as error:
-            self._failed(str(error), began, self._patience_s, is_check=is_check)
+            # Sending the proxies away at once would add to the load of replicas that may be as busy.
+            patience_s = max(self._patience_s, LAGGING_S) if OVERLOADED in str(error) else self._patience_s
+            self._failed(str(error), began, patience_s, is_check=is_check)
             await asyncio.sleep(CATCH_UP_RETRY_S)
             return
         if not await live.wait_for(committed, INDEX_WAIT_S):

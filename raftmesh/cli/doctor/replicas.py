@@ -88,7 +88,7 @@ def _log_check(client: Client, where: str) -> CheckResult:
     try:
         client.call("GET", "/meshes", params={"consistency": "linearizable", "size": "1"})
     except CommandError as error:
-        remedy = "give it time to catch up; if this persists, check its disk and its network"
+        remedy = "give it time to catch up; if this persists, check its CPU, its disk and its network"
         return CheckResult(where, "log", "error", f"cannot read the newest writes: {error}; {remedy}")
     return CheckResult(where, "log", "ok", "has applied all committed writes")
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftstore.errors import Unavailable
+from raftstore.errors import OVERLOADED, Unavailable
 from tests.support.cp.api.resources.crud import T1, TIMEOUT, dataplane
 from tests.support.cp.worker import Answer, Api, ApiFactory
 
@@ -199,3 +199,16 @@ async def test_metrics_count_by_route_not_by_path(api: Api) -> None:
     )
     assert 'resources_count{resource_type="Mesh"} 1.0' in text
     assert 'store_count{operation="submit"} 1.0' in text
+
+
+@pytest.mark.parametrize(
+    ("cause", "reason"),
+    [(f"cp-1 {OVERLOADED}", "this replica is overloaded"), ("no quorum: only cp-1", "no quorum confirms")],
+    ids=["overloaded", "no-quorum"],
+)
+async def test_readiness_tells_overload_from_a_lost_quorum(api: Api, cause: str, reason: str) -> None:
+    api.store.refuse = Unavailable(cause)
+    api.worker.live.cut_off = cause
+    response = await api.get("/ready")
+    assert response.status == 503
+    assert response.json["reason"].startswith(reason) and "cp-1" not in response.json["reason"]

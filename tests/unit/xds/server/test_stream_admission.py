@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 import time
 
+import pytest
+
 from xds.limits import ADMITTED_AT_ONCE
-from xds.server.stream_admission import RateLimiter
+from xds.server.idle import IdleQueue
+from xds.server.stream_admission import LONG_WAIT_S, RateLimiter
 
 FAST = 2_000.0  # tokens a second: a test waits half a millisecond for each
 
@@ -89,3 +92,17 @@ async def test_a_loop_that_fell_behind_lets_in_a_few_in_each_turn() -> None:
     await asyncio.gather(*tasks)
     assert max(steps) == ADMITTED_AT_ONCE
     assert entered == list(range(50))
+
+
+async def test_a_long_wait_for_admission_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    elapsed_s: list[float] = []
+    limiter = RateLimiter(clock=lambda: sum(elapsed_s), idle=IdleQueue(cpu_clock=float))
+    await limiter.enter(resumed=False)
+    assert not caplog.messages
+
+    waiting = asyncio.gather(*(limiter.enter(resumed=False) for _ in range(3)))
+    await asyncio.sleep(0)
+    elapsed_s.append(LONG_WAIT_S)
+    await waiting
+    (warning,) = caplog.messages
+    assert "is overloaded" in warning and "2 more wait" in warning

@@ -13,7 +13,7 @@ from cp.limits import CUT_OFF_S, LAGGING_S, NEW_PROXY_WAIT_S, QUORUM_CHECK_S, RE
 from cp.runtime.view.catch_up import CatchUp, WhenDerived
 from cp.runtime.view.live import LiveView
 from mesh.view import View
-from raftstore.errors import Unavailable
+from raftstore.errors import OVERLOADED, Unavailable
 from tests.support.virtualtime import MEETINGS, run
 from xds.config_source import StreamRefused
 
@@ -247,5 +247,19 @@ def test_a_stream_that_ends_meets_the_answer(offset: float) -> None:
             await asyncio.wait([stream])
             store.answers.put_nowait(7)
             assert (await outcome(catch_up, True))[1] == ""
+
+    run(work())
+
+
+def test_an_overloaded_replica_keeps_its_proxies_longer_than_one_without_a_quorum() -> None:
+    async def work() -> None:
+        store = MemoryStore()
+        async with catching_up(store, checks=True) as (catch_up, live):
+            assert await outcome(catch_up, True) == (0.0, "")
+            store.refuse = Unavailable(f"n1 {OVERLOADED}")
+            await asyncio.sleep(LAGGING_S)
+            assert not live.cut_off
+            await asyncio.sleep(2 * QUORUM_CHECK_S)
+            assert "is overloaded" in live.cut_off
 
     run(work())
