@@ -101,6 +101,7 @@ class Scenario:
         server: None if the scenario starts its own machines.
         reference: The result without a mesh. It keeps a scenario from passing because it fails everywhere.
         paths: The paths through the mesh on which it runs.
+        missing: A program that it needs on those paths, and that is not installed.
     """
 
     play: Play
@@ -108,6 +109,7 @@ class Scenario:
     reference: Observation
     differences: Sequence[Difference]
     paths: frozenset[Path]
+    missing: str = ""
 
     @property
     def name(self) -> str:
@@ -139,6 +141,7 @@ def scenario(
     executed: int | None = None,
     differences: Sequence[Difference] = (),
     paths: Iterable[Path] = MESHED,
+    missing: str = "",
 ) -> Callable[[Play], Play]:
     """Declare a scenario for each of the servers, with its result without a mesh.
 
@@ -148,7 +151,7 @@ def scenario(
     def declare(play: Play) -> Play:
         for server in servers or [None]:
             _DECLARED.append(
-                Scenario(play, server, Observation(saw, executed), differences, frozenset(paths))
+                Scenario(play, server, Observation(saw, executed), differences, frozenset(paths), missing)
             )
         return play
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import pathlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import pytest
@@ -28,10 +28,21 @@ RUNNABLE_THREADS_PER_CORE = 4
 START_PAUSE_S = 0.05
 START_PAUSES_MAX = 10
 PATHS_IN_CI = (Path.DIRECT, Path.TRANSPARENT)
+
+
+def is_skipped(path: Path, scenario: Scenario) -> bool:
+    """Return whether a case lacks a program. The reference runs without it."""
+    return bool(scenario.missing) and path is not Path.DIRECT
+
+
+def marks_of(path: Path, scenario: Scenario) -> Iterator[pytest.MarkDecorator]:
+    if path not in PATHS_IN_CI:
+        yield pytest.mark.long
+    yield pytest.mark.skipif(is_skipped(path, scenario), reason=f"this scenario needs {scenario.missing}")
+
+
 CASES = [
-    pytest.param(
-        path, scenario, id=f"{path}-{scenario.name}", marks=() if path in PATHS_IN_CI else pytest.mark.long
-    )
+    pytest.param(path, scenario, id=f"{path}-{scenario.name}", marks=list(marks_of(path, scenario)))
     for path in Path
     for scenario in declared()
     if path is Path.DIRECT or path in scenario.paths
@@ -100,7 +111,8 @@ async def results(
 ) -> dict[Path, PathResult]:
     by_path: dict[Path, list[Scenario]] = {}
     for chosen in selected(request, test_scenario):
-        by_path.setdefault(chosen["path"], []).append(chosen["scenario"])
+        if not is_skipped(chosen["path"], chosen["scenario"]):
+            by_path.setdefault(chosen["path"], []).append(chosen["scenario"])
     slots = asyncio.Semaphore(PATHS_AT_ONCE)
 
     async def in_turn(path: Path) -> tuple[Path, PathResult]:
@@ -125,8 +137,8 @@ def test_scenario(results: dict[Path, PathResult], path: Path, scenario: Scenari
     assert observed == expected, f"[{observed}], expected [{expected}]"
 
 
-@pytest.mark.parametrize("needed", ["OPA", "KUMA_DP", "Linux 6.15"])
+@pytest.mark.parametrize("needed", ["OPA", "Linux 6.15"])
 def test_no_scenario_is_left_out(needed: str) -> None:
-    """MeshOPA, changes under kuma-dp, and data that is sent to a dead peer are only tried where that is possible."""
-    if not {"OPA": OPA, "KUMA_DP": os.environ.get("KUMA_DP"), "Linux 6.15": can_cap_rto()}[needed]:
+    """Changes of a MeshOPA, and data that is sent to a dead peer are only tried where that is possible."""
+    if not {"OPA": OPA, "Linux 6.15": can_cap_rto()}[needed]:
         pytest.skip(f"the scenarios that need {needed} are left out")

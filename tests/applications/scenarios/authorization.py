@@ -109,7 +109,7 @@ async def jwt(call: Call) -> str:
         return await _with_and_without(own, resource("MeshJWT", "users", spec), "401", issuer.token())
 
 
-@scenario(saw=_ONLY_WITH_CREDENTIAL, paths=_PATHS if OPA else ())
+@scenario(saw=_ONLY_WITH_CREDENTIAL, paths=_PATHS, missing="" if OPA else "OPA")
 async def opa(call: Call) -> str:
     """A MeshOPA that reads bodies requires a header. It fails closed, so a check that breaks is noticed, too."""
     rego = 'package app\nallow if input.attributes.request.http.headers.authorization == "Bearer friend"'

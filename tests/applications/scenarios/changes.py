@@ -127,7 +127,7 @@ async def every_kind(call: Call) -> str:
     return await _change_every_kind(_deployment(call, "kinds"))
 
 
-@scenario(saw=AS_EXPECTED, paths={Path.OUTBOUNDS} if os.environ.get("KUMA_DP") else ())
+@scenario(saw=AS_EXPECTED, paths={Path.OUTBOUNDS}, missing="" if os.environ.get("KUMA_DP") else "KUMA_DP")
 async def every_kind_with_kuma_dp(call: Call) -> str:
     """The same changes reach proxies that an unchanged kuma-dp runs."""
     deployment = _deployment(call, "kuma-dp")

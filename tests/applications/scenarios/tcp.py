@@ -69,7 +69,7 @@ async def unread_replies_after_mesh_init(call: Call) -> str:
         return await unread_replies(own)
 
 
-@scenario(saw="100 of 100", paths={Path.OUTBOUNDS} if os.environ.get("KUMA_DP") else ())
+@scenario(saw="100 of 100", paths={Path.OUTBOUNDS}, missing="" if os.environ.get("KUMA_DP") else "KUMA_DP")
 async def unread_replies_with_kuma_dp(call: Call) -> str:
     """The same script runs behind proxies of an unchanged kuma-dp."""
     async with readme_deployment(call, "init-kuma", REDIS, os.environ.get("KUMA_DP", "")) as own:
