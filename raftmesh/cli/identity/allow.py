@@ -24,7 +24,7 @@ from raftmesh_api.zones import GET_GLOBAL_LINK
 
 @command("allow")
 @click.argument("caller", metavar="SERVICE@ZONE", help="the calling service and its zone")
-@click.option("--to", "server", default="", metavar="SERVICE", help="the called service (default: all)")
+@click.option("--to", "server", metavar="SERVICE", help="the called service (default: all)")
 @mesh_option()
 @safeguard_options
 @reason_option
@@ -32,7 +32,7 @@ from raftmesh_api.zones import GET_GLOBAL_LINK
 @connection_options
 def allow(
     caller: str,
-    server: str,
+    server: str | None,
     mesh: str,
     safeguards: Safeguards,
     reason: str,
@@ -47,6 +47,9 @@ def allow(
     service, _, zone = caller.partition("@")
     if not service or not zone:
         raise click.UsageError("SERVICE@ZONE: must name both, such as web@east")
+    # An unset shell variable must not open all services.
+    if server == "":
+        raise click.UsageError("--to: must name a service; omit it to allow the calls to all services")
     client = connection.client()
     mode = client.call("GET", "/config").body["mode"]
     view = _view_of(client, mesh)
