@@ -29,8 +29,6 @@ ABLATIONS = {
 }
 
 HANDSHAKES = {
-    "never-resumed": ("/maxSessionKeys", 0),
-    "always-resumed": ("/maxSessionKeys", 32),
     "not-post-quantum": ("/commonTlsContext/tlsParams/ecdhCurves", ["X25519", "P-256"]),
     "tls-1-2": ("/commonTlsContext/tlsParams/tlsMaximumProtocolVersion", "TLSv1_2"),
 }

@@ -38,7 +38,7 @@ DEFAULT_CASES = (*INSTANCES, "connection", "balancing", "zones")
 ROUND_TRIP_S = 0.05
 REQUESTS_PER_TURN = 1000
 CONNECTIONS_PER_TURN = 80
-# A caller can resume a TLS session only at the instance that began it.
+# Up to release 0.3.0, a caller resumes a TLS session, but only at the instance that began it.
 TCP_INSTANCES = {"one-instance": 1, "three-instances": 3}
 
 Meshes = Mapping[str, BenchMesh]

@@ -22,7 +22,7 @@ from mesh.documents.codec import decode
 from mesh.resource import Resource
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score
-from xds.model.inputs.client import KEEPALIVE_FEATURE
+from xds.model.inputs.client import FULL_HANDSHAKE_FEATURE, KEEPALIVE_FEATURE
 
 SUITE = "bootstrap"
 
@@ -156,6 +156,8 @@ async def test_every_bootstrap_equals_its_golden() -> None:
                 static["staticLayer"]["overload.premature_reset_total_stream_count"] = 2**32 - 1
             # Its listeners get TCP keepalive (ADR 144).
             golden["node"]["metadata"]["features"].append(KEEPALIVE_FEATURE)
+            # Its mTLS resumes no sessions (ADR 260).
+            golden["node"]["metadata"]["features"].append(FULL_HANDSHAKE_FEATURE)
             # Envoy offers TLS 1.3 to the control plane.
             for cluster in golden["staticResources"]["clusters"]:
                 if socket := cluster.get("transportSocket"):

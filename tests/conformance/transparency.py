@@ -43,6 +43,9 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     rf"{_POOL}/explicitHttpConfig/http2ProtocolOptions/.*": _ANY,
     r"/tcpKeepalive(/.*)?": _ANY,
     r"Cluster/.*/tlsMaximumProtocolVersion": ("TLSv1_3",),
+    # Full handshakes (ADR 260), which test_session_resumption.py asserts.
+    r"/disableState(less|ful)SessionResumption": (True,),
+    r"/maxSessionKeys": (0,),
     # No limit or timeout that no policy has set.
     r"/thresholds/0/max\w+": (UNLIMITED,),
     rf"{_FILTER}/(idleTimeout|streamIdleTimeout|commonHttpProtocolOptions/idleTimeout)": ("0s",),

@@ -55,7 +55,8 @@ def proxyless_plan(
     spiffe = spiffe_of(ctx, facts.mesh, facts.name, client.zone)
     if spiffe is not None and spiffe.spire_timeout:  # nothing would write its certificate
         return tuple(items), (), ()
-    security = security_of(ctx, facts.mesh, spiffe, False)
+    # Each gRPC library decides by itself whether it resumes sessions.
+    security = security_of(ctx, facts.mesh, spiffe, False, True)
     if security is not None:
         security = dataclasses.replace(security, identity_secret=naming.identity_secret_name(facts.mesh))
     # A server cannot accept both. While mTLS is switched on or off, it changes together with its clients.

@@ -56,6 +56,7 @@ from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE
 from xds.model.inputs.client import (
     CLIENT_STATS_FEATURE,
     DIRECT_IDENTITY_FEATURE,
+    FULL_HANDSHAKE_FEATURE,
     INSPECTOR_DISCOVERY_FEATURE,
     KEEPALIVE_FEATURE,
     LEAN_FEATURE,
@@ -84,6 +85,8 @@ _DISCOVERY_SINCE = {
     HTTP_FEATURE: (1, 40),
     INSPECTOR_DISCOVERY_FEATURE: (1, 40),
 }
+# A running Envoy would lose connections if it got these.
+_FOR_NEW_ENVOYS = (KEEPALIVE_FEATURE, FULL_HANDSHAKE_FEATURE)
 
 TOKEN_REQUIRED = (
     "dataplaneToken: is required; generate a token with `raftmesh generate dataplane-token -f DATAPLANE_FILE "
@@ -190,7 +193,7 @@ class Bootstrap:
         counting = [name for name, since in _COUNTING_SINCE.items() if interval_s and request.envoy >= since]
         is_lean = proxy_type == SIDECAR and request.envoy >= _LEAN_SINCE and self._settings.lean_stats
         discovery = self._discovery_features(request, resource)
-        decided_here = (*_COUNTING_SINCE, *_DISCOVERY_SINCE, LEAN_FEATURE, KEEPALIVE_FEATURE)
+        decided_here = (*_COUNTING_SINCE, *_DISCOVERY_SINCE, LEAN_FEATURE, *_FOR_NEW_ENVOYS)
         announced = [name for name in request.features or () if name not in decided_here]
         needs_delta = bool(discovery) or (proxy_type == SIDECAR and self._is_on_demand(resource))
         if needs_delta and DELTA_FEATURE not in announced:
@@ -208,7 +211,7 @@ class Bootstrap:
                 *counting,
                 *discovery,
                 *[LEAN_FEATURE] * is_lean,
-                KEEPALIVE_FEATURE,
+                *_FOR_NEW_ENVOYS,
             ),
             token="" if self._settings.reloadable_tokens else request.dataplane_token or "",
             token_path=(request.dataplane_token_path or "") if self._settings.reloadable_tokens else "",

@@ -1,9 +1,13 @@
-"""A real Envoy accepts the certificates of a trusted CA only if all their URIs are in its trust domain (ADR 257)."""
+"""A real Envoy accepts the certificates of a trusted CA only if all their URIs are in its trust domain (ADR 257).
+
+It checks them for each connection (ADR 260).
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import ssl
 import tempfile
 import time
@@ -128,3 +132,31 @@ async def test_a_client_confines_the_ca_of_its_servers(world: World) -> None:
         await world.settled()
         assert (await world.request(outside)).status == 0
         assert await world.proxies["job"].stat("ssl.fail_verify_error")
+
+
+@pytest.mark.parametrize("version", ["TLSv1_2", "TLSv1_3"])
+async def test_each_connection_has_a_full_handshake(world: World, version: str) -> None:
+    (port,) = free_ports(1)
+    await world.put("meshtrafficpermissions", "MeshTrafficPermission", "partner", spec=PERMISSIONS["rules"])
+    await world.proxy(
+        "db", {"inbound": [await inbound(world, port, "db")]}, labels={"kuma.io/workload": "db"}
+    )
+    context = present(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), world, OWN_ID)
+    context.maximum_version = ssl.TLSVersion[version]
+    sessions = []
+
+    def is_served() -> bool:
+        with (
+            contextlib.suppress(OSError),
+            context.wrap_socket(socket.create_connection((HOST, port), timeout=30)) as connection,
+        ):
+            connection.sendall(b"GET / HTTP/1.1\r\nHost: db\r\n\r\n")
+            response = connection.recv(1024)
+            sessions.append(connection.session)
+            return response.startswith(b"HTTP/1.1 200")
+        return False
+
+    await eventually(lambda: asyncio.to_thread(is_served), "the partner's service is served")
+    session = sessions[-1]
+    assert session is not None
+    assert (session.has_ticket, session.id) == (False, b"")

@@ -6,7 +6,7 @@ renewing a certificate changes one small resource of one proxy, and all clients 
 
 from __future__ import annotations
 
-from xds.envoy.draft import ADS, Draft, Typed, named_extension
+from xds.envoy.draft import ADS, Draft, Typed, named_extension, wrap_value
 from xds.model.identity.tls import SPIRE_BUNDLE, Security, UpstreamTls
 
 TLS = "envoy.extensions.transport_sockets.tls.v3."
@@ -47,9 +47,13 @@ def upstream_socket(tls: UpstreamTls) -> Draft:
     """Return the transport socket of a cluster."""
     context = _common(tls.identity_secret, tls.ca_secret, [{"exact": san} for san in tls.sans])
     context["alpn_protocols"] = [ALPN_MESH]
-    return named_extension(
-        SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context, "sni": tls.sni}
-    )
+    return _client_socket({"common_tls_context": context, "sni": tls.sni}, resumes=tls.resumes_sessions)
+
+
+def _client_socket(fields: Draft, *, resumes: bool) -> Draft:
+    if not resumes:
+        fields["max_session_keys"] = wrap_value(0)
+    return named_extension(SOCKET, TLS + "UpstreamTlsContext", fields)
 
 
 def plain_socket() -> Draft:
@@ -69,7 +73,7 @@ def member_socket(security: Security) -> Draft:
     prefixes = [{"prefix": prefix} for prefix in security.trust_prefixes]
     context = _common(security.identity_secret, security.ca_secret, prefixes)
     context["alpn_protocols"] = [ALPN_MESH]
-    return named_extension(SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context})
+    return _client_socket({"common_tls_context": context}, resumes=security.resumes_sessions)
 
 
 def downstream_socket(security: Security) -> Draft:
@@ -79,7 +83,10 @@ def downstream_socket(security: Security) -> Draft:
         security.ca_secret,
         [{"prefix": prefix} for prefix in security.trust_prefixes],
     )
-    fields = {"common_tls_context": context, "require_client_certificate": {"value": True}}
+    fields: Draft = {"common_tls_context": context, "require_client_certificate": {"value": True}}
+    if not security.resumes_sessions:
+        fields["disable_stateless_session_resumption"] = True
+        fields["disable_stateful_session_resumption"] = True
     return named_extension(SOCKET, TLS + "DownstreamTlsContext", fields)
 
 

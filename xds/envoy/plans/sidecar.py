@@ -104,7 +104,7 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
         dataplane.with_bound_outbounds() if client.binds_outbounds else dataplane.redirected(client.redirect)
     )
     spiffe = spiffe_of(ctx, mesh, name, client.zone)
-    security = security_of(ctx, mesh, spiffe, client.unified)
+    security = security_of(ctx, mesh, spiffe, client.unified, client.resumes_sessions)
     policies = proxy_policies(ctx, sets, client.unified)
     source = source_of(facts, client, policies.log_clusters)
     inbounds = tuple(_inbounds(facts, client, security, policies.of_inbound_listeners, source))

@@ -82,6 +82,7 @@ def _items(
             ca,
             (naming.service_id(target.mesh, target.service),),
             naming.sni_of_tags({SERVICE_TAG: target.service}, target.mesh),
+            resumes_sessions=security.resumes_sessions,
         ),
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         caps_rto=profile.caps_rto,

@@ -23,6 +23,7 @@ class Security:
     requests unless a MeshTLS says otherwise; accepts_plain: whatever it says. has_mesh_ca: peers may have certificates
     of `Mesh.mtls`. names_servers: whether servers must have an identity of their destination. offers_h2: peers may be
     proxyless, and gRPC needs the protocol h2 in the handshake (ALPN). revoked: the clients that servers refuse.
+    resumes_sessions: whether a connection may resume an earlier TLS session (ADR 260).
     """
 
     identity_secret: str
@@ -35,6 +36,7 @@ class Security:
     names_servers: bool = True
     offers_h2: bool = False
     revoked: tuple[RevokedInstance, ...] = ()
+    resumes_sessions: bool = True
 
     @property
     def trusts_spiffe_ids(self) -> bool:
@@ -64,7 +66,8 @@ def mesh_security(mesh: MeshFacts, *, unified: bool) -> Security | None:
 class UpstreamTls:
     """The TLS settings of a cluster: our secrets, the accepted identities of the server, and the server name (SNI).
 
-    sni_by_zone: (zone, server name) where endpoints of that zone need another one. offers_h2: see Security.
+    sni_by_zone: (zone, server name) where endpoints of that zone need another one.
+    offers_h2, resumes_sessions: see Security.
     """
 
     identity_secret: str
@@ -73,6 +76,7 @@ class UpstreamTls:
     sni: str
     sni_by_zone: Pairs = ()
     offers_h2: bool = False
+    resumes_sessions: bool = True
 
 
 def upstream_tls(
@@ -94,7 +98,13 @@ def upstream_tls(
     else:
         sans = server_ids(security, destination.mesh, destination.identities)
     return UpstreamTls(
-        security.identity_secret, security.ca_secret, sans, sni, sni_by_zone, security.offers_h2
+        security.identity_secret,
+        security.ca_secret,
+        sans,
+        sni,
+        sni_by_zone,
+        security.offers_h2,
+        security.resumes_sessions,
     )
 
 
@@ -145,4 +155,5 @@ def service_tls(security: Security, mesh: str, service: str, sni: str, ids: tupl
         sni,
         (),
         security.offers_h2,
+        security.resumes_sessions,
     )

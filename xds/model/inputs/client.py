@@ -19,6 +19,7 @@ STATS_FEATURE, SCOPED_STATS_FEATURE = "feature-traffic-stats", "feature-traffic-
 CLIENT_STATS_FEATURE = "feature-traffic-stats-clients"
 LEAN_FEATURE = "feature-lean-stats"
 KEEPALIVE_FEATURE = "feature-listener-keepalive"
+FULL_HANDSHAKE_FEATURE = "feature-full-handshakes"
 DIRECT_IDENTITY_FEATURE = "feature-direct-access-identities"
 INSPECTOR_DISCOVERY_FEATURE = "feature-listener-filter-discovery"
 STABLE_INBOUND_FEATURE = "feature-stable-inbound-listeners"
@@ -217,6 +218,11 @@ class Client:
     def has_stable_inbounds(self) -> bool:
         """Whether its inbound listeners survive a change of their tags. Adding that later would drain them."""
         return STABLE_INBOUND_FEATURE in self.features
+
+    @property
+    def resumes_sessions(self) -> bool:
+        """Whether its mTLS resumes sessions. Turning that off later would drain its listeners (ADR 260)."""
+        return FULL_HANDSHAKE_FEATURE not in self.features
 
     @property
     def shares_parts(self) -> bool:

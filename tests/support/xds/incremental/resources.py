@@ -373,6 +373,7 @@ UNIFIED = [
     "feature-strict-inbound-ports",
     "feature-reuse-port",
     "feature-listener-keepalive",
+    "feature-full-handshakes",
     "feature-early-denial",
     "feature-direct-access-identities",
 ]

@@ -27,7 +27,14 @@ from raftstore.net.certificate_parts import certificate_builder, common_name, ne
 from tests.support.certificates import make_certificate
 from xds import proto
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
-from xds.model.inputs.client import KEEPALIVE_FEATURE, LEAN_FEATURE, STATS_FEATURE, Client, Counting
+from xds.model.inputs.client import (
+    FULL_HANDSHAKE_FEATURE,
+    KEEPALIVE_FEATURE,
+    LEAN_FEATURE,
+    STATS_FEATURE,
+    Client,
+    Counting,
+)
 
 DATAPLANE = {
     "type": "Dataplane",
@@ -160,7 +167,12 @@ async def test_a_runner_of_kuma_3_has_features_that_it_does_not_announce(setting
         answer = await config(settings, features=announced, version={"kumaDp": {"version": version}})
         features = answer["node"]["metadata"]["features"]
         implied = {"feature-delta-grpc", "feature-unified-resource-naming", "feature-embedded-dns"}
-        assert set(features) == {*announced, KEEPALIVE_FEATURE, *(implied if delta else ())}
+        assert set(features) == {
+            *announced,
+            FULL_HANDSHAKE_FEATURE,
+            KEEPALIVE_FEATURE,
+            *(implied if delta else ()),
+        }
         assert (answer["dynamicResources"]["adsConfig"]["apiType"] == "DELTA_GRPC") is delta
 
 
