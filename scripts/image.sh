@@ -20,6 +20,6 @@ if [[ -n ${RAFTMESH_BASE:-} ]]; then
     arguments+=(--build-arg BASE="$base")
 fi
 buildah build --quiet --isolation chroot --format docker --timestamp "$epoch" "${arguments[@]}" \
-    --label "org.opencontainers.image.version=$version" --tag raftmesh . >/dev/null
-buildah push --quiet raftmesh "docker-archive:$work/image.tar:raftmesh:$version"
+    --label "org.opencontainers.image.version=$version" --iidfile "$work/id" . >/dev/null
+buildah push --quiet "$(<"$work/id")" "docker-archive:$work/image.tar:raftmesh:$version"
 gzip --no-name <"$work/image.tar" >"$file"
