@@ -19,7 +19,8 @@ if [[ -n ${RAFTMESH_BASE:-} ]]; then
     base=$(buildah pull --quiet "docker-archive:$work/base.tar")
     arguments+=(--build-arg BASE="$base")
 fi
-buildah build --quiet --isolation chroot --format docker --timestamp "$epoch" "${arguments[@]}" \
+# Docker's format would record the random ID of the build container.
+buildah build --quiet --isolation chroot --format oci --timestamp "$epoch" "${arguments[@]}" \
     --label "org.opencontainers.image.version=$version" --iidfile "$work/id" . >/dev/null
 buildah push --quiet "$(<"$work/id")" "docker-archive:$work/image.tar:raftmesh:$version"
 gzip --no-name <"$work/image.tar" >"$file"
