@@ -33,7 +33,7 @@ _WINDOW_BYTES = 1 << 30
 _PING_CHECKS = 2
 # Keep-alive checks are batched at multiples of this, because waking the process costs more than a ping. With longer
 # steps, all proxies that acknowledged one change would be pinged in one event-loop iteration.
-_CHECK_STEP_S = 0.5
+_CHECK_STEP_S = 0.25
 
 
 @dataclass(frozen=True, slots=True)
