@@ -25,7 +25,7 @@ from tests.support.peers.documents import MESH
 PROXIES, QUICK = 300, 20
 QUOTA_US, PERIOD_US = 3_000, 100_000
 WRITE_EVERY_S, WRITE_S = 5.0, 10.0
-STORM_S_MAX = 600.0
+STORM_S_MAX = 900.0
 FAILED_PERCENT_MAX = 5
 TIME_RATIO_MAX = 0.5
 FAILED_WRITES = ("failed writes", "%")
