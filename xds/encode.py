@@ -6,7 +6,7 @@ the resource changed, and an assignment of 10,000 endpoints is the concatenation
 endpoints of which one was encoded anew. Measured: 17 us for a response of 500 clusters where
 building the objects takes 1.5 to 5.5 ms; 76 us for the assignment, against 276 ms.
 
-Everything here is byte-identical with the deterministic encoding of the same message as an
+Except for `with_head`, everything here is byte-identical with the deterministic encoding of the same message as an
 object; the tests hold it to that. Field numbers are Envoy's v3 API, which never renumbers.
 """
 
@@ -20,7 +20,7 @@ from typing import Any
 
 from mesh.work import spend
 from xds.proto import msg, serialize, struct
-from xds.types import ENDPOINT, VARIANT_MARK, Encoded
+from xds.types import ENDPOINT, VARIANT_MARK, Encoded, SplitListener
 
 LB_METADATA = "envoy.lb"
 SOCKET_METADATA = "envoy.transport_socket_match"
@@ -66,9 +66,17 @@ def encode(type_url: str, name: str, message: Any | bytes) -> Encoded:
 def _framed(type_url: str, name: str, body: bytes, version: str) -> Encoded:
     # Resource{version = 1, resource = 2, name = 3} inside DeltaDiscoveryResponse.resources = 2.
     named = field(3, name.encode())
-    frame = field(2, field(1, version.encode()) + field(2, any_bytes(type_url, body)) + named)
+    before = field(1, version.encode()) + _any_head(type_url, len(body))
+    frame = b"".join((_field_head(2, len(before) + len(body) + len(named)), before, body, named))
     end = len(frame) - len(named)
     return Encoded(name, version, frame, end - len(body), end)
+
+
+@lru_cache(maxsize=4096)
+def _any_head(type_url: str, length: int) -> bytes:
+    """The bytes of the field `resource` before a body of this length."""
+    packed = field(2, any_bytes(type_url, bytes(length)))
+    return packed[: len(packed) - length]
 
 
 @lru_cache(maxsize=1024)  # many streams mark the same cluster
@@ -90,6 +98,14 @@ def as_variant(type_url: str, resource: Encoded, plain: Encoded) -> Encoded:
     return _framed(type_url, resource.name, resource.body, plain.version + VARIANT_MARK + resource.version)
 
 
+def with_head(shared: Encoded, head: Encoded, split: SplitListener | None = None) -> Encoded:
+    """Return the merger of two messages under the name of `head`, without copying or hashing the shared one."""
+    version = head.version + shared.version
+    return Encoded(
+        head.name, version, shared.frame, shared.body_start, shared.body_end, split=split, head=head.body
+    )
+
+
 def any_bytes(type_url: str, body: bytes) -> bytes:
     """Return the bytes of a google.protobuf.Any. An empty value is absent, as protobuf has it."""
     return field(1, type_url.encode()) + (field(2, body) if body else b"")
@@ -103,7 +119,10 @@ def delta_response(
     control_plane: str = "",
 ) -> bytes:
     """Return the bytes of a DeltaDiscoveryResponse."""
-    parts = [resource.frame for resource in resources]
+    parts = [
+        _framed(type_url, each.name, each.body, each.version).frame if each.head else each.frame
+        for each in resources
+    ]
     parts.append(field(4, type_url.encode()))
     parts.append(field(5, nonce.encode()))
     parts.extend(field(6, name.encode()) for name in removed)

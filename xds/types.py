@@ -38,6 +38,7 @@ class Encoded(NamedTuple):
     body_start, body_end: where `body` is in the frame.
     fallback: of an assignment with the suffix CHECKED, the one for a client that cannot begin the checks.
     split: of a listener for application traffic, its form for a client with filter discovery.
+    head: of a listener that equal proxies share, the fields of one proxy. `body` begins with them; `frame` lacks them.
     """
 
     name: str
@@ -47,11 +48,19 @@ class Encoded(NamedTuple):
     body_end: int
     fallback: Encoded | None = None
     split: SplitListener | None = None
+    head: bytes = b""
 
     @property
     def body(self) -> bytes:
         """A copy of the resource message itself (e.g. a Cluster), deterministically serialised."""
-        return self.frame[self.body_start : self.body_end]
+        return self.head + self.frame[self.body_start : self.body_end]
+
+
+class OwnFields(NamedTuple):
+    """The fields in which the listeners of equal proxies differ: a name, an address, and tags."""
+
+    tagged: Encoded
+    untagged: Encoded
 
 
 class HttpDiscovery(Enum):

@@ -11,7 +11,6 @@ an HTTP connection whose connection manager is outdated, so that the client's ne
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cache
@@ -29,9 +28,19 @@ from xds.ecds.access import (
 )
 from xds.ecds.conditions import ALWAYS, NEVER, Condition, all_of, any_of
 from xds.ecds.early_denial import connect_after_handshake, denial_filter
-from xds.encode import as_variant, encode, field, version_of
+from xds.encode import as_variant, encode, field, version_of, with_head
 from xds.proto import TYPE_PREFIX, msg, msg_of_url, pack_any, serialize, unpack_any
-from xds.types import FILTER, LISTENER, ROUTE, Access, Encoded, HttpDiscovery, SplitListener, SplitOptions
+from xds.types import (
+    FILTER,
+    LISTENER,
+    ROUTE,
+    Access,
+    Encoded,
+    HttpDiscovery,
+    OwnFields,
+    SplitListener,
+    SplitOptions,
+)
 
 METADATA = "io.raftmesh.drain"
 """The filter chain's metadata. Nothing reads it: it changes in order to make Envoy replace the chain."""
@@ -107,19 +116,22 @@ def as_listener_variant(listener: Encoded, plain: Encoded) -> Encoded:
     return as_variant(LISTENER, listener, plain)._replace(split=split)
 
 
-def with_own_fields(shared: Encoded, name: str, fields: bytes) -> Encoded:
-    """Return one proxy's listener, without splitting it again.
+def encode_own_fields(listener: Any) -> OwnFields:
+    """Encode a Listener that has only a name, an address and tags. This removes the tags from the message."""
+    tagged = encode(LISTENER, listener.name, listener)
+    listener.metadata.filter_metadata.pop(TAGS_METADATA, None)
+    return OwnFields(tagged, encode(LISTENER, listener.name, listener))
+
+
+def with_own_fields(shared: Encoded, own: OwnFields) -> Encoded:
+    """Return one proxy's listener, without encoding or splitting it again.
 
     Args:
         shared: A result of `encode_listener` with the options `prefix` and `omits_tags`.
-        fields: An encoded Listener with the name, the address and the tags.
     """
     split = shared.split
     assert split is not None
-    whole = msg_of_url(LISTENER).FromString(fields + shared.body)
-    rest = msg_of_url(LISTENER).FromString(fields + split.listener.body)
-    rest.metadata.filter_metadata.pop(TAGS_METADATA, None)
-    return encode(LISTENER, name, whole)._replace(split=replace(split, listener=encode(LISTENER, name, rest)))
+    return with_head(shared, own.tagged, replace(split, listener=with_head(split.listener, own.untagged)))
 
 
 class _Splitter:
@@ -165,7 +177,8 @@ class _Splitter:
         """The hash of the remaining listener. A shared one has the same with and without a proxy's own fields."""
         if not self._options.prefix:
             return version_of(serialize(self._listener))
-        shared = copy.copy(self._listener)
+        shared = type(self._listener)()
+        shared.CopyFrom(self._listener)
         for own in ("name", "address", "metadata"):
             shared.ClearField(own)
         return version_of(serialize(shared))

@@ -8,8 +8,10 @@ then those with a method, with more headers, with more query parameters (the ord
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
+
+import msgspec
 
 from mesh.policy.merging.merge import hash_matches
 from mesh.work import spend
@@ -21,8 +23,7 @@ PERCENTAGE = "percentage"
 CATCH_ALL_NAME = hash_matches(CATCH_ALL)
 
 
-@dataclass(frozen=True, slots=True)
-class Split:
+class Split(msgspec.Struct, frozen=True):
     """A cluster and its share of the traffic. weight 0: none. external: it is outside the mesh, where servers have
     their own host names."""
 
@@ -31,8 +32,7 @@ class Split:
     external: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Route:
+class Route(msgspec.Struct, frozen=True, cache_hash=True):
     """One route. match, filters: JSON of the policy's values. kri: of the route policy, "" for the default route.
 
     mirrors: cluster and percentage ("" for all requests) of each copy. configs: policies for this route only.
@@ -138,5 +138,5 @@ def merged_splits(splits: Iterable[Split]) -> tuple[Split, ...]:
     merged: dict[str, Split] = {}
     for split in splits:
         weight = merged[split.cluster].weight if split.cluster in merged else 0
-        merged[split.cluster] = replace(split, weight=weight + split.weight)
+        merged[split.cluster] = msgspec.structs.replace(split, weight=weight + split.weight)
     return tuple(split for split in merged.values() if split.weight)

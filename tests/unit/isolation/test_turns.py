@@ -10,6 +10,7 @@ import pytest
 from chaos.builders import MTLS, dataplane, mesh, policy
 from cp.services.core import Generators
 from mesh.limits import WORK_MAX
+from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
 from mesh.view import Changes, View
 from mesh.work import spend
 from tests.support.effects.observed import CONFIG
@@ -18,6 +19,8 @@ from xds.engine import Context, DerivationFailed, Engine, derivation, limits
 from xds.engine.turns import Breakers
 from xds.envoy.plans import sidecar
 from xds.envoy.proxies.mesh_sources import MeshSources
+from xds.envoy.resources import inbound
+from xds.model.inputs.client import STABLE_INBOUND_FEATURE
 from xds.types import LISTENER
 
 Json = dict[str, Any]
@@ -138,17 +141,41 @@ def test_the_generators_of_a_mesh_do_not_wait_for_those_of_another() -> None:
     assert {key.mesh for key, _, _ in generators.take(0, 0.0)} == {"quiet"}
 
 
-def test_a_deny_takes_effect_although_the_plan_of_the_proxy_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    def permission(name: str, target: Json, action: str) -> Json:
-        return policy(
-            "MeshTrafficPermission", name, from_=[{"targetRef": target, "default": {"action": action}}]
-        )
+def permission(name: str, target: Json, action: str) -> Json:
+    return policy("MeshTrafficPermission", name, from_=[{"targetRef": target, "default": {"action": action}}])
 
+
+with_any_listeners = pytest.mark.parametrize(
+    "features", [[], [STABLE_INBOUND_FEATURE, SHARED_PARTS_FEATURE]], ids=["own", "shared"]
+)
+
+
+@with_any_listeners
+def test_a_listener_that_fails_stays_until_its_permissions_change(
+    features: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = World(mesh(mtls=MTLS), dataplane("web"), permission("all", {"kind": "Mesh"}, "Allow"))
+    stream = world.sources.connect(node("web", features=features), lambda deltas: None)
+    world.turn()
+    before = rendered(stream.snapshot())[LISTENER]
+    monkeypatch.setattr(inbound, "_listener_draft", None)
+    world.put(policy("MeshTimeout", "short", rules=[{"default": {"idleTimeout": "1s"}}]))
+    world.turn()
+    assert world.breakers.of_proxies and rendered(stream.snapshot())[LISTENER] == before
+    world.put(permission("all", {"kind": "Mesh"}, "Deny"))
+    world.turn()
+    assert not any(name.startswith("inbound") for name in rendered(stream.snapshot()).get(LISTENER, ()))
+
+
+@with_any_listeners
+def test_a_deny_takes_effect_although_the_plan_of_the_proxy_fails(
+    features: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     def broken(proxy: Any) -> str:
         raise ValueError("planted")
 
     world = World(mesh(mtls=MTLS), dataplane("web"), permission("all", {"kind": "Mesh"}, "Allow"))
-    stream = world.sources.connect(node("web"), lambda deltas: None)
+    stream = world.sources.connect(node("web", features=features), lambda deltas: None)
     world.turn()
     monkeypatch.setattr(sidecar, "patch_of", broken)
     world.put(dataplane("web", tags={"version": "2"}))

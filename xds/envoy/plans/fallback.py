@@ -18,7 +18,7 @@ from mesh.policy.matching.proxy import proxy_in
 from xds.engine import Context, Query, derivation
 from xds.envoy.plans.patched import patched_resource
 from xds.envoy.plans.sidecar import ProxyPlan
-from xds.envoy.resources.inbound import inbound_listener
+from xds.envoy.resources.inbound import inbound_listener, shared_listener
 from xds.grpc.server import server_listener
 from xds.model.identity.permissions import KIND, permission_rules
 from xds.model.identity.spiffe import revoked_in
@@ -60,14 +60,14 @@ def _updated(query: Query, by_port: Mapping[int, PortAccess]) -> Query | None:
     if query.derivation is patched_resource:
         inner = _updated(value, by_port)
         return inner and Query(patched_resource, (inner, *query.args[1:]))
-    if isinstance(value, Inbound) and query.derivation is inbound_listener:
+    if isinstance(value, Inbound) and query.derivation in (inbound_listener, shared_listener):
         if value.facts.port not in by_port:
             return None
         permissions, revoked = by_port[value.facts.port]
         if value.security is not None:
             value = replace(value, security=dataclasses.replace(value.security, revoked=revoked))
         others = tuple(pair for pair in value.rules if pair[0] != KIND)
-        return inbound_listener.query(
+        return query.derivation.query(
             replace(value, rules=(*others, (KIND, permissions)) if permissions else others)
         )
     if isinstance(value, Inbound) and query.derivation is server_listener:

@@ -9,11 +9,19 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from mesh.kinds.observability import meshaccesslog
-from xds.engine import Context, derivation
+from mesh.kinds.traffic import meshglobalratelimit
+from xds.engine import Context, Query, derivation
 from xds.envoy.messages.collectors import Server
 from xds.envoy.policies import hooks
 from xds.envoy.resources.backends import Item
-from xds.envoy.resources.inbound import inbound_cluster, inbound_listener
+from xds.envoy.resources.inbound import (
+    common_part,
+    inbound_cluster,
+    inbound_listener,
+    instance_listener,
+    own_fields,
+    shared_listener,
+)
 from xds.envoy.resources.servers import server_items, servers_of
 from xds.model.identity import permissions
 from xds.model.inbound import Inbound
@@ -26,15 +34,25 @@ from xds.types import CLUSTER, LISTENER
 
 
 class _Configs(NamedTuple):
-    """configs, rules: as those of Inbound. log_socket: whether a log goes through the proxy's runner."""
+    """configs, rules: as those of Inbound. logs: the JSON of the access logs among them."""
 
     configs: KindConfigs
     rules: KindConfigs
+    logs: tuple[str, ...]
+    requires_mtls: bool
+
+
+class _Needs(NamedTuple):
+    """What an inbound's policies need outside its listener. While it is equal, they change no proxy's plan.
+
+    Attributes:
+        log_socket: Whether a log goes through the proxy's runner.
+    """
+
     of_cluster: KindConfigs
-    logs: bool
+    global_limit: KindConfigs
     log_socket: bool
     servers: tuple[Server, ...]
-    requires_mtls: bool
 
 
 @derivation
@@ -44,35 +62,62 @@ def _configs(ctx: Context, policies: PolicySet, zone: str) -> _Configs:
     rules = policy_config.inbound_rules_by_client(ctx, policies.mesh, names)
     if permitting := dict(names).get(permissions.KIND):
         rules += ((permissions.KIND, permissions.permission_rules(ctx, policies.mesh, permitting, zone)),)
-    logs = [text for kind, text in (*configs, *rules) if kind == meshaccesslog.KIND.name]
-    of_cluster = policy_config.only(configs, hooks.INBOUND_CLUSTER.kinds)
-    log_socket = any('"type":"Tcp"' in text for text in logs)
-    return _Configs(
-        configs, rules, of_cluster, bool(logs), log_socket, servers_of(configs), requires_mtls(ctx, policies)
+    logs = tuple(text for kind, text in (*configs, *rules) if kind == meshaccesslog.KIND.name)
+    return _Configs(configs, rules, logs, requires_mtls(ctx, policies))
+
+
+@derivation
+def _needs(ctx: Context, policies: PolicySet, zone: str) -> _Needs:
+    merged = _configs(ctx, policies, zone)
+    return _Needs(
+        of_cluster=policy_config.only(merged.configs, hooks.INBOUND_CLUSTER.kinds),
+        global_limit=policy_config.only(merged.configs, frozenset({meshglobalratelimit.KIND.name})),
+        log_socket=any('"type":"Tcp"' in text for text in merged.logs),
+        servers=servers_of(merged.configs),
     )
+
+
+def _configured(inbound: Inbound, merged: _Configs) -> Inbound:
+    return replace(
+        inbound,
+        configs=merged.configs,
+        rules=merged.rules,
+        source=inbound.source if merged.logs or inbound.proxy else None,
+        requires_mtls=merged.requires_mtls,
+    )
+
+
+@derivation
+def _listener_choice(ctx: Context, common: Inbound, policies: PolicySet, zone: str) -> Query:
+    """The listener that equal inbounds have under their current policies."""
+    return shared_listener.query(_configured(common, _configs(ctx, policies, zone)))
 
 
 def inbound_items(
-    ctx: Context, plain: Inbound, policies: PolicySet, name: str, client: Client
+    ctx: Context, plain: Inbound, policies: PolicySet, name: str, client: Client, *, is_patched: bool
 ) -> Iterator[Item]:
-    """The listener and the clusters of an inbound, each with only what it depends on. plain: without policy configs.
-    name: of the Dataplane."""
-    configs = _configs(ctx, policies, client.zone)
-    source = plain.source if configs.logs or plain.proxy else None
+    """Yield the listener and the clusters of an inbound, each with only what it depends on.
+
+    Args:
+        plain: The inbound without policy configs.
+        name: The name of the Dataplane.
+        is_patched: Whether a MeshProxyPatch applies, which may select the listener by its own name and tags.
+    """
+    needs = _needs(ctx, policies, client.zone)
+    source = plain.source
     if source is not None:
         source = dataclasses.replace(
-            source, address="", log_socket=source.log_socket if configs.log_socket else ""
+            source, address="", log_socket=source.log_socket if needs.log_socket else ""
         )
-    share = inbound_share(ctx, plain.mesh, name, plain.facts, configs.configs)
-    listener = replace(
-        plain,
-        configs=configs.configs,
-        rules=configs.rules,
-        source=source,
-        share=share,
-        requires_mtls=configs.requires_mtls,
-    )
-    yield Item(LISTENER, plain.listener_name, inbound_listener.query(listener))
-    cluster = replace(plain, configs=configs.of_cluster, security=None, proxy=(), source=None)
+    share = inbound_share(ctx, plain.mesh, name, plain.facts, needs.global_limit)
+    inbound = replace(plain, source=source, share=share)
+    if plain.shares_parts and share is None and not is_patched:
+        choice = _listener_choice.query(common_part(inbound), policies, client.zone)
+        listener = instance_listener.query(plain, choice)
+        yield Item(LISTENER, plain.listener_name, listener, own=own_fields(ctx, plain))
+    else:
+        listener = inbound_listener.query(_configured(inbound, _configs(ctx, policies, client.zone)))
+        yield Item(LISTENER, plain.listener_name, listener)
+    cluster = replace(plain, configs=needs.of_cluster, security=None, proxy=(), source=None)
     yield Item(CLUSTER, plain.cluster_name, inbound_cluster.query(cluster))
-    yield from server_items(configs.servers, client)
+    yield from server_items(needs.servers, client)

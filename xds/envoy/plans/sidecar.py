@@ -78,11 +78,10 @@ def sidecar_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
     outline = _outline(ctx, mesh, name, client)
     if outline is None:
         return None
-    inbounds = zip(outline.inbounds, outline.policies, strict=True)
-    items = (
-        *(item for each in inbounds for item in inbound_items(ctx, *each, name, client)),
-        *outline.plan.items,
-    )
+    of_inbounds: list[Item] = []
+    for inbound, policies in zip(outline.inbounds, outline.policies, strict=True):
+        of_inbounds += inbound_items(ctx, inbound, policies, name, client, is_patched=bool(outline.patch))
+    items = (*of_inbounds, *outline.plan.items)
     groups = outline.plan.groups
     if outline.patch:
         items = tuple(patched_items(items, outline.patch))

@@ -40,6 +40,7 @@ from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.demand import Origin
 from xds.envoy.proxies.demands import Assumed, Demands
 from xds.envoy.proxies.derived_layers import DerivedLayers
+from xds.envoy.proxies.instances import Instances, choices_in
 from xds.envoy.proxies.node_metadata import client_of
 from xds.envoy.proxies.plan_queries import key_of, name_of, plan_of
 from xds.envoy.proxies.precompute import ConfigTooLarge, Precomputation
@@ -89,6 +90,11 @@ def demand_of(handle: object) -> Demand:
     return handle.proxy.demand if isinstance(handle, ProxyStream) else Demand()
 
 
+def _as_applied(proxy: ConnectedProxy, plan: ProxyPlan) -> ProxyPlan:
+    """A proxy's plan with the listeners that it has now, which follow their policies no longer."""
+    return plan._replace(items=tuple(proxy.own.items.values()))
+
+
 class DerivedConfigSource:
     """Derives the configuration of each proxy. Implements xds.config_source.ConfigSource.
 
@@ -116,6 +122,7 @@ class DerivedConfigSource:
         self._demands = demands or Assumed()
         self.engine = Engine(view, breakers, mesh)
         self._layers = DerivedLayers(self.engine)
+        self._instances = Instances(self.engine, self._layers, self._dequeue)
         self._secrets = ProxySecrets(identities or NoIdentities(), self._layers, self._notify)
         self._neighbours = neighbours or (lambda: (self,))
         self._halts = later is not None
@@ -244,7 +251,7 @@ class DerivedConfigSource:
             self.engine.unwatch(query)
         self._layers.failures.pop(proxy.query, None)
         self._end_fallback(proxy)
-        self._layers.set_items(proxy.own, ())
+        self._instances.set_plan(proxy, None)
         for query in list(proxy.groups):
             self._release_group(proxy, query)
         self._secrets.set_identities(proxy, ())
@@ -385,7 +392,7 @@ class DerivedConfigSource:
                     self._scheduler.enqueue_plan(query)
             elif query in self._failed_plans:
                 self._scheduler.enqueue_plan(self._failed_plans[query])
-            elif query in self._layers.groups:
+            elif query in self._layers.groups or query in self._instances:
                 self._scheduler.enqueue_group(query)
             elif self._layers.holds(query) and self._layers.value(query) is None:
                 self._layers.deleted[query] = None
@@ -406,16 +413,18 @@ class DerivedConfigSource:
         value = self._layers.value(query)
         if proxy is not None and self._begins_otherwise(proxy, value):
             return True
-        needs = self._needs_of_items if proxy is None else self._needs_of_plan
         try:
-            if value is not None and not self._precomputation.advance(query, value, needs, until):
+            if value is not None and not self._precomputation.advance(query, value, self._needs, until):
                 return False
         except ConfigTooLarge as error:
             if not self._halts:
                 raise
             self.engine.halt(str(error))
             return False
-        if proxy is None:
+        if query in self._instances:
+            self._instances.follow(query)
+            self._dequeue(query)
+        elif proxy is None:
             self._layers.regroup(query)
             self._dequeue(query)
         else:
@@ -439,9 +448,16 @@ class DerivedConfigSource:
         self._scheduler.dequeue(query)
         self._precomputation.end(query)
 
+    def _needs(self, value: ProxyPlan | Query | Iterable[Any]) -> Iterable[Query]:
+        """What has to be derived before a plan, the choice of a listener, or a group is applied."""
+        if isinstance(value, ProxyPlan):
+            return self._needs_of_plan(value)
+        return (value,) if isinstance(value, Query) else self._needs_of_items(value)
+
     def _needs_of_plan(self, plan: ProxyPlan) -> Iterator[Query]:
         """The resources and groups of a plan that no other proxy has, with the resources of those groups."""
-        yield from self._needs_of_items(plan.items)
+        yield from choices_in(plan)
+        yield from self._needs_of_items(self._instances.resolved(plan.items))
         for group in plan.groups:
             if group not in self._layers.groups:
                 yield group
@@ -474,15 +490,16 @@ class DerivedConfigSource:
         """Apply a changed plan. A proxy whose Dataplane does not exist any more keeps its configuration."""
         plan = self._layers.value(proxy.query)
         if proxy.query in self.failures and proxy.plan is not None:
-            plan = self._fallback(proxy, proxy.plan)
+            plan = self._fallback(proxy, _as_applied(proxy, proxy.plan))
         else:
             self._end_fallback(proxy)
+        if plan is None and proxy.plan is not None:
+            self._instances.set_plan(proxy, _as_applied(proxy, proxy.plan))
         if plan is None or plan is proxy.plan:
             return
-        proxy.plan = plan
         regrouped = list(proxy.groups) != list(plan.groups)
-        before = {name for layer in proxy.groups.values() for name in layer.queries} if regrouped else set()
-        self._layers.set_items(proxy.own, plan.items)
+        before = {name for layer in proxy.groups.values() for name in layer.items} if regrouped else set()
+        self._instances.set_plan(proxy, plan)
         for query in plan.groups:
             if query not in proxy.groups:
                 self._layers.join_group(proxy, query)
@@ -518,7 +535,7 @@ class DerivedConfigSource:
     def _notify_of_groups(self, proxy: ConnectedProxy, before: set[tuple[str, str]]) -> None:
         """Notify a proxy whose set of groups changed: any name in the old or the new groups may be affected."""
         assert proxy.snapshot is not None
-        after = {name for layer in proxy.groups.values() for name in layer.queries}
+        after = {name for layer in proxy.groups.values() for name in layer.items}
         change = Change()
         for type_url, name in sorted(before | after):
             resource = proxy.snapshot[type_url].get(name)

@@ -9,6 +9,7 @@ import logging
 from collections.abc import Iterable
 from typing import Any
 
+from xds.ecds.split import with_own_fields
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.edges import Edges, with_edge, without_edge
 from xds.envoy.plans.patched import patched_resource
@@ -100,19 +101,21 @@ class DerivedLayers:
         """Make a layer consist of `items`: hold the added ones, release the removed ones, notify its proxies."""
         added, removed = layer.plan(items)
         change = Change()
-        for name, query in added.items():
+        for name, item in added.items():
+            query = item.query
             self._hold(layer, name, query)
             resource = self.value(query)
             if query not in self.failures:
                 self._put(layer, name, resource, change)
-            elif name in removed and _access(removed[name]) != _access(query):
+            elif name in removed and _access(removed[name].query) != _access(query):
                 log.error(
                     "configuration of proxies: %s is removed, as its permissions cannot be updated", name[1]
                 )
                 self._put(layer, name, None, change)
-        for name, query in removed.items():
-            self._release(layer, name, query)
-            if name not in layer.queries and layer.drop(name):
+        for name, item in removed.items():
+            if name not in added or added[name].query != item.query:
+                self._release(layer, name, item.query)
+            if name not in layer.items and layer.drop(name):
                 change.removed[name] = None
         self.announce(layer, change)
 
@@ -121,7 +124,10 @@ class DerivedLayers:
         if resource is None:
             if layer.drop(name):
                 change.removed[name] = None
-        elif layer.put(name, resource):
+            return
+        if (own := layer.items[name].own) is not None:
+            resource = with_own_fields(resource, own)
+        if layer.put(name, resource):
             change.upserts[name] = resource
 
     def _hold(self, layer: Layer, name: Name, query: Query) -> None:
@@ -159,8 +165,8 @@ class DerivedLayers:
     def _keep_failed(self, layer: Layer, previous: Snapshot) -> None:
         """Fill in what cannot be derived for a group from a proxy that moves into it, which would lose it otherwise."""
         change = Change()
-        for (type_url, name), query in layer.queries.items():
-            if query in self.failures and name not in layer.resources.get(type_url, ()):
+        for (type_url, name), item in layer.items.items():
+            if item.query in self.failures and name not in layer.resources.get(type_url, ()):
                 self._put(layer, (type_url, name), previous[type_url].get(name), change)
         self.announce(layer, change)
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from xds.engine import Query
 from xds.envoy.resources.backends import Item
 from xds.types import FILTER, RUNTIME, SEND_ORDER, Delta, Encoded
 
@@ -23,23 +22,23 @@ Name = tuple[str, str]
 
 
 class Layer:
-    """Named resources, each with the query that derives it. `users`: the proxies that use the layer."""
+    """Named resources, each with the item that describes it. `users`: the proxies that use the layer."""
 
-    __slots__ = ("queries", "resources", "users")
+    __slots__ = ("items", "resources", "users")
 
     def __init__(self) -> None:
-        self.queries: dict[Name, Query] = {}
+        self.items: dict[Name, Item] = {}
         self.resources: dict[str, dict[str, Encoded]] = {}
         self.users: dict[Any, None] = {}
 
-    def plan(self, items: Iterable[Item]) -> tuple[dict[Name, Query], dict[Name, Query]]:
+    def plan(self, items: Iterable[Item]) -> tuple[dict[Name, Item], dict[Name, Item]]:
         """Set what the layer consists of. Returns the added or changed names, and the removed or changed ones."""
-        wanted: dict[Name, Query] = {}
+        wanted: dict[Name, Item] = {}
         for item in items:
-            wanted.setdefault((item.type_url, item.name), item.query)
-        added = {name: query for name, query in wanted.items() if self.queries.get(name) != query}
-        removed = {name: query for name, query in self.queries.items() if name in added or name not in wanted}
-        self.queries = wanted
+            wanted.setdefault((item.type_url, item.name), item)
+        added = {name: item for name, item in wanted.items() if self.items.get(name) != item}
+        removed = {name: item for name, item in self.items.items() if name in added or name not in wanted}
+        self.items = wanted
         return added, removed
 
     def put(self, name: Name, resource: Encoded) -> bool:

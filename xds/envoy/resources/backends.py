@@ -71,7 +71,7 @@ from xds.model.inputs.versions import global_split, tagged_split, version_split
 from xds.model.outbound import Backend
 from xds.model.telemetry import TelemetrySource
 from xds.model.unmeshed import kubernetes_ports, with_unmeshed
-from xds.types import CLUSTER, ENDPOINT, SECRET
+from xds.types import CLUSTER, ENDPOINT, SECRET, OwnFields
 
 # Gateways accept untrusted clients, so the data buffered per connection is limited.
 GATEWAY_BUFFER_BYTES = 32_768
@@ -79,12 +79,14 @@ GATEWAY_BUFFER_BYTES = 32_768
 
 class Item(NamedTuple):
     """A resource of a proxy: its type, its name, and its derivation. origin: by which a MeshProxyPatch selects it, if
-    it differs from that of other resources with the same derivation."""
+    it differs from that of other resources with the same derivation. own: the proxy's fields, if it shares the rest of
+    this listener."""
 
     type_url: str
     name: str
     query: Query
     origin: str = ""
+    own: OwnFields | None = None
 
 
 class Profile(msgspec.Struct, frozen=True, cache_hash=True):

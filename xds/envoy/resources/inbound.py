@@ -8,10 +8,19 @@ from mesh.naming import ALPN_CHECK, TRUST_BUNDLE_SECRET, contextual
 from mesh.proxies.listener_parts import shared_prefix
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 from mesh.resource import SERVICE_TAG, ZONE_TAG
-from xds.ecds.split import as_listener_variant, encode_listener, with_own_fields
+from xds.ecds.split import as_listener_variant, encode_listener, encode_own_fields, with_own_fields
 from xds.encode import encode
-from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, copy_draft, duration, named_extension, seconds, serialized, wrap_value
+from xds.engine import Context, Query, derivation
+from xds.envoy.draft import (
+    Draft,
+    copy_draft,
+    duration,
+    message,
+    named_extension,
+    seconds,
+    serialized,
+    wrap_value,
+)
 from xds.envoy.messages import cluster, failing_instances, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import ALPN_H2, ALPN_MESH, downstream_socket, offer_h2
 from xds.envoy.policies import callers, hooks, meshtls
@@ -19,7 +28,7 @@ from xds.model.inbound import Inbound
 from xds.model.inputs.dataplanes import InboundFacts
 from xds.model.inputs.facts import HTTP2_PROTOCOLS, Pairs, is_http
 from xds.proto import msg
-from xds.types import CLUSTER, Encoded, HttpDiscovery, SplitOptions
+from xds.types import CLUSTER, Encoded, HttpDiscovery, OwnFields, SplitOptions
 
 ORIGINAL_SRC_FILTER = "envoy.filters.listener.original_src"
 ORIGINAL_SRC = "envoy.extensions.filters.listener.original_src.v3.OriginalSrc"
@@ -77,18 +86,14 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
 @derivation
 def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     """Return the listener of an inbound: its name, address and tags, and what all instances of its service share."""
-    facts, name = inbound.facts, inbound.listener_name
-    # Without HTTP, the statistics of permissions are named after the listener's address.
-    address = "" if is_http(facts.protocol) or inbound.security is None else facts.address
-    common = _reduced(inbound, address, "", ((SERVICE_TAG, facts.service),))
-    head = _listener_head(ctx, name, facts, inbound.envoy_zone)
+    own, common = own_fields(ctx, inbound), common_part(inbound)
     if inbound.shares_parts:
-        encoded = with_own_fields(_shared_parts(ctx, common), name, head)
+        encoded = with_own_fields(shared_listener(ctx, common), own)
     else:
-        listener = msg(hcm.LISTENER).FromString(head + _listener_body(ctx, common))
+        listener = msg(hcm.LISTENER).FromString(own.tagged.body + _listener_body(ctx, common))
         if inbound.redirect_port:
             listener.address.socket_address.port_value = inbound.redirect_port
-        encoded = encode_listener(name, listener, _split_options(inbound))
+        encoded = encode_listener(inbound.listener_name, listener, _split_options(inbound))
     if inbound.share is None or inbound.share.instances == 1:
         return encoded
     alone = replace(inbound, share=inbound.share._replace(instances=1))
@@ -96,10 +101,30 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
 
 
 @derivation
-def _shared_parts(ctx: Context, inbound: Inbound) -> Encoded:
-    """The listener without a name, address and tags, which is split once for all instances of a service."""
-    listener = msg(hcm.LISTENER).FromString(_listener_body(ctx, inbound))
-    listener.traffic_direction = "INBOUND"
+def instance_listener(ctx: Context, inbound: Inbound, choice: Query) -> Encoded:
+    """Return the same as `inbound_listener`, under a query that stays equal when the inbound's policies change.
+
+    Connected proxies do not run this one by one, but follow the choice together (xds/envoy/proxies/instances.py).
+
+    Args:
+        inbound: Has no policy configs.
+        choice: Derives the query of the current `shared_listener`.
+    """
+    return with_own_fields(ctx.derive(ctx.derive(choice)), own_fields(ctx, inbound))
+
+
+def common_part(inbound: Inbound) -> Inbound:
+    """Return an inbound without the address and the tags in which the instances of its service differ."""
+    facts = inbound.facts
+    # Without HTTP, the statistics of permissions are named after the listener's address.
+    address = "" if is_http(facts.protocol) or inbound.security is None else facts.address
+    return _reduced(inbound, address, "", ((SERVICE_TAG, facts.service),))
+
+
+@derivation
+def shared_listener(ctx: Context, inbound: Inbound) -> Encoded:
+    """Return the listener of a `common_part`, which is split once for all instances of a service."""
+    listener = serialized(hcm.LISTENER, _listener_draft(inbound) | {"traffic_direction": "INBOUND"})
     prefix = shared_prefix(inbound.listener_name)
     return encode_listener(prefix, listener, _split_options(inbound)._replace(prefix=prefix))
 
@@ -116,17 +141,25 @@ def _split_options(inbound: Inbound) -> SplitOptions:
     )
 
 
+def own_fields(ctx: Context, inbound: Inbound) -> OwnFields:
+    """Return the fields of an inbound's listener that depend on no policy."""
+    return _listener_head(ctx, inbound.listener_name, inbound.facts, inbound.envoy_zone)
+
+
 @derivation
-def _listener_head(ctx: Context, name: str, facts: InboundFacts, envoy_zone: str) -> bytes:
-    """The fields of a listener that depend on no policy."""
+def _listener_head(ctx: Context, name: str, facts: InboundFacts, envoy_zone: str) -> OwnFields:
     draft = hcm.listener(name, facts.address, facts.port, "INBOUND")
     hcm.set_tags(draft, {**dict(facts.tags), ZONE_TAG: envoy_zone} if envoy_zone else facts.tags)
-    return serialized(hcm.LISTENER, draft)
+    return encode_own_fields(message(hcm.LISTENER, draft))
 
 
 @derivation
 def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
     """The other fields."""
+    return serialized(hcm.LISTENER, _listener_draft(inbound))
+
+
+def _listener_draft(inbound: Inbound) -> Draft:
     draft: Draft = {}
     draft["enable_reuse_port"] = wrap_value(inbound.reuse_port)
     if inbound.redirect_port:
@@ -151,7 +184,7 @@ def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
     traffic_stats.count_traffic(draft, inbound.counting, traffic_stats.INBOUND, str(inbound.facts.port))
     if inbound.answers_checks and inbound.security is not None:
         _add_check_chain(draft)
-    return serialized(hcm.LISTENER, draft)
+    return draft
 
 
 def _add_check_chain(draft: Draft) -> None:

@@ -11,9 +11,10 @@ from tests.support.peers import documents
 from tests.support.xds.envoy.worlds import node, resource
 from xds.ecds.split import encode_listener
 from xds.ecds.stream import HTTP_FEATURE, TCP_FEATURE, FilterDiscovery
+from xds.encode import delta_response
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.inputs.client import STABLE_INBOUND_FEATURE
-from xds.proto import msg_of_url
+from xds.proto import msg, msg_of_url
 from xds.types import FILTER, LISTENER, ROUTE, Delta, Encoded
 
 SHARING = (STABLE_INBOUND_FEATURE, SHARED_PARTS_FEATURE)
@@ -28,12 +29,20 @@ def inbound(address: str = "10.0.0.1", features: tuple[str, ...] = SHARING, **ta
     return required(stream.snapshot())[LISTENER][f"inbound:{address}:{documents.PORT}"]
 
 
+def parsed(listener: Encoded) -> object:
+    """The message as a client receives it."""
+    response = delta_response(LISTENER, "1", [listener])
+    (sent,) = msg("envoy.service.discovery.v3.DeltaDiscoveryResponse").FromString(response).resources
+    return sent.name, msg_of_url(LISTENER).FromString(sent.resource.value)
+
+
 def test_sharing_changes_neither_the_whole_listener_nor_what_a_patch_starts_from() -> None:
     shared = inbound()
-    assert shared.body == inbound(features=()).body
+    assert parsed(shared) == parsed(inbound(features=()))
     split = required(shared.split)
     again = required(encode_listener(shared.name, shared.body, split.options).split)
-    assert (again.listener, again.filters, again.routes) == (split.listener, split.filters, split.routes)
+    assert parsed(again.listener) == parsed(split.listener)
+    assert (again.filters, again.routes) == (split.filters, split.routes)
 
 
 @pytest.mark.parametrize("features", [SHARING, (STABLE_INBOUND_FEATURE,)])

@@ -79,7 +79,7 @@ def to_all(kind: str, config: Json, **spec: Json) -> Json:
 @pytest.mark.slow
 def test_instances_of_a_service_share_the_encoding_of_their_resources() -> None:
     runs = Mesh().connecting
-    assert runs["inbound._listener_body"] == runs["outbounds.declared_outbounds"] == SERVICES
+    assert runs["inbound.shared_listener"] == runs["outbounds.declared_outbounds"] == SERVICES
     assert runs["outbound.backend_cluster"] == SERVICES and runs["inbound._cluster_body"] == 1
 
 
@@ -96,7 +96,7 @@ def test_a_policy_that_selects_nobody_derives_next_to_nothing() -> None:
 def test_a_new_policy_for_all_costs_about_as_much_as_its_change(change: Callable[[int, int], Change]) -> None:
     mesh = Mesh()
     first, second = (mesh.put(change(turn, PROXIES).document) for turn in (0, 1))
-    assert first.total() <= 1.3 * second.total()
+    assert first.total() - second.total() < PROXIES / 2, "only the sets of policies are derived in addition"
     assert [len(each) for each in mesh.told.values()] == [1] * PROXIES, "each proxy gets all of it at once"
 
 
@@ -112,7 +112,7 @@ def test_the_first_route_plans_no_proxy_and_encodes_what_its_change_does() -> No
 def test_a_log_of_inbounds_leaves_outbounds_alone_and_shared() -> None:
     mesh = Mesh()
     runs = mesh.put(documents.access_log(0, PROXIES).document)
-    assert runs["inbound._listener_body"] == SERVICES
+    assert runs["inbound.shared_listener"] == SERVICES
     assert not {"sidecar._outline", "inbound.inbound_cluster", "destinations.outbound_items"} & runs.keys()
     runs = mesh.put(
         to_all("MeshTimeout", {"http": {"requestTimeout": "1s"}}, targetRef={"kind": "Dataplane"})
@@ -158,6 +158,12 @@ def test_a_proxy_that_moves_to_another_group_never_gets_the_new_policy_with_its_
     assert checked and all(b"x-kuma-tags" in body for body in checked)
 
 
+def permission(turn: int, proxies: int) -> Change:
+    denied = {"deny": [{"spiffeID": {"type": "Exact", "value": f"spiffe://other/{turn}"}}]}
+    document = policy("MeshTrafficPermission", "a", mesh=MESH, rules=[{"default": denied}])
+    return documents.access_log(turn, proxies)._replace(document=document)
+
+
 def cost(mesh: Mesh, change: Change) -> tuple[int, int, int]:
     """The derivations of a change, its encodings, and their bytes."""
     with mock.patch.object(encode, "version_of", wraps=encode.version_of) as hashed:
@@ -171,8 +177,8 @@ def test_what_a_further_instance_of_a_service_adds_to_a_change(of_pods: bool) ->
         documents.route: (0, 0, 0),
         documents.timeout: (0, 0, 0),
         documents.unused_fault: (0, 0, 0),
-        # The plan and the listener, which is encoded whole and without its parts.
-        documents.access_log: (2, 2, 4096),
+        documents.access_log: (0, 0, 0),
+        permission: (0, 0, 0),
         # This is last, because the Dataplane that it writes is no pod.
         documents.endpoint: (0, 0, 0),
     }
