@@ -25,6 +25,10 @@ UNAUTHENTICATED_CPU_SHARE = 0.1
 UNAUTHENTICATED_CPU_BURST_S = 2.0
 # Paid in advance when such a connection starts a call, so that it need not wait again in the middle of its request.
 CALL_DEPOSIT_CPU_S = 0.02
+# A connection that has had its turn for a TLS handshake does not wait again until it is this old, or has cost this
+# much. In a flood from its address, it would otherwise have to be lucky once more for each of its packets.
+FRESH_CONNECTION_S = 2.0
+FRESH_CONNECTION_CPU_S = 0.01
 # Memory of the connections without an authenticated call: each without its input, those of one address, and all.
 CONNECTION_BYTES = 32 << 10
 UNAUTHENTICATED_CONNECTION_BYTES_PER_ADDRESS_MAX = 64 << 20

@@ -120,6 +120,7 @@ class Connection(asyncio.Protocol):
         self._held_bytes: int | None = 0  # of the current request; None once it is authenticated
         self._owed_s = 0.0  # CPU time charged to the address, which authentication refunds
         self._is_trusted = False  # whether the last request was authenticated
+        self._has_turn = False  # whether the turn of its TLS handshake covers the next request
         self._waiting: asyncio.Task[object] | None = None
 
     # --- called by the application -------------------------------------------------------
@@ -131,12 +132,13 @@ class Connection(asyncio.Protocol):
     async def turn(self) -> None:
         """Charge a request to the CPU budget of the client's address, and first wait if that is overdrawn.
 
-        A connection whose last request was authenticated does not wait. If the client disconnects during the wait, the
-        calling task is cancelled.
+        A connection whose last request was authenticated does not wait, nor does the first request after a TLS
+        handshake. If the client disconnects during the wait, the calling task is cancelled.
         """
         cpu, self._waiting = self._timeouts.cpu, asyncio.current_task()
         try:
-            if self._is_trusted or not self._network:
+            if self._is_trusted or self._has_turn or not self._network:
+                self._has_turn = False
                 cpu.spend(self._network, CALL_CPU_S)
             else:
                 await cpu.turn(self._network, CALL_CPU_S)
@@ -179,7 +181,8 @@ class Connection(asyncio.Protocol):
         self.transport = cast(asyncio.Transport, transport)
         self._address = address_of(transport)
         self._network = network_of(self._address)
-        self._owed_s = HANDSHAKE_CPU_S if transport.get_extra_info("ssl_object") is not None else 0.0
+        self._has_turn = transport.get_extra_info("ssl_object") is not None
+        self._owed_s = HANDSHAKE_CPU_S if self._has_turn else 0.0
         connections = self._timeouts.connections
         if connections is not None and not connections.open(self._address):
             self._is_refused = True

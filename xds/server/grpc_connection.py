@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -83,6 +84,7 @@ class GrpcConnection(asyncio.Protocol):
         self._proxies: dict[str, int] = {}  # the number of authenticated calls, by node ID
         self._deposit_s = 0.0  # CPU time that the address has paid in advance for a call
         self._owed_s = limits.HANDSHAKE_CPU_S  # charged to the address; refunded on authentication
+        self._fresh_until = -math.inf
         self.h2 = H2Server()
         self.calls: dict[int, Call] = {}
         self.blocked: dict[Call, None] = {}
@@ -100,6 +102,8 @@ class GrpcConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
+        if transport.get_extra_info("ssl_object") is not None:
+            self._fresh_until = self._loop.time() + limits.FRESH_CONNECTION_S
         self.h2.initiate_connection()
         self.h2.increment_flow_control_window(_WINDOW_BYTES)
         self.flush()
@@ -183,6 +187,11 @@ class GrpcConnection(asyncio.Protocol):
             return self._budgets.proxies, next(iter(self._proxies))
         return self._budgets.addresses, self._network
 
+    def _is_fresh(self) -> bool:
+        """Whether the turn of its TLS handshake still covers this connection's work."""
+        is_cheap = not self._proxies and self._owed_s < limits.FRESH_CONNECTION_CPU_S
+        return is_cheap and self._loop.time() < self._fresh_until
+
     def _hold(self) -> None:
         """Update the memory charged for this connection, and close the oldest connections if a budget is exceeded.
 
@@ -203,7 +212,7 @@ class GrpcConnection(asyncio.Protocol):
             if self._transport is None or self._transport.is_closing():
                 return
             budget, account = self._payer()
-            is_overdrawn = not self._deposit_s and budget.is_overdrawn(account)
+            is_overdrawn = not self._deposit_s and budget.is_overdrawn(account) and not self._is_fresh()
             if is_overdrawn or (start and time.perf_counter() > deadline):
                 self._postponed = data[start:]
                 self._transport.pause_reading()
@@ -221,7 +230,8 @@ class GrpcConnection(asyncio.Protocol):
             began_s = self._budgets.clock()
             self._receive(data[start : start + limits.FRAME_BYTES], self._transport)
             self.spend(self._budgets.clock() - began_s)
-            self._hold()
+            if not self._proxies:
+                self._hold()
         self._resume_calls()
         self.flush()
 
@@ -286,7 +296,7 @@ class GrpcConnection(asyncio.Protocol):
         metadata = {name: value for name, value in headers.items() if not name.startswith(":")}
         call = self.calls[event.stream_id] = Call(self, event.stream_id, metadata, self._address)
         self._used_at = self._loop.time()
-        if not self._proxies and not self._deposit_s:
+        if not self._proxies and not self._deposit_s and not self._is_fresh():
             self.spend(limits.CALL_DEPOSIT_CPU_S)
             self._deposit_s = limits.CALL_DEPOSIT_CPU_S
         self.spend(limits.CALL_CPU_S)

@@ -34,6 +34,8 @@ ACCEPTED_AT_ONCE = 64
 ACCEPT_RETRY_S = 0.5
 # With more unfinished handshakes of one client network, its oldest is ended, so that stalled ones keep no other out.
 UNFINISHED_MAX = 1024
+# An overdrawn address serves its newest connection first, so one that has waited this long had better try again.
+TURN_WAIT_S = 1.0
 
 
 class TlsServer:
@@ -158,10 +160,12 @@ class TlsServer:
         if self._tls is not None:
             # A silent client costs no handshake, so it must not use up the budget of others at its address.
             await until_ready(connection.fileno(), self._loop.add_reader, self._loop.remove_reader)
-        await self._cpu.turn(network, HANDSHAKE_CPU_S)
+        # Only the clients of a port with a queue are known to try again.
+        async with asyncio.timeout(TURN_WAIT_S if self._queue is not None else None):
+            await self._cpu.turn(network, HANDSHAKE_CPU_S)
         if self._unbuffered and self._tls is not None:
             peer = connection.getpeername()
-            secured = await handshake(connection, self._tls, self._handshake_timeout_s)
+            secured = await handshake(connection, self._tls)
             TlsTransport(secured, peer, self._make_protocol(), self._shutdown_timeout_s or 0.0)
             return
         CONNECTION.set(connection)

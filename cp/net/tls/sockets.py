@@ -21,25 +21,24 @@ RECORDS_AT_ONCE = 8
 UNSENT_BYTES_MAX = 64 << 10
 
 
-async def handshake(connection: socket.socket, tls: ssl.SSLContext, timeout_s: float) -> ssl.SSLSocket:
+async def handshake(connection: socket.socket, tls: ssl.SSLContext) -> ssl.SSLSocket:
     """Perform the server side of a TLS handshake on a non-blocking socket, and return the TLS socket.
 
     Raises:
-        OSError: The handshake failed or timed out. The socket has then been closed.
+        OSError: The handshake failed. The socket has then been closed, as it has after a cancellation.
     """
     loop = asyncio.get_running_loop()
     secured = tls.wrap_socket(connection, server_side=True, do_handshake_on_connect=False)
     try:
-        async with asyncio.timeout(timeout_s):
-            while True:
-                try:
-                    secured.do_handshake()
-                except ssl.SSLWantReadError:
-                    await until_ready(secured.fileno(), loop.add_reader, loop.remove_reader)
-                except ssl.SSLWantWriteError:
-                    await until_ready(secured.fileno(), loop.add_writer, loop.remove_writer)
-                else:
-                    return secured
+        while True:
+            try:
+                secured.do_handshake()
+            except ssl.SSLWantReadError:
+                await until_ready(secured.fileno(), loop.add_reader, loop.remove_reader)
+            except ssl.SSLWantWriteError:
+                await until_ready(secured.fileno(), loop.add_writer, loop.remove_writer)
+            else:
+                return secured
     except BaseException:
         with contextlib.suppress(OSError):  # unread input would reset the connection, and hide TLS's alert
             os.read(secured.fileno(), RECORD_BYTES)

@@ -26,7 +26,7 @@ async def sides(tmp_path: Path) -> AsyncIterator[tuple[Side, Side]]:
     ours.setblocking(False)
     trust = ssl.create_default_context(cafile=certificate.cert_path)
     connecting = asyncio.open_connection(sock=theirs, ssl=trust, server_hostname="localhost")
-    secured, client = await asyncio.gather(handshake(ours, tls, 60), connecting)
+    secured, client = await asyncio.gather(handshake(ours, tls), connecting)
     protocol = asyncio.StreamReaderProtocol(reader := asyncio.StreamReader())
     transport = TlsTransport(secured, None, protocol, 60)
     yield (reader, asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())), client
@@ -61,5 +61,5 @@ async def test_a_silent_client_is_disconnected() -> None:
     ours.setblocking(False)
     with theirs:
         with pytest.raises(TimeoutError):
-            await handshake(ours, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), 0.01)
+            await asyncio.wait_for(handshake(ours, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)), 0.01)
         assert theirs.recv(1) == b""
