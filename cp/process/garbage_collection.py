@@ -20,7 +20,6 @@ import contextlib
 import gc
 import os
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 from cp.limits import HISTORY_BYTES_MAX
 
@@ -106,4 +105,5 @@ class Growth:
 
 def resident_bytes() -> int:
     """Return the resident memory of this process (proc(5), statm)."""
-    return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    with open("/proc/self/statm", "rb", buffering=0) as statm:
+        return int(statm.read(256).split()[1]) * os.sysconf("SC_PAGE_SIZE")

@@ -25,6 +25,7 @@ from mesh.reader import Reader
 from mesh.records import KEYS_RESTORED, KUBERNETES_COPIED, REVERTS
 from mesh.records.record import RECORD_KIND
 from mesh.view import Changes, View
+from xds.model.identity.admin_tls import ADMIN_CA
 
 log = logging.getLogger(__name__)
 
@@ -82,7 +83,10 @@ def changed_needs(context: Context, view: View, changes: Changes) -> Iterable[Ne
     records = (key for key in changes.keys if key.kind == RECORD_KIND)
     if any(each.matches(key) for key in records for each in (KEYS_RESTORED, KUBERNETES_COPIED, REVERTS)):
         return all_needs(context, view)
-    decisive = (key for key in changes.keys if key.kind in _DECISIVE)
+    decisive = [key for key in changes.keys if key.kind in _DECISIVE]
+    if view.get("GlobalSecret", "", ADMIN_CA) is not None:
+        # Proxies need nothing but this CA, and most changes are theirs.
+        decisive = [key for key in decisive if key.kind not in TYPE_OF_KIND]
     return _needs_of(
         context, view, {"" if key.kind in _OF_ALL_MESHES else key.mesh or key.name for key in decisive}
     )

@@ -64,7 +64,7 @@ def _excess(resource: Resource) -> Iterator[tuple[str, int, str]]:
             pending += [
                 (f"{path}.{key}" if path else key, key, each)
                 for key, each in value.items()
-                if isinstance(each, dict | list | tuple) and key not in GENERATED
+                if isinstance(each, (dict, list, tuple)) and key not in GENERATED
             ]
         else:
             if len(value) > (limit := LONG_LISTS.get(name, LIST_ITEMS_MAX)):

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from functools import lru_cache
+from functools import lru_cache, reduce
 from typing import Any
 
 import msgspec
@@ -42,7 +42,7 @@ def validation_errors(declared: Any, value: Any, path: str) -> list[FieldError]:
 
 def unknown_fields(declared: Any, value: Any, path: str) -> list[str]:
     """Paths of fields that the declared type does not have; decoding ignores them."""
-    return list(_unknown(_info(declared), value, path))
+    return [reduce(_step, steps, path) for steps in _unknown(_info(declared), value)]
 
 
 @lru_cache(maxsize=1024)
@@ -228,21 +228,29 @@ def _field_types(struct: Any) -> dict[str, mi.Type]:
     return {field.encode_name: field.type for field in _fields(struct)}
 
 
-def _unknown(info: mi.Type, value: Any, path: str) -> Iterator[str]:
+def _step(path: str, step: str | int) -> str:
+    return f"{path}[{step}]" if isinstance(step, int) else join(path, step)
+
+
+def _unknown(info: mi.Type, value: Any) -> list[tuple[str | int, ...]]:
+    """The names and positions that lead to each unknown field. Most documents have none, so no text is made here."""
     while isinstance(info, mi.Metadata):
         info = info.type
     if isinstance(info, mi.UnionType):
-        info = next((t for t in info.types if not isinstance(t, mi.NoneType)), info)
+        info = info.types[isinstance(info.types[0], mi.NoneType)]
+    found: list[tuple[str | int, ...]] = []
     if isinstance(info, mi.StructType) and isinstance(value, dict):
         known = _field_types(info.cls)
         for name, item in value.items():
             if name not in known:
-                yield join(path, name)
-            elif isinstance(item, dict | list):
-                yield from _unknown(known[name], item, join(path, name))
+                found.append((str(name),))
+            elif isinstance(item, (dict, list)) and (inner := _unknown(known[name], item)):
+                found += [(name, *steps) for steps in inner]
     elif isinstance(info, mi.VarTupleType) and isinstance(value, list):
         for position, item in enumerate(value):
-            yield from _unknown(info.item_type, item, f"{path}[{position}]")
+            if inner := _unknown(info.item_type, item):
+                found += [(position, *steps) for steps in inner]
+    return found
 
 
 _AT = re.compile(r" - at `\$\.?(.*)`$")

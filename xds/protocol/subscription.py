@@ -351,7 +351,7 @@ class Subscription:
         )
         if name not in self.forced and not is_needed:
             self.dirty.discard(name)
-        elif not blocked(resource):
+        elif blocked is NOTHING_BLOCKED or not blocked(resource):
             content.upserts.append(resource)
 
     def _add_removal(self, content: ResponseContent, name: str) -> None:

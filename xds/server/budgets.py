@@ -107,7 +107,9 @@ class CpuBudget:
 
     def is_overdrawn(self, name: str) -> bool:
         """Return whether an account has no CPU time left."""
-        return name in self._accounts and self._account(name).balance_s <= 0
+        account = self._accounts.get(name)
+        # Time only adds to a balance, so a positive one needs no refill.
+        return account is not None and account.balance_s <= 0 and self._account(name).balance_s <= 0
 
     def defer(self, name: str, resume: Callable[[], None], *, is_heavy: bool = False) -> None:
         """Queue a callback until an overdrawn account has CPU time again.

@@ -141,7 +141,8 @@ class Balancer:
         siblings, elsewhere = self._others(view)
         mine, tolerance = len(self._connections), self._settings.balance_tolerance
         too_many = surplus(mine, siblings, elsewhere, len(serving), tolerance)
-        by_node = {each.stream.node.id: each for each in self._newest_first() if each.stream.node is not None}
+        candidates = self._newest_first() if too_many else []
+        by_node = {each.stream.node.id: each for each in candidates if each.stream.node is not None}
         chosen = self._shedding.choose(serving, too_many, list(by_node), now)
         if chosen:
             log.info(

@@ -153,9 +153,20 @@ def declared_outbounds(
     ctx: Context, profile: Profile, origin: Pairs, declared: tuple[OutboundFacts, ...]
 ) -> tuple[Item, ...]:
     """Return the resources of the outbounds that a Dataplane lists. origin: its labels on which references depend."""
+    items: list[Item] = []
+    for query in _placed(ctx, profile, origin, declared):
+        items += ctx.derive(query)
+    return tuple(items)
+
+
+@derivation
+def _placed(
+    ctx: Context, profile: Profile, origin: Pairs, declared: tuple[OutboundFacts, ...]
+) -> tuple[Query, ...]:
+    """The derivations of the declared outbounds that get a listener. No policy changes them."""
     taken: set[tuple[str, int]] = set()
     named: set[tuple[Any, ...]] = set()
-    items: list[Item] = []
+    queries = []
     for outbound in declared:
         if (outbound.address, outbound.port) in taken:
             continue
@@ -169,8 +180,8 @@ def declared_outbounds(
             named.add(place)
         if query is not None:
             taken.add((outbound.address, outbound.port))
-            items += ctx.derive(query)
-    return tuple(items)
+            queries.append(query)
+    return tuple(queries)
 
 
 def origin_of(facts: DataplaneFacts) -> Pairs:

@@ -272,6 +272,9 @@ def test_the_cluster_that_spans_go_to_has_an_origin_of_its_own() -> None:
 
 
 WITHOUT_ORIGIN = {
+    # A proxy with a patch has `inbound_listener` in place of these two.
+    "inbound.instance_listener",
+    "inbound.shared_listener",
     "dynamic_config.dynamic_listener",
     "zone_proxy.zone_listener",
     "zone_proxy.passed_cluster",

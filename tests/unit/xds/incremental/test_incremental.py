@@ -154,10 +154,20 @@ class History:
         expected = [fresh.connect(node, lambda deltas: None) for node in resources.PROXIES]
         for follower, stream in zip(self.followers, expected, strict=True):
             self._compare(follower, stream, kept=bool(fresh.failures))
+            if not fresh.failures:
+                self._compare_with_plan(stream)
         for why in fresh.failures.values():
             assert "PatchError" in why, "only the patch that cannot be applied is meant to fail"
         if all(stream.snapshot() is not None for stream in expected):
             assert self.source.failures == fresh.failures
+
+    def _compare_with_plan(self, stream: ProxyStream) -> None:
+        """The layers complete a shared listener themselves, which must give what its query in the plan derives."""
+        plan = stream.proxy.plan
+        for item in plan.items if plan is not None else ():
+            if item.own is not None:
+                served = stream.proxy.own.resources[item.type_url][item.name]
+                assert self.source.engine.result(item.query) == served
 
     def _compare(self, follower: Follower, expected: ProxyStream, *, kept: bool) -> None:
         """kept: something cannot be derived; then proxies keep what they had of it, and new ones have nothing."""

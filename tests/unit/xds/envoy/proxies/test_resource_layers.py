@@ -16,13 +16,13 @@ def test_a_plan_tells_what_came_and_went() -> None:
     came, went = layer.plan([Item(CLUSTER, "a", ONE), Item(CLUSTER, "b", ONE)])
     assert (set(came), set(went)) == ({(CLUSTER, "a"), (CLUSTER, "b")}, set())
     came, went = layer.plan([Item(CLUSTER, "a", TWO)])
-    assert came == {(CLUSTER, "a"): TWO}
-    assert went == {(CLUSTER, "a"): ONE, (CLUSTER, "b"): ONE}
+    assert came == {(CLUSTER, "a"): Item(CLUSTER, "a", TWO)}
+    assert went == {(CLUSTER, name): Item(CLUSTER, name, ONE) for name in "ab"}
 
 
 def test_of_two_items_with_one_name_the_first_counts() -> None:
     came, _ = Layer().plan([Item(CLUSTER, "a", ONE), Item(CLUSTER, "a", TWO)])
-    assert came == {(CLUSTER, "a"): ONE}
+    assert came == {(CLUSTER, "a"): Item(CLUSTER, "a", ONE)}
 
 
 def test_equal_content_is_no_change() -> None:
