@@ -31,6 +31,12 @@ log = logging.getLogger(__name__)
 Waiter = asyncio.Future[None]
 LONG_WAIT_S = 10.0
 """A stream that has waited this long causes a warning, at most once in this time."""
+BATCH_MAX = 8
+"""Streams that are admitted together cost less, because their code stays in the processor's caches."""
+BATCH_S = 0.25
+"""A batch has as many streams as the worker could lately serve in this time, and at least one."""
+GATHER_S = 0.1
+"""How long an incomplete batch waits for more streams after the previous batch."""
 
 
 class RateLimiter:
@@ -40,7 +46,7 @@ class RateLimiter:
         rate: The streams admitted per second; 0 means no limit.
         burst: The number of streams that may be admitted at once.
         clock: Returns monotonic seconds.
-        idle: If set, streams are admitted one at a time, whenever the process is idle.
+        idle: If set, streams are admitted in small batches, whenever the process is idle.
     """
 
     def __init__(
@@ -56,6 +62,7 @@ class RateLimiter:
         self._fresh: deque[Waiter] = deque()
         self._resumed: deque[Waiter] = deque()
         self._is_scheduled = False
+        self._batch = 1
         self._warnings = TokenBucket(1 / LONG_WAIT_S, 1)
 
     def __len__(self) -> int:
@@ -90,16 +97,36 @@ class RateLimiter:
         self._is_scheduled = True
         if self._idle is None:
             self._admit(ADMITTED_AT_ONCE)
+            self._continue()
         else:
-            self._idle.submit(partial(self._admit, 1))
+            self._idle.submit(partial(self._begin_batch, self._idle))
 
-    def _admit(self, count: int) -> None:
-        """Admit up to `count` waiting streams if the token bucket allows it, and set a timer for the rest."""
-        for _ in range(count):
+    def _begin_batch(self, idle: IdleQueue) -> None:
+        if admitted := self._admit(self._batch):
+            idle.submit(partial(self._end_batch, idle, admitted, self._clock()))
+        else:
+            self._continue()
+
+    def _end_batch(self, idle: IdleQueue, admitted: int, began: float) -> None:
+        stream_s = max((self._clock() - began) / admitted, BATCH_S / BATCH_MAX)
+        # Under a CPU quota, one batch may be quick by chance, so the size grows slowly.
+        self._batch = max(1, min(round(BATCH_S / stream_s), admitted + 1))
+        if 0 < len(self._fresh) + len(self._resumed) < self._batch:
+            asyncio.get_running_loop().call_later(GATHER_S, self._continue)
+        else:
+            self._begin_batch(idle)
+
+    def _admit(self, count: int) -> int:
+        """Admit up to `count` waiting streams if the token bucket allows it, and return their number."""
+        for admitted in range(count):
             queue = self._next()
             if queue is None or not self._bucket.take(self._clock()):
-                break
+                return admitted
             queue.popleft().set_result(None)
+        return count
+
+    def _continue(self) -> None:
+        """Set a timer for the streams that still wait."""
         self._is_scheduled = self._next() is not None
         if self._is_scheduled:
             asyncio.get_running_loop().call_later(self._bucket.wait(self._clock()), self._schedule)

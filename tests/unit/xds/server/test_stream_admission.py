@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 
 import pytest
 
 from xds.limits import ADMITTED_AT_ONCE
 from xds.server.idle import IdleQueue
-from xds.server.stream_admission import LONG_WAIT_S, RateLimiter
+from xds.server.stream_admission import BATCH_MAX, BATCH_S, LONG_WAIT_S, RateLimiter
 
 FAST = 2_000.0  # tokens a second: a test waits half a millisecond for each
 
@@ -106,3 +107,21 @@ async def test_a_long_wait_for_admission_is_logged_once(caplog: pytest.LogCaptur
     await waiting
     (warning,) = caplog.messages
     assert "is overloaded" in warning and "2 more wait" in warning
+
+
+@pytest.mark.parametrize(("stream_s", "largest"), [(0.0, BATCH_MAX), (BATCH_S / 3, 3), (BATCH_S, 1)])
+async def test_a_batch_has_what_the_worker_can_finish_soon(stream_s: float, largest: int) -> None:
+    idle_checks: list[None] = []
+    batches: Counter[int] = Counter()
+
+    def cpu_clock() -> float:
+        idle_checks.append(None)
+        return 0.0
+
+    async def enter() -> None:
+        await limiter.enter(resumed=False)
+        batches[len(idle_checks)] += 1
+
+    limiter = RateLimiter(clock=lambda: stream_s * batches.total(), idle=IdleQueue(cpu_clock))
+    await asyncio.gather(*(enter() for _ in range(60)))
+    assert max(batches.values()) == largest
