@@ -29,6 +29,8 @@ CALL_DEPOSIT_CPU_S = 0.02
 # much. In a flood from its address, it would otherwise have to be lucky once more for each of its packets.
 FRESH_CONNECTION_S = 2.0
 FRESH_CONNECTION_CPU_S = 0.01
+# By how much all such connections of an address may overdraw its budget.
+FRESH_CONNECTIONS_CREDIT_S = 0.1
 # Memory of the connections without an authenticated call: each without its input, those of one address, and all.
 CONNECTION_BYTES = 32 << 10
 UNAUTHENTICATED_CONNECTION_BYTES_PER_ADDRESS_MAX = 64 << 20

@@ -26,7 +26,7 @@ from cp.limits import HANDSHAKE_S, HTTP_UNAUTHENTICATED_BYTES_MAX, HTTP_UNAUTHEN
 from cp.net.address_limit import PerAddress
 from cp.net.tls.server import TlsServer
 from raftstore.net.slots import network_of
-from xds.limits import CALL_CPU_S, HANDSHAKE_CPU_S, PARSED_BYTE_CPU_S
+from xds.limits import CALL_CPU_S, FRESH_CONNECTIONS_CREDIT_S, HANDSHAKE_CPU_S, PARSED_BYTE_CPU_S
 from xds.server.budgets import CpuBudget, MemoryBudget
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -137,8 +137,9 @@ class Connection(asyncio.Protocol):
         """
         cpu, self._waiting = self._timeouts.cpu, asyncio.current_task()
         try:
-            if self._is_trusted or self._has_turn or not self._network:
-                self._has_turn = False
+            has_credit = self._has_turn and not cpu.is_overdrawn(self._network, FRESH_CONNECTIONS_CREDIT_S)
+            self._has_turn = False
+            if self._is_trusted or has_credit or not self._network:
                 cpu.spend(self._network, CALL_CPU_S)
             else:
                 await cpu.turn(self._network, CALL_CPU_S)

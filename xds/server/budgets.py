@@ -6,6 +6,7 @@ Each budget is divided into accounts. An account belongs to a client address, a 
 from __future__ import annotations
 
 import asyncio
+import random
 from collections import deque
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from typing import Generic, TypeVar
 from xds import limits
 
 _TICK_S = 0.001
+_RECENT = 32
 
 H = TypeVar("H", bound=Hashable)
 
@@ -79,7 +81,7 @@ class _Account:
 class CpuBudget:
     """A token bucket of CPU time for each account. The work of an overdrawn account is deferred.
 
-    The newest deferred work is resumed first, so that under overload some clients finish before their timeouts, and
+    Recently deferred work is resumed first, so that under overload some clients finish before their timeouts, and
     their refunds let the others continue. Clients that have already used much CPU time are resumed last.
 
     Args:
@@ -105,11 +107,11 @@ class CpuBudget:
         if cost_s < 0 and (account.light or account.heavy):
             self._schedule(account, 0.0)
 
-    def is_overdrawn(self, name: str) -> bool:
-        """Return whether an account has no CPU time left."""
+    def is_overdrawn(self, name: str, credit_s: float = 0.0) -> bool:
+        """Return whether an account has no CPU time left, even with a credit of so many seconds."""
         account = self._accounts.get(name)
         # Time only adds to a balance, so a positive one needs no refill.
-        return account is not None and account.balance_s <= 0 and self._account(name).balance_s <= 0
+        return account is not None and account.balance_s <= 0 and self._account(name).balance_s <= -credit_s
 
     def defer(self, name: str, resume: Callable[[], None], *, is_heavy: bool = False) -> None:
         """Queue a callback until an overdrawn account has CPU time again.
@@ -168,8 +170,16 @@ class CpuBudget:
         account.timer = None
         for _ in range(limits.ADMITTED_AT_ONCE):
             if account.balance_s > 0 and account.light:
-                account.light.pop()()
+                _take_recent(account.light)()
             elif account.balance_s > 0 and account.heavy:
                 account.heavy.popleft()()
         if account.light or account.heavy:
             self._schedule(account, -account.balance_s / self._share)
+
+
+def _take_recent(waiting: deque[Callable[[], None]]) -> Callable[[], None]:
+    """Remove one of the newest callbacks at random. The very newest might always be that of a steady flood."""
+    index = -random.randint(1, min(len(waiting), _RECENT))
+    callback = waiting[index]
+    del waiting[index]
+    return callback

@@ -212,7 +212,8 @@ class GrpcConnection(asyncio.Protocol):
             if self._transport is None or self._transport.is_closing():
                 return
             budget, account = self._payer()
-            is_overdrawn = not self._deposit_s and budget.is_overdrawn(account) and not self._is_fresh()
+            credit_s = limits.FRESH_CONNECTIONS_CREDIT_S if self._is_fresh() else 0.0
+            is_overdrawn = not self._deposit_s and budget.is_overdrawn(account, credit_s)
             if is_overdrawn or (start and time.perf_counter() > deadline):
                 self._postponed = data[start:]
                 self._transport.pause_reading()

@@ -34,7 +34,7 @@ ACCEPTED_AT_ONCE = 64
 ACCEPT_RETRY_S = 0.5
 # With more unfinished handshakes of one client network, its oldest is ended, so that stalled ones keep no other out.
 UNFINISHED_MAX = 1024
-# An overdrawn address serves its newest connection first, so one that has waited this long had better try again.
+# An overdrawn address serves its newest connections first, so one that has waited this long had better try again.
 TURN_WAIT_S = 1.0
 
 

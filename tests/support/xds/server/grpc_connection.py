@@ -23,8 +23,8 @@ def virtual(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., Non
 class Client(asyncio.Transport):
     """The server's transport, and the client behind it, with one call unless it is given a server."""
 
-    def __init__(self, server: GrpcConnection | None = None) -> None:
-        super().__init__()
+    def __init__(self, server: GrpcConnection | None = None, *, has_tls: bool = False) -> None:
+        super().__init__({"ssl_object": object()} if has_tls else None)
         self.h2, self.closed, self.is_paused, self.unread = H2Connection(), False, False, 0
         self.events: list[Any] = []
         self.calls: list[Call] = []

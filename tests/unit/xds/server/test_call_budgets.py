@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Mapping
+from functools import partial
 from typing import cast
 
 import pytest
@@ -206,3 +207,37 @@ async def test_a_debt_does_not_outlast_the_attack_for_long() -> None:
     budget.spend("a", 1000.0)
     async with asyncio.timeout(11):
         await budget.turn("a", 0.0)
+
+
+@pytest.mark.parametrize(
+    ("age_s", "debt_s", "answers"), [(0.0, 0.01, 2), (limits.FRESH_CONNECTION_S + 1, 0.01, 0), (0.0, 1.0, 0)]
+)
+@virtual
+async def test_the_turn_of_a_handshake_covers_a_little_work_for_a_while(
+    age_s: float, debt_s: float, answers: int
+) -> None:
+    server = server_of(limits.FRESH_CONNECTION_CPU_S / 2)
+    client = Client(cast("GrpcConnection", server.protocol("10.0.0.1")), has_tls=True)
+    await asyncio.sleep(age_s)
+    server.budgets.addresses.spend("10.0.0.1", limits.UNAUTHENTICATED_CPU_BURST_S + debt_s)
+    for _ in range(5):
+        client.h2.ping(bytes(8))
+        client.flush()
+    assert len(client.got(events.PingAckReceived)) == answers
+    await server.stop(0)
+
+
+@virtual
+async def test_a_client_gets_turns_although_a_flood_always_comes_after_it() -> None:
+    budget = CpuBudget(share=0.1, burst_s=0.01)
+    served: list[str] = []
+
+    def serve(client: str) -> None:
+        budget.spend("shared", 0.002)
+        served.append(client)
+
+    for _ in range(400):
+        for client in ("proxy", "flood", "flood", "flood"):
+            budget.defer("shared", partial(serve, client))
+        await asyncio.sleep(0.02)
+    assert served.count("proxy") > len(served) / 10
