@@ -8,6 +8,7 @@ other, because an idle Kuma takes up to a core from the others.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import shutil
 import statistics
@@ -41,14 +42,16 @@ def run(report: Report) -> None:
     """Report each row with its ratios, and save a table of all sides for each size."""
     open_many_files()
     mesh = MeshVariant(os.environ.get("RAFTMESH_BENCH_MESH") or MeshVariant.KUMA)
-    sides = _sides(report, mesh)
-    by_size: dict[int, targets.Medians] = {}
-    for proxies in sizes(os.environ.get("RAFTMESH_BENCH_PROXIES") or (QUICK if report.quick else SIZES)):
-        found: dict[str, Samples] = {}
-        for side in sides:
+    all_sizes = sizes(os.environ.get("RAFTMESH_BENCH_PROXIES") or (QUICK if report.quick else SIZES))
+    found: dict[int, dict[str, Samples]] = {proxies: {} for proxies in all_sizes}
+    # Sizes take turns as the sides do, because the speed of a machine drifts.
+    for sides in _rounds(report, mesh, has_growth=len(all_sizes) > 1):
+        for proxies, side in itertools.product(all_sizes, sides):
             for row, values in _measured(report, side, proxies, mesh).items():
-                found.setdefault(side, {}).setdefault(row, []).extend(values)
-        medians = {side: _medians(samples) for side, samples in found.items()}
+                found[proxies].setdefault(side, {}).setdefault(row, []).extend(values)
+    by_size: dict[int, targets.Medians] = {}
+    for proxies, by_side in found.items():
+        medians = {side: _medians(samples) for side, samples in by_side.items()}
         by_size[proxies] = medians[OURS]
         _print(report, proxies, medians)
         if FORMER in medians:
@@ -57,22 +60,22 @@ def run(report: Report) -> None:
     targets.report_growth(report, by_size)
 
 
-def _sides(report: Report, mesh: MeshVariant) -> list[str]:
-    """Return the side of each run, in order, and note which are left out."""
+def _rounds(report: Report, mesh: MeshVariant, *, has_growth: bool) -> list[list[str]]:
+    """Return the sides of each round, in order, and note which are left out."""
     sides = [OURS] if report.against is None else [FORMER, OURS]
     if reason := istiod.unavailable(mesh):
         report.note(f"{reason}: istiod is left out")
     else:
         sides.append(ISTIOD)
-    if report.against is not None and not report.quick:
-        sides *= RUNS
+    is_repeated = (has_growth or report.against is not None) and not report.quick
+    rounds = [sides] * (RUNS if is_repeated else 1)
     if mesh is not MeshVariant.KUMA:
         report.note("RAFTMESH_BENCH_MESH is not kuma: Kuma is left out")
     elif kuma():
-        sides.append(KUMA)
+        rounds.append([KUMA])
     else:
         report.note("KUMA_CP is not set, or PostgreSQL is not installed: Kuma is left out")
-    return sides
+    return rounds
 
 
 def _measured(report: Report, side: str, proxies: int, mesh: MeshVariant) -> Samples:
