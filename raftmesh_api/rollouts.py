@@ -30,7 +30,7 @@ class NewCA(Model, frozen=True, forbid_unknown_fields=True):
     current_certificate: str = ""
 
 
-class StartRollout(Model, frozen=True, forbid_unknown_fields=True):
+class StartRollout(Model, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A request to start a CA rotation, or a migration to another certificate issuer.
 
     Attributes:
@@ -42,6 +42,8 @@ class StartRollout(Model, frozen=True, forbid_unknown_fields=True):
         keep_mtls: For MigrateToIdentity, whether `Mesh.mtls` stays enabled.
         pause_after: Pause when all proxies have applied this step.
         ignore_proxies: The proxies that the steps do not wait for. Their requests may fail.
+        drain: For RotateCA, whether servers close their connections when the old CA is removed. With a MeshIdentity,
+            they always do.
     """
 
     type: RolloutType
@@ -52,6 +54,7 @@ class StartRollout(Model, frozen=True, forbid_unknown_fields=True):
     keep_mtls: bool = False
     pause_after: PauseAfter | None = None
     ignore_proxies: IgnoreProxies = "none"
+    drain: bool = False
 
 
 class RolloutOptions(Model, frozen=True, forbid_unknown_fields=True):

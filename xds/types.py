@@ -38,6 +38,7 @@ class Encoded(NamedTuple):
     body_start, body_end: where `body` is in the frame.
     fallback: of an assignment with the suffix CHECKED, the one for a client that cannot begin the checks.
     split: of a listener for application traffic, its form for a client with filter discovery.
+    trust: of a secret with CAs, the clients that these admit.
     """
 
     name: str
@@ -47,6 +48,7 @@ class Encoded(NamedTuple):
     body_end: int
     fallback: Encoded | None = None
     split: SplitListener | None = None
+    trust: Trust | None = None
 
     @property
     def body(self) -> bytes:
@@ -99,6 +101,17 @@ class Access(NamedTuple):
 
     token: str
     condition: bytes
+
+
+class Trust(NamedTuple):
+    """The clients that the CAs of a secret admit (xds/ecds/trust.py).
+
+    Attributes:
+        revocable: Those of them whose connections are drained if the next version no longer admits them.
+    """
+
+    admitted: Access
+    revocable: Access
 
 
 @dataclass(frozen=True, slots=True)

@@ -118,7 +118,7 @@ def _is_known_to_global(view: View, keys: Keys, secret: Resource) -> bool:
 def _with_mesh_cas(rotation: KeyRotation, config: Config, view: View) -> KeyRotation:
     own = []
     for mesh, identity, is_generated, is_of_global in _stored_cas(config, view):
-        command = f"run `raftmesh mesh rotate-ca --mesh {mesh}`"
+        command = f"run `raftmesh mesh rotate-ca --mesh {mesh} --drain`"
         if is_of_global and is_federated(config, view):
             rotation = keeping(rotation, f"{describe_ca(mesh, identity)}; {command} on Global")
         elif not is_generated:
@@ -158,7 +158,9 @@ def _with_link_token(rotation: KeyRotation, config: Config, view: View) -> KeyRo
 def replaced_keys(rotation: KeyRotation) -> Iterator[str]:
     """Yield the keys that a new rotation replaces, in words."""
     yield from (f"the signing key {key.name}" for key in rotation.old_keys)
-    yield from (describe_ca(*ca) for ca in rotation.mesh_cas)
+    yield from (
+        f"{describe_ca(*ca)}, which drains the connections to its services" for ca in rotation.mesh_cas
+    )
     yield "the keys for the admin interfaces of proxies, and for requests between replicas"
     if rotation.new_ca:
         yield "the CA of the cluster, and the certificates of all replicas"

@@ -139,7 +139,7 @@ class Progress:
     def _start(self, state: MeshState, identity: str) -> Plan:
         """Start the rollout of one CA. Raises Problem."""
         options = RolloutOptions(ignore_proxies=self.rotation.ignore_proxies)
-        rollout = initial_step(state, StartRollout("RotateCA", identity), self.now_s)
+        rollout = initial_step(state, StartRollout("RotateCA", identity, drain=True), self.now_s)
         assert rollout is not None, "a CA can always be replaced"
         actions.check_control_plane(state, rollout)
         if blockers := describe_plan(state, rollout, options.ignore_proxies, lambda mesh: True).blockers:

@@ -45,6 +45,7 @@ COMMANDS: dict[RolloutType, str] = {
 _TYPE_OF_FIELD = {
     "identity": "RotateCA",
     "ca": "RotateCA",
+    "drain": "RotateCA",
     "from_identity": "MigrateToIdentity",
     "to_identity": "MigrateToIdentity",
     "keep_mtls": "MigrateToIdentity",
@@ -63,6 +64,8 @@ def initial_step(state: MeshState, request: StartRollout, now_s: float) -> Rollo
     rollout: Rollout | None
     if request.type == "RotateCA":
         rollout = rotation(state, request.identity, request.ca or NewCA(), now_s)
+        if request.drain and rollout.roots:
+            rollout = replace(rollout, drains=True)
     elif request.type == "MigrateToIdentity":
         rollout = _migration(state, request)
     elif request.type == "MigrateToMeshCA":

@@ -44,6 +44,22 @@ def certificates_in(*texts: bytes) -> list[bytes]:
     return list(certificates)
 
 
+def public_keys_in(text: bytes) -> list[bytes]:
+    """Return the public key (DER) of each readable certificate, or the certificate itself if its key is unreadable."""
+    from cryptography import x509
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+    keys = []
+    for pem in certificates_in(text):
+        try:
+            key = x509.load_pem_x509_certificate(pem).public_key()
+            keys.append(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo))
+        except (ValueError, UnsupportedAlgorithm):
+            keys.append(pem)
+    return keys
+
+
 def fingerprints(text: bytes) -> list[str]:
     """Return a short hash of each certificate in a text, in their order."""
     return [hashlib.sha256(b"".join(block.split())).hexdigest()[:16] for block in _CERTIFICATE.findall(text)]

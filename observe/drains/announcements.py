@@ -23,19 +23,22 @@ from observe.traffic.names import Names, inbound_at, source_of
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary
 from raftmesh_api.transactions import Drain as DrainWarning
-from xds.ecds.drains import Drain, DrainReason, predict_drain
+from xds.ecds.drains import Drain, DrainReason, predict_drain, predict_trust_drain
 from xds.ecds.stream import discovery_features
-from xds.types import LISTENER
+from xds.types import LISTENER, SECRET
 
 ANNOUNCEMENTS_MAX = 20
 _MESSAGE_CHARS_MAX = 6_000
 _BECAUSE = {
     DrainReason.REMOVED: "their listener or filter chain is removed",
     DrainReason.ACCESS: "access is restricted, and Envoy cannot spare the connections that are still allowed",
+    DrainReason.TRUST: "a CA is no longer trusted, and Envoy cannot spare the connections of the other CAs",
     DrainReason.TRANSPORT: "TLS or the matching of connections changes",
     DrainReason.LISTENER: "a setting of the whole listener changes",
     DrainReason.FILTERS: "the protocol changes, or a filter that the proxy cannot update in place",
 }
+_PREDICTORS = {LISTENER: predict_drain, SECRET: predict_trust_drain}
+_MUTUAL_TLS = "any open mTLS connections to {destinations}"
 _INBOUND = "open connections to {destinations}"
 _OUTBOUND = "open connections from {callers} to {destinations}"
 _PASSTHROUGH = "some open connections from {callers} to addresses outside the mesh"
@@ -70,7 +73,7 @@ class _Ends:
 
 
 def predicted_drains(view: View, before: Resources, after: Resources) -> Iterator[tuple[ResourceKey, Drain]]:
-    """Yield each listener of a connected proxy that would close connections."""
+    """Yield each listener or secret of a connected proxy that would close connections."""
     # Many proxies share a listener.
     predictions: dict[object, Drain | None] = {}
     for proxy, resources in after.items():
@@ -78,12 +81,12 @@ def predicted_drains(view: View, before: Resources, after: Resources) -> Iterato
             continue
         features = discovery_features(node_metadata(view, proxy))
         for (type_url, name), old in before.get(proxy, {}).items():
-            if type_url != LISTENER or old is None:
+            if type_url not in _PREDICTORS or old is None:
                 continue
             new = resources.get((type_url, name), old)
             change = id(old), id(new), features
             if change not in predictions:
-                predictions[change] = predict_drain(old, new, features)
+                predictions[change] = _PREDICTORS[type_url](old, new, features)
             if (drain := predictions[change]) is not None:
                 yield proxy, drain
 
@@ -137,6 +140,8 @@ class _Sentences:
         source = source_of(proxy) if proxy.kind == "Dataplane" else None
         if source is None:
             ends_of(_ZONE_PROXY)
+        elif drain.reason is DrainReason.TRUST:
+            ends_of(_MUTUAL_TLS).destinations.add(source.name)
         elif drain.is_passthrough and drain.is_inbound:
             ends_of(_OTHER_PORTS).destinations.add(source.name)
         elif drain.is_passthrough:

@@ -13,7 +13,7 @@ from mesh.view import View
 from xds.ecds.drains import drain_time_in
 
 DRAINING_KINDS = frozenset(
-    ("Mesh", "MeshGateway", "MeshIdentity", "MeshPassthrough", "MeshProxyPatch")
+    ("Mesh", "MeshGateway", "MeshIdentity", "MeshPassthrough", "MeshProxyPatch", "MeshTrust")
 ).union(policies_with(lambda kind: kind.protects))
 """The kinds that decide on access or transport, so that their changes can drain any proxy."""
 ROUTE_KINDS = ("MeshHTTPRoute", "MeshTCPRoute")

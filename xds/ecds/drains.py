@@ -34,6 +34,8 @@ class DrainReason(StrEnum):
     """The listener is removed, or some of its filter chains."""
     ACCESS = "access"
     """Some client loses access. Envoy cannot single out its connections, so those of the other clients close, too."""
+    TRUST = "trust"
+    """A CA is no longer trusted. This drains all listeners that verify their clients by its secret."""
     TRANSPORT = "transport"
     """TLS changes, or the way in which connections are matched."""
     LISTENER = "listener"
@@ -74,6 +76,18 @@ def predict_drain(before: Encoded, after: Encoded | None, features: Collection[s
     socket = listener.address.socket_address
     is_inbound = listener.traffic_direction == _INBOUND
     return Drain(reason, socket.address, socket.port_value, is_inbound, listener.use_original_dst.value)
+
+
+def predict_trust_drain(before: Encoded, after: Encoded | None, features: Collection[str]) -> Drain | None:
+    """Return the drain that replacing a trust bundle causes, which names no port; None if no CA is removed."""
+    if not features or before.trust is None or after is None or after.trust is None:
+        return None
+    # A secret with the CA of another mesh only verifies servers.
+    if not before.name.startswith(naming.TRUST_BUNDLE_SECRET):
+        return None
+    if not is_revoked(before.trust.revocable, after.trust.admitted):
+        return None
+    return Drain(DrainReason.TRUST, "", 0, is_inbound=True, is_passthrough=False)
 
 
 def drain_reason(before: Encoded, after: Encoded | None, features: Collection[str]) -> DrainReason | None:

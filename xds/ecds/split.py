@@ -55,7 +55,7 @@ _INSPECTORS = {
     "tls-inspector": _LISTENER + "tls_inspector.v3.TlsInspector",
     "http-inspector": _LISTENER + "http_inspector.v3.HttpInspector",
 }
-_SERVER_TLS = TYPE_PREFIX + "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext"
+SERVER_TLS = TYPE_PREFIX + "envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext"
 _PERMISSION_FILTERS = ("envoy.filters.http.rbac", "raftmesh.rbac.second")
 _ROUTE_FILTERS = "raftmesh.filters"
 _FILTER_SWITCH = "envoy.config.route.v3.FilterConfig"
@@ -250,7 +250,7 @@ class _Splitter:
         """
         prefixes = self._options.bundle_prefixes
         config = chain.transport_socket.typed_config
-        if not prefixes or config.type_url != _SERVER_TLS:
+        if not prefixes or config.type_url != SERVER_TLS:
             return None
         tls = unpack_any(config)
         validation = tls.common_tls_context.combined_validation_context

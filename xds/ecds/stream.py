@@ -8,6 +8,7 @@ decides on access is
 
 and Envoy presents it to whichever replica it connects to. The generation changes when access is taken away. Once the
 proxy has accepted that resource, the generation goes into its chain's metadata, and Envoy drains the former chain.
+A secret with CAs is such a resource for the chains that verify their clients by it.
 """
 
 from __future__ import annotations
@@ -15,19 +16,21 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from mesh.naming import CA_SECRETS
 from mesh.proxies.listener_parts import prefix_of
 from xds.ecds.access import from_token, is_revoked
 from xds.ecds.split import METADATA
+from xds.ecds.trust import ca_secrets_of, with_trust_generations
 from xds.encode import as_variant, encode, version_of, with_version
 from xds.proto import msg_of_url
-from xds.types import FILTER, LISTENER, ROUTE, Access, Delta, Encoded, Snapshot, SplitListener
+from xds.types import FILTER, LISTENER, ROUTE, SECRET, Access, Delta, Encoded, Snapshot, SplitListener
 
 TCP_FEATURE = "feature-filter-discovery"
 """The node feature of a proxy that gets listeners without HTTP split."""
 HTTP_FEATURE = "feature-http-filter-discovery"
 """The node feature of a proxy that gets the others split, too."""
 
-AUTHORIZING = (FILTER, ROUTE)
+AUTHORIZING = (FILTER, ROUTE, SECRET)
 """The types of the resources that can decide on access."""
 
 _MARK = "~"
@@ -68,6 +71,11 @@ def has_generation(resource: Encoded) -> bool:
     return _MARK in resource.version
 
 
+def has_trust_generations(listeners: Iterable[str]) -> bool:
+    """Return whether one of these versions is of a listener that was drained for the removal of a CA."""
+    return any(_MARK in version for version in listeners)
+
+
 def _generation_in(version: str) -> str:
     return version.partition(_MARK)[2].partition(_MARK)[0][:_GENERATION_CHARS]
 
@@ -83,17 +91,21 @@ class FilterDiscovery:
         self.snapshot: Snapshot = {}
         self._features = features
         self._whole: Snapshot | None = None
-        self._served: dict[str, dict[str, Encoded]] = {LISTENER: {}, FILTER: {}, ROUTE: {}}
+        self._served: dict[str, dict[str, Encoded]] = {LISTENER: {}, FILTER: {}, ROUTE: {}, SECRET: {}}
         self._changed: list[tuple[str, str]] = []
         # By the name of the listener, and by the names of its route configurations.
         self._splits: dict[str, SplitListener] = {}
         self._route_owners: dict[str, SplitListener] = {}
         # The listeners whose parts are not named after them, by the prefix of those names.
         self._by_prefix: dict[str, str] = {}
-        # By the name of the filter or route configuration.
+        # By the name of the filter, route configuration or secret.
         self._presented: dict[str, str] = {}
         self._sent: dict[str, _Grant] = {}
         self._accepted_generations: dict[str, str] = {}
+        # The accepted generations of the secrets that have lost a CA.
+        self._trust_generations: dict[str, str] = {}
+        # The versions of the CA secrets that an earlier release has sent, which have no generation.
+        self._plain_versions: dict[str, str] = {}
 
     # --- events ----------------------------------------------------------------------------------
 
@@ -102,12 +114,16 @@ class FilterDiscovery:
         is_first = self._whole is None
         self._whole = snapshot
         self.snapshot = {**snapshot, **self._served}
-        for type_url, update in ((LISTENER, self._update_listener), (ROUTE, self._update_routes)):
+        updates = {SECRET: self._update_secret, LISTENER: self._update_listener, ROUTE: self._update_routes}
+        for type_url, update in updates.items():
             for name in snapshot.get(type_url, ()) if is_first else _names_in(deltas, type_url):
                 update(name)
 
-    def present(self, versions: Mapping[str, str]) -> None:
-        """Record the versions of the filters or routes that the proxy has from an earlier stream."""
+    def present(self, type_url: str, versions: Mapping[str, str]) -> None:
+        """Record the versions of the filters, routes or secrets that the proxy has from an earlier stream."""
+        if type_url == SECRET:
+            self._present_secrets(versions)
+            return
         self._presented |= versions
         for name, split in list(self._splits.items()):
             if split.access:
@@ -117,14 +133,20 @@ class FilterDiscovery:
         """Record that the current versions of these resources were sent, so connections may begin under them."""
         for resource in resources:
             if has_generation(resource):
-                access = self._splits[self._listener_of(resource.name)].access[resource.name]
+                if resource.trust is not None:
+                    access = resource.trust.revocable
+                else:
+                    access = self._splits[self._listener_of(resource.name)].access[resource.name]
                 self._sent[resource.name] = _Grant(_generation_in(resource.version), access)
 
-    def accepted(self, versions: Mapping[str, str]) -> None:
-        """Record that the proxy has applied these filters or routes.
+    def accepted(self, type_url: str, versions: Mapping[str, str]) -> None:
+        """Record that the proxy has applied these filters, routes or secrets.
 
         Only now may a chain be replaced: earlier, a denied client could get into the new one under the former rules.
         """
+        if type_url == SECRET:
+            self._accept_secrets(versions)
+            return
         listeners = set()
         for name, version in versions.items():
             generation = _generation_in(version)
@@ -141,6 +163,7 @@ class FilterDiscovery:
             if not any(name in self._served[type_url] for type_url in AUTHORIZING):
                 self._sent.pop(name, None)
                 self._accepted_generations.pop(name, None)
+                self._trust_generations.pop(name, None)
 
     def take_changes(self) -> list[tuple[str, str]]:
         """Return the type URL and name of each resource that has changed since the last call."""
@@ -169,7 +192,7 @@ class FilterDiscovery:
         split = split_for(whole, self._features)
         self._release(name, split)
         if split is None:
-            self._serve(LISTENER, name, whole)
+            self._serve(LISTENER, name, whole and self._with_trust(whole))
             return
         if prefix := split.options.prefix:
             # After a change of the proxy's address, the new listener may come before the removal of the former one.
@@ -184,7 +207,7 @@ class FilterDiscovery:
         for part in split.route_names:
             self._route_owners[part] = split
             self._update_routes(part)
-        self._serve(LISTENER, name, self._with_generations(split))
+        self._serve(LISTENER, name, self._with_trust(self._with_generations(split)))
 
     def _release(self, listener: str, after: SplitListener | None) -> None:
         """Forget a listener's split, and stop serving those of its parts that its successor lacks."""
@@ -218,7 +241,8 @@ class FilterDiscovery:
                 _generation_in(version), access if token == access.token else from_token(token)
             )
             self._accepted_generations[name] = _generation_in(version)
-        generation = self._sent[name].followed_by(access).generation if name in self._sent else ""
+        admitted = access if resource.trust is None else resource.trust.admitted
+        generation = self._sent[name].followed_by(admitted).generation if name in self._sent else ""
         return with_version(type_url, resource, _MARK.join((resource.version, generation, access.token)))
 
     def _with_generations(self, split: SplitListener) -> Encoded:
@@ -238,6 +262,54 @@ class FilterDiscovery:
         if split is None:
             return []
         return [*((FILTER, name) for name in split.filters), *((ROUTE, name) for name in split.routes)]
+
+    # --- trusted CAs -----------------------------------------------------------------------------
+
+    def _present_secrets(self, versions: Mapping[str, str]) -> None:
+        for name, version in versions.items():
+            if name.startswith(CA_SECRETS):
+                known = self._presented if _MARK in version else self._plain_versions
+                known[name] = version
+        for name in list(self._served[SECRET]):
+            self._update_secret(name)
+        # A CA may not be in the snapshot until the certificate is issued, but its listeners must not change meanwhile.
+        self._accept_secrets(versions)
+
+    def _accept_secrets(self, versions: Mapping[str, str]) -> None:
+        before = dict(self._trust_generations)
+        for name, version in versions.items():
+            if generation := _generation_in(version):
+                self._trust_generations[name] = generation
+        if self._trust_generations != before:
+            for name, listener in list(self._served[LISTENER].items()):
+                if self._trust_generations_of(listener):
+                    self._update_listener(name)
+
+    def _update_secret(self, name: str) -> None:
+        secret = self._original(SECRET, name)
+        if secret is not None and secret.trust is not None:
+            if self._plain_versions.get(name) == secret.version:
+                # It is not sent again, because a restored control plane would take that for a change of the CAs.
+                self._sent[name] = _Grant("", secret.trust.revocable)
+            else:
+                self._plain_versions.pop(name, None)
+                secret = self._with_grant(SECRET, secret, secret.trust.revocable)._replace(trust=secret.trust)
+        self._serve(SECRET, name, secret)
+
+    def _trust_generations_of(self, listener: Encoded) -> dict[str, str]:
+        known = self._trust_generations
+        return {name: known[name] for name in ca_secrets_of(listener) if name in known}
+
+    def _with_trust(self, listener: Encoded) -> Encoded:
+        generations = self._trust_generations_of(listener) if self._trust_generations else None
+        if not generations:
+            return listener
+        version = listener.version + _MARK + version_of(",".join(generations.values()).encode())
+        served = self._served[LISTENER].get(listener.name)
+        # Most updates change only the parts of a listener.
+        if served is not None and served.version == version:
+            return served
+        return with_version(LISTENER, with_trust_generations(listener, generations), version)
 
 
 def _names_in(deltas: Sequence[Delta], type_url: str) -> list[str]:

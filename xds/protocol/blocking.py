@@ -39,7 +39,7 @@ class Blocked:
 
     def __call__(self, resource: Encoded) -> bool:
         """Whether the resource has to wait."""
-        _, _, frame, start, end, _, _ = resource
+        _, _, frame, start, end, _, _, _ = resource
         for pattern, at in self._patterns:
             if frame.find(pattern, start, end) >= 0:
                 self.found = True

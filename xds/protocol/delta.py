@@ -84,7 +84,7 @@ class DeltaSession(Session):
         subscription.unsubscribe(dropped - {WILDCARD})
         if self._discovery is not None and subscription.type_url in AUTHORIZING:
             if first and subscription.has:
-                self._discovery.present(subscription.has)
+                self._discovery.present(subscription.type_url, subscription.has)
                 self._note_split_changes()
             self._discovery.unsubscribed(dropped)
 

@@ -325,7 +325,7 @@ class Session(ABC):
     def _acked(self, subscription: Subscription, response: InFlight, now: float) -> Effect:
         subscription.acked(response)
         if self._discovery is not None and subscription.type_url in AUTHORIZING:
-            self._discovery.accepted(response.upserts)
+            self._discovery.accepted(subscription.type_url, response.upserts)
             self._note_split_changes()
         status = self.status.of(subscription.type_url)
         status.acked += response.answers

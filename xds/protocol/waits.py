@@ -10,13 +10,13 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
 from xds.demand_requests import PREFIX
-from xds.ecds.stream import AUTHORIZING, has_generation
+from xds.ecds.stream import has_generation, has_trust_generations
 from xds.limits import ANSWER_WAIT_S, FIRST_SECRET_WAIT_S, ORDER_WAIT_S, SWITCH_WAIT_S
 from xds.protocol.blocking import NOTHING_BLOCKED, Blocked
 from xds.protocol.clusters import listeners_needed_by
 from xds.protocol.ordering import ROUTING, SECURED, is_serving, removal_wait, unusable_clusters
 from xds.protocol.subscription import Subscription
-from xds.types import CHECKED, CLUSTER, ENDPOINT, FILTER, LISTENER, SECRET, Encoded, Snapshot
+from xds.types import CHECKED, CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, Encoded, Snapshot
 
 _NOTHING: Mapping[str, Encoded] = {}
 
@@ -88,13 +88,20 @@ class Waits:
         self._presents_until = min(self._presents_until, now + ORDER_WAIT_S)
         if now >= self._presents_until:
             return False
-        for type_url in AUTHORIZING:
-            if type_url not in self._subscriptions and any(
-                map(has_generation, self._snapshot[type_url].values())
-            ):
-                self.look_again(LISTENER, self._presents_until)
-                return True
-        return False
+        is_waiting = self._lacks_trust_generations() or any(map(self._lacks_generations, (FILTER, ROUTE)))
+        if is_waiting:
+            self.look_again(LISTENER, self._presents_until)
+        return is_waiting
+
+    def _lacks_generations(self, type_url: str) -> bool:
+        return type_url not in self._subscriptions and any(
+            map(has_generation, self._snapshot[type_url].values())
+        )
+
+    def _lacks_trust_generations(self) -> bool:
+        if SECRET in self._subscriptions:
+            return False
+        return has_trust_generations(self._subscriptions[LISTENER].has.values())
 
     def first_response(self, subscription: Subscription, blocked: Blocked, now: float) -> bool:
         """Whether the first response of a type has to wait because a part of it does: Envoy is ready when it has it."""

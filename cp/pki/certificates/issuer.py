@@ -23,7 +23,7 @@ from cp.runtime.view.clock import Clock
 from cp.runtime.view.live import LiveView
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
-from mesh.kinds.security.rollout import rotating_roots
+from mesh.kinds.security.rollout import is_routine_rotation, rotating_roots
 from mesh.reader import Reader
 from mesh.view import Changes, View
 from raftstore.types import Commit
@@ -38,6 +38,7 @@ log = logging.getLogger(__name__)
 WALL_CLOCK_LOOK_S = 30.0
 # Kinds that determine the CA of a mesh and its settings.
 _DECISIVE = frozenset({"Mesh", "Secret", "MeshTLS", "MeshIdentity"})
+_NO_ROTATION = (b"", False)
 
 
 class Issued(NamedTuple):
@@ -65,10 +66,11 @@ class Handle:
     def close(self) -> None:
         self._forget(self)
 
-    def update(self, rotating: bytes) -> bool:
+    def update(self, rotating: bytes = b"", is_routine: bool = False) -> bool:
         """Take the certificate of the entry. Returns whether a secret changed.
 
         rotating: the CAs to trust instead of that of the certificate, while it is being replaced.
+        is_routine: whether that rotation keeps open connections.
         """
         identity, leaf, signer = self.entry.identity, self.entry.leaf, self.entry.signer
         updated = []
@@ -76,7 +78,7 @@ class Handle:
             updated.append(certificate_secret(identity.identity_secret, leaf.pair.certificate, leaf.pair.key))
         roots = rotating or (signer.authority.roots if signer is not None else b"")
         if identity.ca_secret and roots:
-            updated.append(ca_secret(identity.ca_secret, roots))
+            updated.append(ca_secret(identity.ca_secret, roots, is_spared=is_routine))
         before, self._secrets = self._secrets, {secret.name: secret for secret in updated}
         return before != self._secrets
 
@@ -103,7 +105,7 @@ class Issuer:
         self._handles: dict[Entry, Handle] = {}
         self._problems: dict[str, str] = {}
         self._of_proxy: dict[tuple[str, str], list[Handle]] = {}
-        self._rotating: dict[str, bytes] = {}
+        self._rotating: dict[str, tuple[bytes, bool]] = {}  # the arguments of `Handle.update`
         self._signing = Signing(self._clock, remotely)
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -146,7 +148,7 @@ class Issuer:
             self._look(self._live.view, identity.issuer)
         entry = self._schedule.open(identity)
         handle = self._handles[entry] = Handle(self.forget, entry, on_change)
-        handle.update(self._rotating.get(identity.issuer, b""))
+        handle.update(*self._rotating.get(identity.issuer, _NO_ROTATION))
         if identity.uris:  # a mere ingress may have no name
             self._of_proxy.setdefault(_proxy_of(entry), []).append(handle)
         self._arm()
@@ -205,13 +207,13 @@ class Issuer:
 
     def _follow_rotation(self, view: View, issuer: str) -> None:
         """Change which CAs the proxies trust. Nothing is signed for that, so it works while one is failing."""
-        roots = rotating_roots(view, issuer)
-        before = self._rotating.pop(issuer, b"")
-        if roots:
-            self._rotating[issuer] = roots
-        for entry in self._schedule.entries(issuer) if roots != before else ():
+        rotation = rotating_roots(view, issuer), is_routine_rotation(view, issuer)
+        before = self._rotating.pop(issuer, _NO_ROTATION)
+        if rotation != _NO_ROTATION:
+            self._rotating[issuer] = rotation
+        for entry in self._schedule.entries(issuer) if rotation != before else ():
             handle = self._handles.get(entry)
-            if handle is not None and handle.update(roots):
+            if handle is not None and handle.update(*rotation):
                 asyncio.get_running_loop().call_soon(handle.on_change)
 
     # --- issuing ---
@@ -258,7 +260,7 @@ class Issuer:
             handle.issued = Issued(
                 signer.backend.name, self._now_s(), leaf.not_after_s, leaf.intermediates_end_s
             )
-            handle.update(self._rotating.get(entry.identity.issuer, b""))
+            handle.update(*self._rotating.get(entry.identity.issuer, _NO_ROTATION))
             handle.on_change()
         self._arm()
 

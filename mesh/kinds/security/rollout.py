@@ -52,6 +52,8 @@ class Rollout(msgspec.Struct, frozen=True, rename="camel"):
         roots: The certificates (PEM) of both CAs, if the CA of `Mesh.mtls` is replaced.
         cross_mesh: Whether proxies of other meshes depend on this CA, and must acknowledge the steps too.
         aborted: Whether the rollout is being reverted; `old` and `new` have then been swapped.
+        drains: Whether servers close their connections when the old CA of `Mesh.mtls` is removed. It is never False, so
+            that a rollout of an earlier release keeps its hash.
     """
 
     command: str
@@ -62,6 +64,7 @@ class Rollout(msgspec.Struct, frozen=True, rename="camel"):
     roots: str = ""
     cross_mesh: bool = False
     aborted: bool = False
+    drains: bool | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def steps(self) -> tuple[Step, ...]:
@@ -104,6 +107,14 @@ def rotating_roots(reader: Reader, mesh: str) -> bytes:
     """Return the old and the new CA certificates (PEM) while the CA of `Mesh.mtls` is rotated; b"" otherwise."""
     rollout = rollout_of(reader, mesh)
     return rollout.roots.encode() if rollout is not None and not rollout.has_dropped else b""
+
+
+def is_routine_rotation(reader: Reader, mesh: str) -> bool:
+    """Return whether there are `rotating_roots`, and connections stay open when the old CA is removed."""
+    rollout = rollout_of(reader, mesh)
+    if rollout is None or rollout.drains is True:
+        return False
+    return bool(rollout.roots) and not rollout.has_dropped
 
 
 def is_trusted(reader: Reader, mesh: str, backend: str) -> bool:

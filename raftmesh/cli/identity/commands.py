@@ -108,6 +108,9 @@ def migrate(
 @click.option(
     "--current-cert-file", type=PATH, help="the old certificate, if the control plane reads it from a file"
 )
+@click.option(
+    "--drain", is_flag=True, help="close open connections also with Mesh.mtls, as after a leak of the key"
+)
 @pass_flags(StartFlags)
 @mesh_option()
 @output_option()
@@ -119,6 +122,7 @@ def rotate(
     key_file: Path | None,
     authority: str,
     current_cert_file: Path | None,
+    drain: bool,
     flags: StartFlags,
     mesh: str,
     output: str,
@@ -126,8 +130,9 @@ def rotate(
 ) -> None:
     """Replace a CA without interrupting traffic."""
     ca = NewCA(ca_type or "", _pem(cert_file), _pem(key_file), authority, _pem(current_cert_file))
+    request = StartRollout("RotateCA", identity, ca, drain=drain)
     with narration(output):
-        outcome = start_or_continue(connection.client(), mesh, StartRollout("RotateCA", identity, ca), flags)
+        outcome = start_or_continue(connection.client(), mesh, request, flags)
     show(output, {"mesh": mesh, "outcome": outcome})
 
 

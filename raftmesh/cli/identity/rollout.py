@@ -150,6 +150,11 @@ def start_or_continue(client: Client, mesh: str, request: StartRollout, flags: S
                 "not used; if they differ, run `raftmesh mesh rollout abort` first",
                 file=sys.stderr,
             )
+        if request.drain:
+            print(
+                "Warning: --drain does not change an unfinished rollout; if it was started without, rotate once more",
+                file=sys.stderr,
+            )
         return _continue(client, unfinished, flags, aborts=flags.abort)
     if flags.abort:
         return _nothing_to_do(mesh)

@@ -28,10 +28,6 @@ _TITLES = {
     "drop": "the old keys are deleted",
     "done": "make a new backup, and replace the Secrets that you have stored yourself",
 }
-_OPEN_CONNECTIONS = (
-    "Connections to services can outlast the CA with which they began; "
-    "see `raftmesh docs security/key-rotation#open-connections`."
-)
 
 
 @dataclass(frozen=True)
@@ -70,7 +66,6 @@ def rotate_keys(flags: RotationFlags, output: str, connection: Connection) -> No
         _print_list("It replaces:", status.replaced)
         _print_list("These will need a new credential:", status.need_credentials)
         _print_list("It does not replace:", status.kept)
-        print(_OPEN_CONNECTIONS)
         if status.step or confirm_write(flags.yes):
             status = _run(connection, client, flags)
             _print_list("Not replaced:", status.kept)

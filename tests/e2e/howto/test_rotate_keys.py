@@ -52,6 +52,16 @@ try:
 except (ssl.SSLError, ConnectionResetError):
     print("refused")
 END"""
+# Holds a connection, and prints when it is served and when the server closes it.
+HOLD = """
+import socket, ssl, sys
+context = ssl._create_unverified_context(certfile="held.pem")
+with context.wrap_socket(socket.create_connection((sys.argv[1], int(sys.argv[2])))) as connection:
+    connection.sendall(b"GET / HTTP/1.1\\r\\nHost: any\\r\\n\\r\\n")
+    print(connection.recv(12).decode(), flush=True)
+    connection.makefile("rb").read()
+    print("closed")
+"""
 RENEW_AT_GLOBAL = """python3 - <<'END'
 import grpc
 from kds.events.renewal import RENEW
@@ -118,15 +128,19 @@ class OldDisk:
         pair = Pair(certificate.read_bytes(), certificate.with_suffix(".key").read_bytes())
         self.check_handshake(pair, "localhost", 5683, outcome)
 
+    def certificate(self) -> Pair:
+        """Return a certificate of the service `web`."""
+        (domain,) = (trust.spec.trust_domain for trust in self.view.list("MeshTrust") if trust.name == "main")
+        ca = Ca(Pair(*(self.secret(name, "default") for name in generated_names("main"))))
+        leaf = ca.issue(time.time(), 600, uris=[f"spiffe://{domain}/service/web"])
+        return leaf.pair
+
     def check_proxy(self, outcome: str) -> None:
         """Check the inbound and the admin listener of `backend`."""
         (proxy,) = (proxy for proxy in self.view.list("Dataplane") if "backend" in proxy.name)
         backend = proxy.spec.networking
         admin = target_of(self.view, proxy)
-        (domain,) = (trust.spec.trust_domain for trust in self.view.list("MeshTrust") if trust.name == "main")
-        ca = Ca(Pair(*(self.secret(name, "default") for name in generated_names("main"))))
-        leaf = ca.issue(time.time(), 600, uris=[f"spiffe://{domain}/service/web"])
-        self.check_handshake(leaf.pair, backend.address, backend.inbound[0].port, outcome)
+        self.check_handshake(self.certificate(), backend.address, backend.inbound[0].port, outcome)
         self.check_handshake(
             admin_client(self.secret(ADMIN_CA), time.time()), admin.host, admin.port, outcome
         )
@@ -143,6 +157,22 @@ def start_traffic(shell: Terminal, command: str) -> None:
     start(shell, "web", command)
     expect_status(shell, "localhost:10002", 200)
     run(shell, f"PORT=10002{TRAFFIC}")
+
+
+def hold_connection(zone: Terminal, pair: Pair) -> None:
+    """Start the service `store`, and keep a connection to it open. Its fate is written to held.log."""
+    start(zone, "app", "python3 -m raftmesh.demo.service --name store --port 8080")
+    start(zone, "store", "raftmesh dp run store --port 8080 --name store-1 --drain-time 5s")
+    run(zone, "raftmesh mesh allow web@east")
+    (zone.directory / "held.pem").write_bytes(pair.certificate + pair.key)
+    (zone.directory / "hold.py").write_text(HOLD)
+    run(zone, "raftmesh inspect dataplanes | grep -c 'store-1.*Online'", "1")
+    networking = json.loads(run(zone, "raftmesh get dataplane store-1 -o json"))["networking"]
+    address = networking["address"]
+    port = networking["inbound"][0]["port"]
+    expect_status(zone, f"--cert held.pem https://{address}:{port}", 200)
+    start(zone, "held", f"python3 hold.py {address} {port}")
+    run(zone, "cat held.log", "HTTP/1.1 200")
 
 
 def federate(hosts: Hosts) -> None:
@@ -178,14 +208,17 @@ def test_a_zone_and_global_replace_their_keys_under_traffic(hosts: Hosts) -> Non
         run(global_, RENEW_AT_GLOBAL % of_east.secret(TOKEN).decode(), outcome)
 
     check_east("accepted")
+    hold_connection(west, of_east.certificate())
     run(east, "raftmesh cluster transfer-leader third", "third is the leader")
     start(east, "rotate", ROTATE)
     run(east, "grep -c ^issue: rotate.log", "1")
     kill(hosts["third"], "cp")
+    assert "closed" not in run(west, "cat held.log")
     run(east, "raftmesh cluster status | grep Leader: | grep -cv 'third\\|none'", "1")
     start_replica(hosts["third"])
     assert "Not replaced" not in run(east, f"{ROTATE} --timeout 3m")
     check_east("refused")
+    run(west, "tail -1 held.log", "closed")
     assert json.loads(run(east, "raftmesh cluster members -o json"))["clusterId"] == cluster
 
     def check_global(outcome: str) -> None:
@@ -198,7 +231,7 @@ def test_a_zone_and_global_replace_their_keys_under_traffic(hosts: Hosts) -> Non
     check_global("refused")
 
     run(global_, "raftmesh zone status 2> /dev/null | grep -c 'st  *connected'", "2")
-    run(global_, "raftmesh inspect dataplanes | grep -c Online", "3")
+    run(global_, "raftmesh inspect dataplanes | grep -c Online", "4")
     run(east, "raftmesh cluster members | grep -c ' yes '", "3")
     for zone in (east, west):
         assert set(run(zone, "cat statuses").split()) == {"200"}

@@ -34,8 +34,8 @@ class Migrating(Services):
         assert backend is not None
         return backend.pair
 
-    async def accepts(self, authority: Pair, uri: str) -> bool:
-        """Whether a backend serves a client with such a certificate."""
+    def client_tls(self, authority: Pair, uri: str) -> ssl.SSLContext:
+        """Return the TLS settings of a client with a certificate of this CA."""
         leaf, file = (
             Ca(authority).issue(time.time(), 600, uris=[uri]).pair,
             self.directory / "client.pem",
@@ -44,6 +44,11 @@ class Migrating(Services):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         context.load_cert_chain(file)
+        return context
+
+    async def accepts(self, authority: Pair, uri: str) -> bool:
+        """Whether a backend serves a client with such a certificate."""
+        context = self.client_tls(authority, uri)
         try:
             async with self.session.get(f"https://{HOST}:{self.inbounds['v1']}", ssl=context) as response:
                 return response.status == 200

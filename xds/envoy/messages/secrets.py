@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from xds.ecds.trust import trust_of
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named_extension, serialized
 from xds.model.identity.name_constraints import constrained_anchors
 from xds.model.identity.spiffe import trusts
-from xds.model.inputs.cross_mesh_listeners import ALL_MESHES, mesh_roots, secured_meshes
+from xds.model.inputs.cross_mesh_listeners import ALL_MESHES, keeps_connections, mesh_roots, secured_meshes
 from xds.types import SECRET, Encoded
 
 VALIDATOR = "envoy.extensions.transport_sockets.tls.v3.SPIFFECertValidatorConfig"
@@ -23,8 +24,16 @@ def certificate_secret(name: str, chain: bytes, key: bytes) -> Encoded:
 
 
 @lru_cache(maxsize=64)  # all proxies of a mesh get the same
-def ca_secret(name: str, roots: bytes) -> Encoded:
-    """Return the secret with the CAs (PEM) by which peers are verified."""
+def ca_secret(name: str, roots: bytes, *, is_spared: bool = False) -> Encoded:
+    """Return the secret with the CAs (PEM) by which peers are verified.
+
+    Args:
+        is_spared: Whether connections stay open when one of these CAs is removed.
+    """
+    return _roots_secret(name, roots)._replace(trust=trust_of({"": roots}, [""] if is_spared else []))
+
+
+def _roots_secret(name: str, roots: bytes) -> Encoded:
     return _secret(name, {"name": name, "validation_context": {"trusted_ca": {"inline_bytes": roots}}})
 
 
@@ -36,9 +45,12 @@ def _secret(name: str, draft: Draft) -> Encoded:
 def authorities(ctx: Context, name: str, mesh: str) -> Encoded | None:
     """Return the secret `name`: the CA of a mesh, or of all (ALL_MESHES). None while none is known."""
     meshes = secured_meshes(ctx) if mesh == ALL_MESHES else (mesh,)
-    known = [roots for one in meshes if (roots := mesh_roots(ctx, one))]
-    joined = b"".join(roots if roots.endswith(b"\n") else roots + b"\n" for roots in known)
-    return ca_secret(name, joined) if joined else None
+    known = {one: roots for one in meshes if (roots := mesh_roots(ctx, one))}
+    joined = b"".join(roots if roots.endswith(b"\n") else roots + b"\n" for roots in known.values())
+    if not joined:
+        return None
+    spared = [one for one in known if keeps_connections(ctx, one)]
+    return _roots_secret(name, joined)._replace(trust=trust_of(known, spared))
 
 
 @derivation
@@ -53,4 +65,6 @@ def trust_bundle(ctx: Context, mesh: str, name: str) -> Encoded | None:
     if not domains:
         return None
     validator = named_extension("envoy.tls.cert_validator.spiffe", VALIDATOR, {"trust_domains": domains})
-    return _secret(name, {"name": name, "validation_context": {"custom_validator_config": validator}})
+    secret = _secret(name, {"name": name, "validation_context": {"custom_validator_config": validator}})
+    spared = [mesh] if keeps_connections(ctx, mesh) else []
+    return secret._replace(trust=trust_of(dict(trusts(ctx, mesh)), spared))

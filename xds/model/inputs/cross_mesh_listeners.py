@@ -16,7 +16,7 @@ from mesh.kinds.base import required
 from mesh.kinds.mesh import EXTERNAL_TYPES, MESH, external_roots
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, MeshGateway
-from mesh.kinds.security.rollout import rotating_roots
+from mesh.kinds.security.rollout import is_routine_rotation, rotating_roots
 from mesh.kinds.security.secrets import SECRET
 from mesh.policy.matching.proxy import gateway_for, item_of
 from mesh.proxies.host_addresses import ip_of
@@ -107,6 +107,12 @@ def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -
 def mesh_roots(ctx: Context, mesh: str) -> bytes:
     """Return the CAs of `Mesh.mtls` (PEM): the enabled one, and both while it is rotated."""
     return rotating_roots(ctx, mesh) or enabled_roots(ctx, mesh)
+
+
+@derivation
+def keeps_connections(ctx: Context, mesh: str) -> bool:
+    """Return whether connections stay open when one of `mesh_roots` is removed."""
+    return is_routine_rotation(ctx, mesh)
 
 
 def enabled_roots(ctx: Reader, mesh: str) -> bytes:

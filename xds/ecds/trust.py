@@ -1,0 +1,60 @@
+"""The CAs of a secret as a condition of access, and the filter chains that verify clients by it (ADR 262)."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any
+
+from mesh.formats.pem import public_keys_in
+from xds.ecds.access import access_of
+from xds.ecds.conditions import any_of
+from xds.ecds.split import METADATA, SERVER_TLS
+from xds.encode import encode, version_of
+from xds.proto import msg_of_url, unpack_any
+from xds.types import LISTENER, Access, Encoded, Trust
+
+
+def trust_of(bundles: Mapping[str, bytes], spared: Collection[str]) -> Trust:
+    """Return the clients that some CAs admit.
+
+    Args:
+        bundles: The certificates (PEM) of each trust domain.
+        spared: The domains whose CAs can be removed without a drain.
+    """
+    # Only the key counts, so that renewing a CA's certificate closes nothing.
+    keys = {(domain, key) for domain, bundle in bundles.items() for key in public_keys_in(bundle)}
+    return Trust(_signed_by(keys), _signed_by((domain, key) for domain, key in keys if domain not in spared))
+
+
+def _signed_by(keys: Iterable[tuple[str, bytes]]) -> Access:
+    return access_of(any_of(["opaque", version_of(domain.encode() + key)] for domain, key in sorted(keys)))
+
+
+def ca_secrets_of(encoded: Encoded) -> list[str]:
+    """Return the sorted names of the secrets by which a listener verifies its clients."""
+    # A proxy may have thousands of outbounds, which are not worth parsing.
+    if SERVER_TLS.encode() not in encoded.frame:
+        return []
+    chains = msg_of_url(LISTENER).FromString(encoded.body).filter_chains
+    return sorted(set(map(_ca_secret_of, chains)) - {""})
+
+
+def with_trust_generations(encoded: Encoded, generations: Mapping[str, str]) -> Encoded:
+    """Return a listener whose chains have the generations of their CA secrets, which are given by name."""
+    listener = msg_of_url(LISTENER).FromString(encoded.body)
+    of_chains = [generations.get(_ca_secret_of(chain), "") for chain in listener.filter_chains]
+    for chain, own in zip(listener.filter_chains, of_chains, strict=True):
+        metadata = chain.metadata.filter_metadata
+        # Chains with a discovered connection manager must be replaced all together (ADR 147).
+        is_joined = METADATA in metadata and "listener" in metadata[METADATA]
+        if generation := "".join(of_chains) if is_joined else own:
+            metadata[METADATA]["trust"] = generation
+    return encode(LISTENER, encoded.name, listener)
+
+
+def _ca_secret_of(chain: Any) -> str:
+    config = chain.transport_socket.typed_config
+    if config.type_url != SERVER_TLS:
+        return ""
+    validation = unpack_any(config).common_tls_context.combined_validation_context
+    return str(validation.validation_context_sds_secret_config.name)
