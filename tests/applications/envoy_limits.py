@@ -49,7 +49,7 @@ LIMITS = [
     Limit(
         "`idle_timeout` of pooled connections",
         "1 h",
-        "0.5 s to HTTP/1.1 servers",
+        "0.5 s to HTTP/1.1 servers; two thirds of `--drain-time`, so 20 s, to other proxies",
         "retries.server-closes-idle-connections",
     ),
     Limit(

@@ -41,6 +41,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     checked: bool = False
     fallbacks: tuple[str, ...] = ()
     caps_rto: bool = False  # see Client
+    peer_drain_s: int = 0  # see Client
     needs_weights: bool = False
     reconnect_s: int = 0
     has_unmeshed: bool = False

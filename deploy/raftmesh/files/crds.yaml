@@ -8650,7 +8650,8 @@ spec:
                           type: string
                         idleTimeout:
                           description: The time after which a connection without traffic is closed; `0s` disables it. By default,
-                            1h, or 5m at the listeners of a builtin gateway.
+                            1h, or 5m at the listeners of a builtin gateway. A proxy may close its own pooled HTTP connections
+                            earlier.
                           type: string
                         http:
                           description: The timeouts of HTTP requests and connections. `0s` disables a timeout. The defaults
@@ -8738,7 +8739,8 @@ spec:
                           type: string
                         idleTimeout:
                           description: The time after which a connection without traffic is closed; `0s` disables it. By default,
-                            1h, or 5m at the listeners of a builtin gateway.
+                            1h, or 5m at the listeners of a builtin gateway. A proxy may close its own pooled HTTP connections
+                            earlier.
                           type: string
                         http:
                           description: The timeouts of HTTP requests and connections. `0s` disables a timeout. The defaults
@@ -8816,7 +8818,8 @@ spec:
                           type: string
                         idleTimeout:
                           description: The time after which a connection without traffic is closed; `0s` disables it. By default,
-                            1h, or 5m at the listeners of a builtin gateway.
+                            1h, or 5m at the listeners of a builtin gateway. A proxy may close its own pooled HTTP connections
+                            earlier.
                           type: string
                         http:
                           description: The timeouts of HTTP requests and connections. `0s` disables a timeout. The defaults

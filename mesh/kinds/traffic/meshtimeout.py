@@ -48,7 +48,7 @@ class PolicyConfig(Model):
     Attributes:
         connection_timeout: The time in which a connection must be established. By default, 5s.
         idle_timeout: The time after which a connection without traffic is closed; `0s` disables it. By default, 1h, or
-            5m at the listeners of a builtin gateway.
+            5m at the listeners of a builtin gateway. A proxy may close its own pooled HTTP connections earlier.
     """
 
     connection_timeout: Duration | None = None

@@ -124,6 +124,24 @@ async def test_a_revoked_instance_is_refused_and_its_service_goes_on(
     await shop.becomes(stolen, served=True)
 
 
+@pytest.mark.long
+async def test_a_caller_gives_up_an_idle_connection_before_the_drain_closes_it(shop: Shop) -> None:
+    shop.drain_time_s = 9.0
+    await shop.start({"meshServices": {"mode": "Exclusive"}, **MTLS})
+    web = shop.proxies["web"]
+    connections = "^cluster.*backend-v1.*upstream_cx_"
+    closed_by_server = await web.stat(f"{connections}destroy_remote$")
+    assert await web.stat(f"{connections}active$")
+    assert await raftmesh(shop, "revoke", "dataplane", "web-2", "--zone=default") == 0
+
+    async def is_closed() -> bool:
+        return not await web.stat(f"{connections}active$")
+
+    await eventually(is_closed, poll_s=0.1)
+    # A request could have been on its way on a connection that the server closes.
+    assert await web.stat(f"{connections}destroy_remote$") == closed_by_server
+
+
 async def test_a_revoked_server_gets_no_requests_and_holds_up_no_rotation(shop: Shop) -> None:
     await shop.start({"meshServices": {"mode": "Exclusive"}, **MTLS})
     assert await raftmesh(shop, "revoke", "dataplane", "backend-v2") == 0

@@ -15,6 +15,7 @@ from xds.envoy.messages import cluster, hcm, sockets
 
 KIB = 1024
 MIB = 1024 * KIB
+_SECOND_NS = 1_000_000_000
 
 # A peer that does not answer for 25 s is dead.
 TCP_KEEPALIVE = {
@@ -239,13 +240,18 @@ def _has_unix_socket(draft: Draft) -> bool:
     return any("pipe" in endpoint["endpoint"]["address"] for endpoint in endpoints)
 
 
-def complete_proxy_pool(draft: Draft, flow_control: FlowControl, *, pings: bool) -> None:
+def complete_proxy_pool(draft: Draft, flow_control: FlowControl, *, pings: bool, drain_s: int) -> None:
     """Complete the HTTP options of a cluster whose endpoints are in the mesh.
 
     Args:
         pings: Whether to send HTTP/2 pings. A gRPC server closes the connection of a client that sends them so often.
+        drain_s: The drain time of the servers, or 0 if it is unknown.
     """
     _complete_pool(draft, flow_control, seconds(POOL_IDLE_S))
+    if drain_s:
+        # A draining Envoy sends GOAWAY only with a response. It closes an idle connection without notice when the drain
+        # ends, and a request that is sent at that moment is lost. So the caller closes it first.
+        _limit_idle_time(draft, drain_s * _SECOND_NS * 2 // 3)
     if pings and (http2 := _http2_options(draft)) is not None:
         http2["connection_keepalive"] = CALLER_KEEPALIVE
 
@@ -275,9 +281,13 @@ def complete_application_pool(draft: Draft) -> None:
     complete_server_pool(draft, TO_APPLICATION)
     if _http2_options(draft) is None:
         # A local connection is cheap. A longer `idleTimeout` is meant for TCP ports, and would only lose requests.
-        idle = cluster.http_options(draft)["common_http_protocol_options"]["idle_timeout"]
-        if idle["seconds"] or idle["nanos"] > APPLICATION_POOL_IDLE_NS:
-            cluster.set_common_http(draft, idle_timeout=APPLICATION_POOL_IDLE_NS)
+        _limit_idle_time(draft, APPLICATION_POOL_IDLE_NS)
+
+
+def _limit_idle_time(draft: Draft, idle_ns_max: int) -> None:
+    idle = cluster.http_options(draft)["common_http_protocol_options"]["idle_timeout"]
+    if idle["seconds"] * _SECOND_NS + idle.get("nanos", 0) > idle_ns_max:
+        cluster.set_common_http(draft, idle_timeout=idle_ns_max)
 
 
 def keep_http_version(draft: Draft) -> None:

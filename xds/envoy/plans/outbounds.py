@@ -78,6 +78,7 @@ def profile_of(
         kafka=client.kafka_filter,
         counting=client.counting,
         caps_rto=client.caps_rto,
+        peer_drain_s=client.peer_drain_s,
         lean_stats=client.lean_stats,
         verifies_instances=client.verifies_instances,
         direct=services_open_to(ctx, facts.mesh, facts.services),

@@ -11,6 +11,7 @@ from typing import Any
 
 from mesh.formats.log_formats import log_dirs_of
 from xds.config_source import NodeInfo
+from xds.ecds.drains import drain_time_in
 from xds.model.inputs.client import Client, OtelSettings, Redirect
 
 DEFAULT_WORK_DIR = "/tmp"
@@ -52,6 +53,7 @@ def client_of(
         log_dirs=log_dirs_of(metadata, log_dirs),
         otel=_otel(metadata),
         spire_socket=_text(metadata, "spireAgent.socketPath"),
+        drain_time_s=drain_time_in(metadata),
     )
 
 

@@ -125,6 +125,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     log_dirs: tuple[str, ...] = ()
     direct: tuple[str, ...] = ()
     caps_rto: bool = False  # see Client
+    peer_drain_s: int = 0  # see Client
     proxyless: bool = False
     namespace_tags: Pairs = ()
     networks: tuple[str, ...] = ()
@@ -336,6 +337,7 @@ def _backend(
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
         caps_rto=profile.caps_rto,
+        peer_drain_s=profile.peer_drain_s,
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, port.protocol),
         remote=facts.kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
@@ -491,6 +493,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
         caps_rto=profile.caps_rto,
+        peer_drain_s=profile.peer_drain_s,
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, protocol),
         remote=bool(other_zones(ctx, profile.zone)),
@@ -521,6 +524,7 @@ def outside_backend_items(ctx: Context, profile: Profile, cluster: str, record: 
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
         caps_rto=profile.caps_rto,
+        peer_drain_s=profile.peer_drain_s,
         has_unmeshed=True,
     )
     backend, place = _with_fallbacks(profile, backend, locality_of(profile, policies), is_local=True)

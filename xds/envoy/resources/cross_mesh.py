@@ -86,6 +86,7 @@ def _items(
         ),
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         caps_rto=profile.caps_rto,
+        peer_drain_s=profile.peer_drain_s,
         log_dirs=profile.log_dirs,
         tls_config=profile.tls_config,
     )

@@ -43,7 +43,9 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
         # A gRPC server closes the connection of a client that pings it often.
         transparency.detect_dead_servers(draft)
     elif is_http(backend.protocol):
-        transparency.complete_proxy_pool(draft, _flow_control(backend), pings=not _may_be_proxyless(backend))
+        transparency.complete_proxy_pool(
+            draft, _flow_control(backend), pings=not _may_be_proxyless(backend), drain_s=backend.peer_drain_s
+        )
     elif backend.http2 is None:
         # A gateway may route requests to a TCP port, whose sidecar passes the connections on to the application.
         transparency.complete_server_pool(draft, transparency.AT_GATEWAY)

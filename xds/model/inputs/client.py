@@ -120,6 +120,7 @@ class Client:
     spire_socket: str = ""
     log_dirs: tuple[str, ...] = ()
     demand: Demand = NO_DEMAND
+    drain_time_s: int = 0
 
     @property
     def can_ask(self) -> bool:
@@ -223,6 +224,12 @@ class Client:
     def resumes_sessions(self) -> bool:
         """Whether its mTLS resumes sessions. Turning that off later would drain its listeners (ADR 260)."""
         return FULL_HANDSHAKE_FEATURE not in self.features
+
+    @property
+    def peer_drain_s(self) -> int:
+        """The drain time that it expects of the proxies that it calls, which is its own; 0 if it expects none."""
+        # The bootstrap of an earlier release lacks this feature, and an upgrade must not replace its clusters.
+        return self.drain_time_s if FULL_HANDSHAKE_FEATURE in self.features else 0
 
     @property
     def shares_parts(self) -> bool:
