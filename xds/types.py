@@ -39,6 +39,7 @@ class Encoded(NamedTuple):
     fallback: of an assignment with the suffix CHECKED, the one for a client that cannot begin the checks.
     split: of a listener for application traffic, its form for a client with filter discovery.
     head: of a listener that equal proxies share, the fields of one proxy. `body` begins with them; `frame` lacks them.
+    trust: of a secret with CAs, the clients that these admit.
     """
 
     name: str
@@ -49,6 +50,7 @@ class Encoded(NamedTuple):
     fallback: Encoded | None = None
     split: SplitListener | None = None
     head: bytes = b""
+    trust: Trust | None = None
 
     @property
     def body(self) -> bytes:
@@ -108,6 +110,17 @@ class Access(NamedTuple):
 
     token: str
     condition: bytes
+
+
+class Trust(NamedTuple):
+    """The clients that the CAs of a secret admit (xds/ecds/trust.py).
+
+    Attributes:
+        revocable: Those of them whose connections are drained if the next version no longer admits them.
+    """
+
+    admitted: Access
+    revocable: Access
 
 
 @dataclass(frozen=True, slots=True)
