@@ -10,6 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from xds import proto
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
@@ -17,6 +19,7 @@ from xds.envoy.plans.patched import patched_resource
 from xds.envoy.policies import meshtls, permission
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.gateway.destinations import ORIGIN
+from xds.envoy.resources.inbound import choice_of
 from xds.model.identity import permissions
 from xds.model.inbound import Inbound
 from xds.model.inputs.client import Client
@@ -77,7 +80,7 @@ class Paths:
                 continue
             key = ("Dataplane", mesh, name)
             for item in plan.items:
-                if item.type_url == LISTENER and isinstance(inbound := _model(item), Inbound):
+                if item.type_url == LISTENER and (inbound := _inbound(engine, item)) is not None:
                     self.inbounds[inbound.facts.advertised, inbound.facts.port] = Server(key, inbound)
             if (paths := shared.get(plan.groups)) is None:
                 items = [item for group in plan.groups for item in _result(engine, group) or ()]
@@ -125,6 +128,17 @@ def _model(item: Item) -> object:
     """The value from which a resource is derived."""
     query: Any = item.query.args[0] if item.query.derivation is patched_resource else item.query
     return query.args[0] if query.args else None
+
+
+def _inbound(engine: Engine, item: Item) -> Inbound | None:
+    """The inbound of a listener, with its current policies."""
+    inbound = _model(item)
+    if not isinstance(inbound, Inbound):
+        return None
+    if (choice := choice_of(item.query)) is None:
+        return inbound
+    common: Inbound = engine.result(choice).args[0]
+    return replace(common, facts=inbound.facts)
 
 
 def _upstreams(engine: Engine, items: list[Item]) -> dict[str, Upstream]:

@@ -7,18 +7,13 @@ of the choice. The scheduler treats that like a changed group, so a listener nev
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import cast
 
 from xds.engine import Engine, Query
 from xds.envoy.plans.sidecar import ProxyPlan
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.derived_layers import DerivedLayers
 from xds.envoy.resources.backends import Item
-from xds.envoy.resources.inbound import instance_listener
-
-
-def _choice_of(item: Item) -> Query | None:
-    return cast(Query, item.query.args[1]) if item.query.derivation is instance_listener else None
+from xds.envoy.resources.inbound import choice_of
 
 
 def _items_of(plan: ProxyPlan | None) -> tuple[Item, ...]:
@@ -27,7 +22,8 @@ def _items_of(plan: ProxyPlan | None) -> tuple[Item, ...]:
 
 def choices_in(plan: ProxyPlan | None) -> list[Query]:
     """Return the distinct choices that a plan's listeners follow."""
-    return list(dict.fromkeys(filter(None, map(_choice_of, _items_of(plan)))))
+    choices = (choice_of(item.query) for item in _items_of(plan))
+    return list(dict.fromkeys(filter(None, choices)))
 
 
 class Instances:
@@ -63,13 +59,13 @@ class Instances:
         """Give the current listener of a choice to its proxies."""
         for proxy in self._followers[choice]:
             # Its other listeners stay, because their next versions may not be derived yet.
-            changed = self.resolved(item for item in _items_of(proxy.plan) if _choice_of(item) == choice)
+            changed = self.resolved(item for item in _items_of(proxy.plan) if choice_of(item.query) == choice)
             self._layers.set_items(proxy.own, (*changed, *proxy.own.items.values()))
 
     def resolved(self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield the items with the shared listeners that they stand for now."""
         for item in items:
-            if (choice := _choice_of(item)) is None:
+            if (choice := choice_of(item.query)) is None:
                 yield item
             # A choice fails only together with the plan, whose fallback follows no choice.
             elif (query := self._layers.value(choice)) is not None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 from msgspec.structs import replace
 
 from mesh.naming import ALPN_CHECK, TRUST_BUNDLE_SECRET, contextual
@@ -111,6 +113,11 @@ def instance_listener(ctx: Context, inbound: Inbound, choice: Query) -> Encoded:
         choice: Derives the query of the current `shared_listener`.
     """
     return with_own_fields(ctx.derive(ctx.derive(choice)), own_fields(ctx, inbound))
+
+
+def choice_of(listener: Query) -> Query | None:
+    """Return the choice of an `instance_listener`; None for any other query."""
+    return cast(Query, listener.args[1]) if listener.derivation is instance_listener else None
 
 
 def common_part(inbound: Inbound) -> Inbound:
