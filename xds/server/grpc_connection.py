@@ -85,6 +85,7 @@ class GrpcConnection(asyncio.Protocol):
         self._deposit_s = 0.0  # CPU time that the address has paid in advance for a call
         self._owed_s = limits.HANDSHAKE_CPU_S  # charged to the address; refunded on authentication
         self._fresh_until = -math.inf
+        self._has_called = False  # since it last authenticated
         self.h2 = H2Server()
         self.calls: dict[int, Call] = {}
         self.blocked: dict[Call, None] = {}
@@ -144,6 +145,7 @@ class GrpcConnection(asyncio.Protocol):
         self._proxies[proxy] = self._proxies.get(proxy, 0) + 1
         self._budgets.addresses.spend(self._network, -self._owed_s)
         self._owed_s = self._deposit_s = 0.0
+        self._has_called = False
         self._hold()
 
     def released(self, proxy: str) -> None:
@@ -190,7 +192,12 @@ class GrpcConnection(asyncio.Protocol):
     def _is_fresh(self) -> bool:
         """Whether the turn of its TLS handshake still covers this connection's work."""
         is_cheap = not self._proxies and self._owed_s < limits.FRESH_CONNECTION_CPU_S
-        return is_cheap and self._loop.time() < self._fresh_until
+        return is_cheap and not self._is_heavy() and self._loop.time() < self._fresh_until
+
+    def _is_heavy(self) -> bool:
+        """Whether this connection has had its chance, and so waits behind the others of its address."""
+        was_refused = self._has_called and not self.calls
+        return was_refused or self._owed_s > limits.CONNECTION_HEAVY_CPU_S
 
     def _hold(self) -> None:
         """Update the memory charged for this connection, and close the oldest connections if a budget is exceeded.
@@ -218,9 +225,7 @@ class GrpcConnection(asyncio.Protocol):
                 self._postponed = data[start:]
                 self._transport.pause_reading()
                 if is_overdrawn:
-                    budget.defer(
-                        account, self._continue, is_heavy=self._owed_s > limits.CONNECTION_HEAVY_CPU_S
-                    )
+                    budget.defer(account, self._continue, is_heavy=self._is_heavy())
                 else:
                     self._loop.call_later(limits.CONNECTION_SLICE_S, self._continue)
                 break
@@ -301,6 +306,7 @@ class GrpcConnection(asyncio.Protocol):
             self.spend(limits.CALL_DEPOSIT_CPU_S)
             self._deposit_s = limits.CALL_DEPOSIT_CPU_S
         self.spend(limits.CALL_CPU_S)
+        self._has_called = not self._proxies
         self._on_call(headers.get(":path", ""), call)
 
     def _resume_calls(self) -> None:

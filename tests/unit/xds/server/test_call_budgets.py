@@ -241,3 +241,17 @@ async def test_a_client_gets_turns_although_a_flood_always_comes_after_it() -> N
             budget.defer("shared", partial(serve, client))
         await asyncio.sleep(0.02)
     assert served.count("proxy") > len(served) / 10
+
+
+@virtual
+async def test_a_refused_call_ends_the_turn_of_its_connection() -> None:
+    server = server_of()
+    client = Client(cast("GrpcConnection", server.protocol("10.0.0.1")), has_tls=True)
+    server.budgets.addresses.spend("10.0.0.1", limits.UNAUTHENTICATED_CPU_BURST_S + 0.05)
+    for stream in (1, 3):
+        client.h2.send_headers(stream, [*HEADERS[:3], (":path", LOAD), ("authorization", "wrong")])
+        client.h2.send_data(stream, load_request("a"))
+        client.flush()
+        await asyncio.sleep(0.01)
+    assert [event.stream_id for event in client.got(events.StreamEnded)] == [1]
+    await server.stop(0)
