@@ -5,7 +5,6 @@ Waking up costs more than most of what a replica does then, because its code and
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from functools import partial
 
@@ -40,9 +39,7 @@ class Ticker:
 
     def schedule(self, idle_s: float) -> None:
         """Tick after TICK_S, or later if nothing is due for `idle_s` seconds."""
-        # A member without peers has no deadlines, and only ticks for its upkeep.
-        longest_s = self._idle_tick_s * (2 if math.isinf(idle_s) else 1)
-        delay_s = max(TICK_S, min(idle_s + _SLACK_S, longest_s))
+        delay_s = max(TICK_S, min(idle_s + _SLACK_S, self._idle_tick_s))
         self._is_idle = delay_s > TICK_S
         self._timer += 1
         self._driver.later(delay_s, partial(self._fire, self._timer, self._driver.clock(), delay_s))
