@@ -24,7 +24,8 @@ from bench.zones.control_planes import a_durable_zone, kuma
 from tests.support.peers.documents import INSTANCES
 
 SIZES, QUICK = "300,1000", "20"
-RUNS, TURNS = 3, 5
+# With five turns, the ratios of a change varied by a fifth between runs.
+RUNS, TURNS = 3, 15
 OURS, FORMER, KUMA, ISTIOD = "raftmesh", "the other build", "Kuma", "istiod"
 
 
