@@ -51,7 +51,7 @@ _DECLARED: dict[str, tuple[Any, ...]] = {
     rf"{_FILTER}/(idleTimeout|streamIdleTimeout|commonHttpProtocolOptions/idleTimeout)": ("0s",),
     r"passthrough.*/route/timeout": ("0s",),
     # Connection pools, and failures that can be retried.
-    rf"{_POOL}/commonHttpProtocolOptions/idleTimeout": ("0s", "0.500s", "3600s"),
+    rf"{_POOL}/commonHttpProtocolOptions/idleTimeout": ("0s", "0.500s", "20s", "3600s"),
     rf"Cluster/(localhost:|self_inbound)[^/]*{_POOL}/commonHttpProtocolOptions/idleTimeout": _ANY,
     rf"{_FILTER}/(localReplyConfig|earlyHeaderMutationExtensions)(/.*)?": _ANY,
     r"/responseHeadersToRemove/\d+": (RETRIABLE_HEADER, FAILING_HEADER),

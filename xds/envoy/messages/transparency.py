@@ -248,7 +248,9 @@ def complete_proxy_pool(draft: Draft, flow_control: FlowControl, *, pings: bool,
         drain_s: The drain time of the servers, or 0 if it is unknown.
     """
     _complete_pool(draft, flow_control, seconds(POOL_IDLE_S))
-    if drain_s:
+    idle = cluster.http_options(draft)["common_http_protocol_options"]["idle_timeout"]
+    # Any value but the default is the choice of a policy.
+    if drain_s and idle["seconds"] == POOL_IDLE_S:
         # A draining Envoy sends GOAWAY only with a response. It closes an idle connection without notice when the drain
         # ends, and a request that is sent at that moment is lost. So the caller closes it first.
         _limit_idle_time(draft, drain_s * _SECOND_NS * 2 // 3)
