@@ -1,4 +1,4 @@
-"""One mesh's life, from a single replica to two zones, from the wheel and under traffic.
+"""One mesh's life, from a single replica to two zones, from the files of a release and under traffic.
 
 The commands come from the documentation. Tokens and versions are substituted, and the proxies of the federation guides
 get the two flags of docs/start/services.md. No request may fail, and `doctor` must become clean after each step.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import platform
 import shutil
 import signal
 import sys
@@ -20,22 +21,30 @@ from pathlib import Path
 import pytest
 
 from chaos.commands import missing, run
+from chaos.harness import kit
 from chaos.harness.namespaces import Network
 from chaos.harness.traffic import Request, Traffic, request
 from chaos.waiting import eventually
 from tests.support.howto.hosts import (
-    INSTALLATION,
     OUTPUT_S,
     Host,
-    install,
+    install_tarball,
+    install_wheel,
     next_release,
     version_of,
-    with_version,
 )
 from tests.support.howto.pages import BLOCK_S, block_in, command_in
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.long]
+MISSING = missing(["unshare", "ip", "iptables", "curl", "micromamba"])
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.envoy,
+    pytest.mark.long,
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to create namespaces"),
+    pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}"),
+    pytest.mark.skipif(platform.machine() != "x86_64", reason="the packages are for x86-64"),
+]
 
 CLUSTER = "start/cluster.md"
 SERVICES = "start/services.md"
@@ -44,6 +53,7 @@ FEDERATION = "howto/federation.md"
 FAILOVER = "howto/zone-failover.md"
 UPGRADE = "howto/upgrade.md"
 BACKUP = "operations/backup.md"
+KEY_ROTATION = "security/key-rotation.md"
 
 # The outbounds of these pages. The sample application responds with its host's name, `east` or `west`.
 TO_OWN_ZONE = 10001
@@ -62,15 +72,19 @@ class Journey:
 
     Attributes:
         version: The version that new hosts get.
+        first_tree: The sources of the version before the upgrade, with its documentation.
         hosts: All hosts by name, including the dead ones.
         replicas: The running replicas' hosts, by the name of their cluster.
         traffic: All traffic since the beginning.
         flowing: The traffic that is being sent, by the caller's host name and outbound port.
     """
 
-    def __init__(self, directory: Path, network: Network, version: str, next_version: str) -> None:
+    def __init__(
+        self, directory: Path, network: Network, first_tree: Path, version: str, next_version: str
+    ) -> None:
         self.directory = directory
         self.network = network
+        self.first_tree = first_tree
         self.version = version
         self.next_version = next_version
         self.hosts: dict[str, Host] = {}
@@ -165,8 +179,8 @@ async def join_replicas(journey: Journey, page: str, *names: str) -> None:
 
 
 async def start_application(journey: Journey, host: Host) -> None:
-    activate = with_version(command_in(INSTALLATION, "activate"), journey.version)
-    await host.start(APPLICATION, f"{activate}; {command_in(FEDERATION, 'demo.service')}")
+    path = f"/opt/raftmesh-{journey.version}/bin:$PATH"
+    await host.start(APPLICATION, f"PATH={path}; {command_in(FEDERATION, 'demo.service')}")
 
 
 async def start_proxy(host: Host, name: str, command: str, token: str = "") -> None:
@@ -254,7 +268,8 @@ async def both_join_global(journey: Journey) -> None:
 
 
 async def calls_across_zones(journey: Journey) -> None:
-    await journey.hosts["global"].shell(block_in(FEDERATION, "MeshTrafficPermission"))
+    # Releases differ in the commands that allow a caller.
+    await journey.hosts["global"].shell(block_in(FEDERATION, "probe", journey.first_tree))
     await start_probe_in_east(journey, "east-probe", FEDERATION)
     await start_proxy(journey.hosts["west"], "probe", command_in(FEDERATION, "dp run probe"))
     await journey.call("east-probe", TO_WEST, "west")
@@ -334,6 +349,10 @@ async def a_zone_lost_for_good(journey: Journey) -> None:
     await journey.hosts["global"].shell(block_in(FAILOVER, "zone remove"))
 
 
+async def new_keys(journey: Journey) -> None:
+    await journey.replicas["east"][0].shell(f"{command_in(KEY_ROTATION, 'rotate-keys')} --yes")
+
+
 STEPS = (
     one_replica,
     two_services,
@@ -348,31 +367,48 @@ STEPS = (
     upgraded_proxies,
     a_backup_and_a_restore,
     a_zone_lost_for_good,
+    new_keys,
 )
 
 
-async def build_wheel(directory: Path) -> Path:
-    if given := os.environ.get("WHEEL"):
-        return Path(given)
+async def build_wheel(tree: Path, directory: Path) -> Path:
     await run(
-        str(ROOT / "scripts/wheel.sh"), str(directory), timeout_s=BLOCK_S, environ={"PYTHON": sys.executable}
+        str(tree / "scripts/wheel.sh"), str(directory), timeout_s=BLOCK_S, environ={"PYTHON": sys.executable}
     )
     return next(directory.glob("*.whl"))
 
 
-async def test_from_one_replica_to_two_zones(tmp_path: Path) -> None:
-    if os.geteuid() or missing(["unshare", "ip", "iptables", "curl"]):
-        pytest.skip("needs unshare, ip, iptables, curl and root, to create namespaces")
-    wheel = await build_wheel(tmp_path)
-    next_wheel = next_release(wheel, tmp_path)
-    await asyncio.gather(install(wheel, tmp_path), install(next_wheel, tmp_path))
+@pytest.fixture
+async def wheel(tmp_path: Path) -> Path:
+    """The wheel that `make release` names, or else that of this checkout."""
+    return Path(os.environ.get("WHEEL") or await build_wheel(ROOT, tmp_path / "built"))
 
-    print(f"\nThe hosts' logs are in {tmp_path}.\n" + ROW.format("step", "seconds", "requests", "failures"))
+
+async def take_all_steps(directory: Path, first_tree: Path, first_wheel: Path, next_wheel: Path) -> None:
+    versions = version_of(first_wheel), version_of(next_wheel)
+    print(f"\nFrom {' to '.join(versions)}. The hosts' logs are in {directory}.")
+    print(ROW.format("step", "seconds", "requests", "failures"))
     async with Network(0) as network:
-        journey = Journey(tmp_path, network, version_of(wheel), version_of(next_wheel))
+        journey = Journey(directory, network, first_tree, *versions)
         try:
             for step in STEPS:
                 await journey.take(step)
         finally:
             await journey.close()
     journey.check_requests()
+
+
+async def test_from_one_replica_to_two_zones(tmp_path: Path, wheel: Path) -> None:
+    next_wheel = next_release(wheel, tmp_path)
+    await asyncio.gather(install_tarball(wheel, tmp_path), install_wheel(next_wheel, tmp_path))
+    await take_all_steps(tmp_path, ROOT, wheel, next_wheel)
+
+
+async def test_with_an_upgrade_from_the_newest_release(tmp_path: Path, wheel: Path) -> None:
+    former_tree = await kit.former_tree()
+    former_wheel = await build_wheel(former_tree, tmp_path / "former")
+    # Between releases, the checkout still has the version of the last one.
+    if version_of(wheel) == version_of(former_wheel):
+        wheel = next_release(wheel, tmp_path)
+    await asyncio.gather(install_wheel(former_wheel, tmp_path), install_tarball(wheel, tmp_path))
+    await take_all_steps(tmp_path, former_tree, former_wheel, wheel)

@@ -22,7 +22,7 @@ from chaos.harness.namespaces import Network
 from chaos.harness.systemd import SystemdMachine
 from chaos.harness.traffic import Traffic, request
 from chaos.waiting import eventually
-from tests.support.howto.hosts import INSTALLATION, next_release, version_of, with_version
+from tests.support.howto.hosts import BUILD_S, INSTALLATION, next_release, version_of, with_version
 from tests.support.howto.pages import command_in
 from tests.support.packet_filters import needs_redirection
 from tests.support.paths import ROOT
@@ -37,7 +37,6 @@ pytestmark = [
     pytest.mark.skipif(platform.machine() != "x86_64", reason="the packages are for x86-64"),
 ]
 
-BUILD_S = 900
 PORT = 8080
 # The database of rpm is empty on Debian, so it cannot check dependencies.
 INSTALL = {"deb": "dpkg --install", "rpm": "rpm --upgrade --nodeps"}

@@ -7,6 +7,7 @@ import hashlib
 import os
 import re
 import shutil
+import sys
 import zipfile
 from pathlib import Path
 
@@ -17,9 +18,11 @@ from chaos.harness.namespaces import Network
 from chaos.trials import RigFailed
 from chaos.waiting import eventually
 from tests.support.howto.pages import BLOCK_S, command_in, matches
+from tests.support.paths import ROOT
 
 OUTPUT_S = 180
 POLL_S = 3
+BUILD_S = 900
 INSTALLATION = "start/installation.md"
 SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 # /tmp is the last one, because mounting it hides the directories of all hosts.
@@ -57,7 +60,7 @@ def next_release(wheel: Path, directory: Path) -> Path:
     return path
 
 
-async def install(wheel: Path, directory: Path) -> None:
+async def install_wheel(wheel: Path, directory: Path) -> None:
     """Install a wheel as documented, once for all hosts of `directory`, which cannot reach a package index."""
     download = directory / wheel.stem
     download.mkdir()
@@ -72,6 +75,19 @@ async def install(wheel: Path, directory: Path) -> None:
     environ = {"PATH": SYSTEM_PATH, "PYTHONPATH": ""}
     command = with_mounts({"/opt": directory / "opt"}, ["sh", "-ec", script])
     await run(*command, timeout_s=BLOCK_S, environ=environ)
+
+
+async def install_tarball(wheel: Path, directory: Path) -> None:
+    """Unpack the tarball that a release has beside its wheel, or else build what that would contain."""
+    opt = directory / "opt"
+    opt.mkdir(exist_ok=True)
+    name = f"raftmesh-{version_of(wheel)}"
+    if wheel.with_name(f"{name}-linux-x86_64.tar.gz").exists():
+        script = f"cd {wheel.parent}; {command_in(INSTALLATION, 'tar -x')}"
+        command = with_mounts({"/opt": opt}, ["sh", "-ec", script])
+    else:
+        command = [str(ROOT / "scripts/package/tree.sh"), str(wheel), str(opt / name)]
+    await run(*command, timeout_s=BUILD_S, environ={"PYTHON": sys.executable})
 
 
 class Host(Machine):

@@ -55,9 +55,9 @@ def steps(text: str) -> Iterator[Step]:
             yield Step(*each.split("\n", 1))
 
 
-def block_in(page: str, fragment: str) -> str:
+def block_in(page: str, fragment: str, tree: Path = ROOT) -> str:
     """Return the first step of a page below docs/ that contains the fragment."""
-    for step in steps((ROOT / "docs" / page).read_text()):
+    for step in steps((tree / "docs" / page).read_text()):
         if fragment in step.script:
             return step.script
     raise AssertionError(f"docs/{page} has no block with {fragment!r}")
