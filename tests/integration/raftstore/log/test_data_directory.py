@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from raftmesh.demo.launcher import replica_command
+from raftstore import build
 from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
 from raftstore.log import RealDisk, Wal, verify
 from raftstore.log.data_directory import DataDir, Meta, read_meta
@@ -157,9 +158,9 @@ def test_a_backup_of_cluster_version_2_is_refused(tmp_path: Path) -> None:
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.parametrize("version", [3])
+@pytest.mark.parametrize("version", range(build.OLDEST_VERSION, build.VERSION + 1))
 def test_a_data_directory_of_every_format_opens(tmp_path: Path, version: int) -> None:
-    """Each fixture was written once, by tests/fixtures/make_datadir.py: version 3 with release 0.3.0."""
+    """Each fixture was written once, by tests/fixtures/make_datadir.py, with the release that introduced it."""
     path = tmp_path / "data"
     shutil.copytree(FIXTURES / f"datadir-v{version}", path)
     report = verify(path / "wal")
