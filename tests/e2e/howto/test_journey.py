@@ -87,6 +87,7 @@ class Journey:
         self.first_tree = first_tree
         self.version = version
         self.next_version = next_version
+        self.is_upgrading = False
         self.hosts: dict[str, Host] = {}
         self.replicas: dict[str, list[Host]] = {"east": [], "west": [], "global": []}
         self.traffic: list[Traffic] = []
@@ -125,13 +126,22 @@ class Journey:
             for hosts in self.replicas.values():
                 # Any replica checks its whole cluster; the newest one is the most likely to lack something.
                 if hosts:
-                    await hosts[-1].expect(command_in(CLUSTER, "raftmesh doctor"), "0 errors, 0 warnings\n")
+                    await self.until_healthy(hosts[-1])
         finally:
             requests = sum(len(traffic.requests) for traffic in self.traffic) - earlier_requests
             failures = sum(len(traffic.failures()) for traffic in self.traffic)
             seconds = round(time.monotonic() - began_at)
             print(ROW.format(step.__name__.replace("_", " "), seconds, requests, failures), flush=True)
         self.check_requests()
+
+    async def until_healthy(self, host: Host) -> None:
+        doctor = command_in(CLUSTER, "raftmesh doctor")
+        if self.is_upgrading:
+            # The guide announces this reminder. Any other warning would remain as a row.
+            without_reminders = "grep -v -e ^STATUS -e 'the upgrade is not finished'"
+            await host.expect(f"{doctor} | {without_reminders}", "0 errors, …\n")
+        else:
+            await host.expect(doctor, "0 errors, 0 warnings\n")
 
     def check_requests(self) -> None:
         failed = [traffic.summary() for traffic in self.traffic if traffic.failures()]
@@ -295,6 +305,7 @@ async def upgraded_replicas(journey: Journey) -> None:
     for cluster in journey.replicas:
         await journey.at(cluster, UPGRADE, "raftmesh backup")
     journey.version = journey.next_version
+    journey.is_upgrading = True
     for host in journey.hosts.values():
         await host.use_version(journey.version)
     for cluster, hosts in journey.replicas.items():
@@ -313,6 +324,7 @@ async def upgraded_proxies(journey: Journey) -> None:
     for cluster, hosts in journey.replicas.items():
         await hosts[0].expect(outdated, f"no proxy is older than raftmesh {journey.version}…\n")
         await journey.at(cluster, UPGRADE, "finish-upgrade")
+    journey.is_upgrading = False
 
 
 async def a_backup_and_a_restore(journey: Journey) -> None:
