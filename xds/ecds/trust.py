@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from mesh.formats.pem import public_keys_in
 from xds.ecds.access import access_of
-from xds.ecds.conditions import any_of
+from xds.ecds.conditions import Condition, all_of, any_of
 from xds.ecds.split import METADATA, SERVER_TLS
 from xds.encode import encode, version_of
 from xds.proto import msg_of_url, unpack_any
-from xds.types import LISTENER, Access, Encoded, Trust
+from xds.types import LISTENER, Encoded, Trust
 
 
 def trust_of(bundles: Mapping[str, bytes], spared: Collection[str]) -> Trust:
@@ -19,15 +19,22 @@ def trust_of(bundles: Mapping[str, bytes], spared: Collection[str]) -> Trust:
 
     Args:
         bundles: The certificates (PEM) of each trust domain.
-        spared: The domains whose CAs can be removed without a drain.
+        spared: The domains whose CAs can be removed without a drain, as long as one of them stays.
     """
+    by_domain = {domain: _signed_by_each(domain, bundle) for domain, bundle in sorted(bundles.items())}
+    admitted = any_of(map(any_of, by_domain.values()))
+    # "Signed by all of them" loses access only when none is left. The proxy has then missed a later rotation, which
+    # may have been one with a drain.
+    revocable = any_of(
+        all_of(signed) if signed and domain in spared else any_of(signed)
+        for domain, signed in by_domain.items()
+    )
+    return Trust(access_of(admitted), access_of(revocable))
+
+
+def _signed_by_each(domain: str, bundle: bytes) -> list[Condition]:
     # Only the key counts, so that renewing a CA's certificate closes nothing.
-    keys = {(domain, key) for domain, bundle in bundles.items() for key in public_keys_in(bundle)}
-    return Trust(_signed_by(keys), _signed_by((domain, key) for domain, key in keys if domain not in spared))
-
-
-def _signed_by(keys: Iterable[tuple[str, bytes]]) -> Access:
-    return access_of(any_of(["opaque", version_of(domain.encode() + key)] for domain, key in sorted(keys)))
+    return [["opaque", version_of(domain.encode() + key)] for key in sorted(set(public_keys_in(bundle)))]
 
 
 def ca_secrets_of(encoded: Encoded) -> list[str]:

@@ -86,6 +86,11 @@ def test_a_routine_rotation_and_a_renewal_drain_nothing(how: Any) -> None:
     assert how(server, OLD) == INBOUNDS
 
 
+def test_a_proxy_that_left_during_a_routine_rotation_and_missed_the_next_one_drains() -> None:
+    server = Server(ca_secret(NAME, OLD_CA + NEW_CA, is_spared=True))
+    assert server.reconnect(ca_secret(NAME, root("third").certificate)) == INBOUNDS
+
+
 def test_the_drain_begins_only_when_the_old_ca_is_refused() -> None:
     server = Server(BOTH)
     responses = server.responses_to(NEW)
