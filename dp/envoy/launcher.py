@@ -238,9 +238,9 @@ class Launcher:
             command = {"command": command_line(self._binary, STANDARD_INPUT, options)}
             # A running Envoy cannot take other flags, so it is replaced even if the version number has stayed.
             flags = {"runtimeFlags": flags_for(release_of(self._version))}
-            self._request = request_id(
-                bootstrap_request(options, "", self._version) | relayed | command | flags
-            )
+            # A running Envoy follows a CA that the replicas have announced, so only the configured one counts.
+            request = bootstrap_request(replace(options, replicas=None), "", self._version)
+            self._request = request_id(request | relayed | command | flags)
 
     async def _fetched(self, timeout_s: float) -> Bootstrap:
         """The control plane's response. If there is none, the error may be in the Dataplane: BadInput names it."""

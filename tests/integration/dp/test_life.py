@@ -22,6 +22,7 @@ import yaml
 from aiohttp import web
 
 from chaos.waiting import eventually
+from dp.control_plane import REPLICAS_PATH
 from dp.envoy.runtime_flags import FLAGS
 from dp.http.client import Address, Failed, Response, request_async
 from dp.ports import free_ports
@@ -54,11 +55,14 @@ class Application:
 class Proxy:
     """Runners of one proxy, one after the other."""
 
-    def __init__(self, directory: Path, control_plane: str) -> None:
+    def __init__(self, directory: Path, control_plane: str, ca_path: Path) -> None:
         self.directory = directory
         self.application = Application()
         self.inbound, self.probes = free_ports(2)
         self.output: socket.socket | None = None
+        self.ca_path = ca_path
+        self.access_flags = ["--skip-verify"]
+        self.announced_ca = ""
         self._control_plane = control_plane
         self._running: list[asyncio.subprocess.Process] = []
 
@@ -69,7 +73,15 @@ class Proxy:
         return process
 
     async def start(self, *more: str) -> asyncio.subprocess.Process:
-        flags = ["--cp-address", self._control_plane, "--skip-verify", "--name", "web", "--concurrency", "1"]
+        flags = [
+            "--cp-address",
+            self._control_plane,
+            *self.access_flags,
+            "--name",
+            "web",
+            "--concurrency",
+            "1",
+        ]
         flags += ["--work-dir", str(self.directory), "--readiness-port", str(self.probes)]
         command = [
             sys.executable,
@@ -150,11 +162,17 @@ async def ends(process: asyncio.subprocess.Process) -> tuple[int, float]:
 @pytest.fixture
 async def proxy(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Proxy]:
     async def answer(request: web.Request) -> web.Response:
+        if request.path == REPLICAS_PATH:
+            listing = {"addresses": [str(request.url.origin())], "refreshIn": 1}
+            return web.json_response(listing | {"ca": made.announced_ca, "caVersion": 1})
         asked = json.loads(await request.text())
         return web.Response(text=bootstrap(asked["workdir"], made.inbound, port))
 
-    async with serving(answer, make_certificate(tmp_path_factory.mktemp("cp"))) as control_plane:
-        made = Proxy(tmp_path_factory.mktemp("p"), f"https://{HOST}:{control_plane}")
+    certificate = make_certificate(tmp_path_factory.mktemp("cp"))
+    async with serving(answer, certificate) as control_plane:
+        made = Proxy(
+            tmp_path_factory.mktemp("p"), f"https://{HOST}:{control_plane}", Path(certificate.cert_path)
+        )
         made.directory.chmod(0o700)
         async with serving(made.application.answer) as port:
             yield made
@@ -307,6 +325,23 @@ async def test_envoy_goes_on_when_its_runner_is_killed(proxy: Proxy) -> None:
     runner.kill()
     await runner.wait()
     await until(lambda: proxy.envoy() == 0)
+
+
+@pytest.mark.long
+async def test_envoy_is_adopted_after_the_replicas_have_announced_a_ca(proxy: Proxy, tmp_path: Path) -> None:
+    proxy.access_flags = ["--discover-replicas", f"--ca-cert-file={proxy.ca_path}", f"--state-dir={tmp_path}"]
+    proxy.announced_ca = proxy.ca_path.read_text() + Path(make_certificate(tmp_path).cert_path).read_text()
+    runner = await proxy.run("--keep-envoy")
+    assert runner.stderr is not None
+    await asyncio.wait_for(runner.stderr.readuntil(b"its CA has changed"), PATIENCE_S)
+    pid = proxy.envoy()
+    runner.kill()
+    await runner.wait()
+
+    runner = await proxy.run("--keep-envoy")
+    assert runner.stderr is not None
+    logged = await asyncio.wait_for(runner.stderr.readuntil(b"envoy is live"), PATIENCE_S)
+    assert f"adopting process {pid}," in logged.decode()
 
 
 @pytest.mark.slow
