@@ -73,15 +73,8 @@ class Proxy:
         return process
 
     async def start(self, *more: str) -> asyncio.subprocess.Process:
-        flags = [
-            "--cp-address",
-            self._control_plane,
-            *self.access_flags,
-            "--name",
-            "web",
-            "--concurrency",
-            "1",
-        ]
+        flags = ["--cp-address", self._control_plane, *self.access_flags]
+        flags += ["--name", "web", "--concurrency", "1"]
         flags += ["--work-dir", str(self.directory), "--readiness-port", str(self.probes)]
         command = [
             sys.executable,
@@ -327,7 +320,7 @@ async def test_envoy_goes_on_when_its_runner_is_killed(proxy: Proxy) -> None:
     await until(lambda: proxy.envoy() == 0)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 async def test_envoy_is_adopted_after_the_replicas_have_announced_a_ca(proxy: Proxy, tmp_path: Path) -> None:
     proxy.access_flags = ["--discover-replicas", f"--ca-cert-file={proxy.ca_path}", f"--state-dir={tmp_path}"]
     proxy.announced_ca = proxy.ca_path.read_text() + Path(make_certificate(tmp_path).cert_path).read_text()
