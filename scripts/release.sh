@@ -39,7 +39,8 @@ released_at=$(date +%s)
 SOURCE_DATE_EPOCH=$released_at VENV=$venv HELM=$helm scripts/artifacts.sh "$tools"
 
 ALL_PYTHONS=yes scripts/test_wheel.sh dist/*.whl
-WHEEL=$(realpath dist/*.whl) "$venv/bin/python" -m pytest tests/e2e/howto/test_{journey,packages}.py -s -rs
+# The journeys mostly wait, so they run beside the tests of the packages.
+WHEEL=$(realpath dist/*.whl) "$venv/bin/python" -m pytest tests/e2e/howto/test_{journey,packages}.py -n 3 -rfEsP
 "$venv/bin/python" -m tests.support.kubernetes.guides --release dist
 
 GIT_COMMITTER_DATE="@$released_at +0000" git commit --quiet --all --message "Release $version"

@@ -32,6 +32,7 @@ pytestmark = [
     pytest.mark.process,
     pytest.mark.envoy,
     pytest.mark.long,
+    pytest.mark.xdist_group("packages"),
     needs_redirection,
     pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}"),
     pytest.mark.skipif(platform.machine() != "x86_64", reason="the packages are for x86-64"),
