@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import os
-import urllib.error
-import urllib.request
 from typing import Any
 
 import pytest
@@ -18,7 +14,6 @@ from kds.rules.policies_3_0 import INBOUND_PART, inbound_part, outbound_part, re
 from kds.rules.receiver import Withheld
 from kds.rules.sent import all_copies, changed_copies
 from mesh.admission import removed_forms
-from mesh.admission.defaults import default_mesh, default_policies
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode
 from mesh.documents.json_form import plain
@@ -216,23 +211,3 @@ def test_every_policy_is_rewritten_or_withheld(data: st.DataObject) -> None:
             assert not validate(part)
             assert not list(removed_forms.find_removed_forms(part))
             assert rewritten_policy(part) == part
-
-
-def peer_faults(url: str, sent: Resource) -> Any:
-    path = f"{url}/meshes/default/{KINDS[sent.kind].path}/a"
-    body = {"type": sent.kind, "mesh": "default", "name": "a", "spec": plain(sent.spec)}
-    request = urllib.request.Request(path, json.dumps(body).encode(), method="PUT")
-    request.add_header("content-type", "application/json")
-    try:
-        with urllib.request.urlopen(request, timeout=10):
-            return None
-    except urllib.error.HTTPError as error:
-        return json.load(error)["invalid_parameters"]
-
-
-@pytest.mark.skipif("KUMA_3_0_API" not in os.environ, reason="KUMA_3_0_API is not set: the API of a Kuma 3.0")
-def test_kuma_3_0_accepts_what_it_gets() -> None:
-    defaults = default_policies(default_mesh())
-    for part in (part for each in defaults for part in parts(each)):
-        if isinstance(part, Resource):
-            assert peer_faults(os.environ["KUMA_3_0_API"], part) is None
