@@ -91,9 +91,12 @@ async def a_zone_restarts_empty(world: Linked) -> None:
 async def global_restarts_empty(world: Linked) -> None:
     """Kuma's zones delete what it lacks. But a raftmesh Global has lost their exceptions, too, and refuses them."""
     east = world.zones["east"]
+    generators = [name for name in await world.top.display_names("HostnameGenerator") if "synced" in name]
     await lose_state(world.top)
     await world.top.start()
     await world.top.until_has("Mesh", "default")
+    # Kuma creates these last. If they returned after their confirmed deletion, a zone would suspect a restore.
+    await world.top.until_has("HostnameGenerator", *generators)
     await world.top.put(timeout("fresh"))
     if world.top.implementation == RAFTMESH:
         await until_refused(world)
