@@ -16,6 +16,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 import urllib.request
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -67,6 +68,7 @@ OWN = {
     "spec": {"to": [EVERYTHING | {"default": {"idleTimeout": "9s"}}]},
 }
 APPLICATION, INBOUND, OUTBOUND = 8081, 8080, 9000
+HEALTH_REPORT_S = 5
 
 
 class Recipe(NamedTuple):
@@ -269,6 +271,15 @@ def status_of(url: str) -> int:
     return int(subprocess.run(command, capture_output=True, check=False).stdout)
 
 
+def keeps_responding(url: str) -> bool:
+    """Return whether all requests succeed during two health reports. After the first, Kuma may withdraw a new proxy."""
+    deadline = time.monotonic() + 2 * HEALTH_REPORT_S
+    while status_of(url) == 200:
+        if time.monotonic() > deadline:
+            return True
+    return False
+
+
 def calling(port: int) -> list[dict[str, Any]]:
     return [{"port": port, "tags": {"kuma.io/service": "backend"}}]
 
@@ -343,7 +354,7 @@ def test_nothing_is_deleted_no_request_fails_and_a_stranger_gets_nothing(
                 "/tokens/dataplane", {"mesh": "default", "name": name, "validFor": "1h"}, "POST"
             )
             start_proxy(zone, name, number, token, outbound=outbound)
-        until("web reaches backend", lambda: status_of(f"http://127.0.0.1:{OUTBOUND}") == 200)
+        until("web keeps reaching backend", lambda: keeps_responding(f"http://127.0.0.1:{OUTBOUND}"))
         until("the zone has the secret", lambda: ("Secret", "shop", "password") in zone.stored())
         before = zone.stored()
 
