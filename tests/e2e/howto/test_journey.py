@@ -278,7 +278,7 @@ async def both_join_global(journey: Journey) -> None:
 
 
 async def calls_across_zones(journey: Journey) -> None:
-    # Releases differ in the commands that allow a caller.
+    # Releases differ in the commands that allow a caller, and so in the names of the permissions.
     await journey.hosts["global"].shell(block_in(FEDERATION, "probe", journey.first_tree))
     await start_probe_in_east(journey, "east-probe", FEDERATION)
     await start_proxy(journey.hosts["west"], "probe", command_in(FEDERATION, "dp run probe"))
@@ -358,7 +358,7 @@ async def a_zone_lost_for_good(journey: Journey) -> None:
     await journey.flowing.pop(("east-new", TO_EAST)).stop()
     for name in ("east-probe", "east-new"):
         await journey.hosts[name].applications.pop("probe").stop()
-    await journey.hosts["global"].shell(block_in(FAILOVER, "zone remove"))
+    await journey.hosts["global"].shell(block_in(FAILOVER, "zone remove", journey.first_tree))
 
 
 async def new_keys(journey: Journey) -> None:
