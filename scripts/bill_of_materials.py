@@ -7,8 +7,10 @@ inside the image.
 from __future__ import annotations
 
 import argparse
+import importlib.metadata
 import json
 import platform
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -54,6 +56,17 @@ def envoy(locked: list[Component]) -> Component:
     return with_cpe(component("generic", "envoy", version)) | details
 
 
+def installed_libraries(locked: list[Component]) -> list[Component]:
+    """Return the libraries of this interpreter. The lock has some for other versions of Python, and lacks pip."""
+    by_release = {(library["name"], library["version"]): library for library in locked}
+    installed = {
+        (re.sub(r"[-_.]+", "-", distribution.name).lower(), distribution.version)
+        for distribution in importlib.metadata.distributions()
+        if distribution.name != "raftmesh"
+    }
+    return [by_release.get(release) or component("pypi", *release) for release in sorted(installed)]
+
+
 def package_components() -> Iterator[Component]:
     """Yield the interpreter of the host packages, and its libraries."""
     for line in Path("requirements/python.lock").read_text().splitlines():
@@ -87,8 +100,14 @@ def image_components() -> Iterator[Component]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("artifact", choices=("wheel", "packages", "image"))
-    artifact = parser.parse_args().artifact
+    parser.add_argument("--installed", action="store_true", help="this interpreter is that of the artifact")
+    arguments = parser.parse_args()
+    artifact = arguments.artifact
     bill = json.load(sys.stdin)
+    if arguments.installed:
+        bill["components"] = installed_libraries(bill["components"])
+        # The graph of a lock has no edges, and would refer to libraries that are absent.
+        bill.pop("dependencies", None)
     components = bill["components"]
     components.append(envoy(components))
     if artifact == "packages":

@@ -29,3 +29,13 @@ def test_a_bill_names_envoy_and_the_rest_of_its_artifact(artifact: str, identifi
     assert wheel in json.loads(bill)["components"]
     for identifier in ("cpe:2.3:a:envoyproxy:envoy:1.2.3:", *identifiers):
         assert identifier in bill
+
+
+def test_the_bill_of_an_installation_lists_the_libraries_that_it_has() -> None:
+    locked = {"name": "pytest", "version": pytest.__version__, "description": "from the lock"}
+    lock = json.dumps({"components": [locked, {"name": "for-another-python", "version": "1"}]})
+    command = [sys.executable, "scripts/bill_of_materials.py", "packages", "--installed"]
+    bill = subprocess.check_output(command, cwd=ROOT, input=lock, text=True)
+    assert locked in json.loads(bill)["components"]
+    assert "pkg:pypi/msgspec@" in bill
+    assert "for-another-python" not in bill
