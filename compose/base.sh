@@ -20,4 +20,9 @@ packages=python3,python3-venv,ca-certificates,systemd-sysv,iproute2,iptables,ope
 debootstrap --variant=minbase --include=$packages bookworm "$root/rootfs" >"$log" 2>&1 \
     || { tail -20 "$log" >&2; exit 1; }
 rm -rf "$root"/rootfs/var/cache/apt/archives/*.deb "$root"/rootfs/var/lib/apt/lists/*
+# Images are built on this one and passed on, so it must hold no key, and nothing of the machine that made it.
+rm "$root"/rootfs/etc/ssh/ssh_host_* "$root"/rootfs/var/log/*.log
+truncate --size 0 "$root"/rootfs/etc/{hostname,machine-id,resolv.conf}
+mkdir "$root/rootfs/etc/systemd/system/ssh.service.d"
+printf '[Service]\nExecStartPre=\nExecStartPre=/usr/bin/ssh-keygen -A\n' >"$root/rootfs/etc/systemd/system/ssh.service.d/keys.conf"
 tar -C "$root/rootfs" -c . | docker import - "$image" >/dev/null

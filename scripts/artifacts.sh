@@ -23,6 +23,10 @@ scripts/package/pack.sh "$work/tree" dist
 scripts/image.sh "$version" "dist/raftmesh-$version-image.tar.gz"
 docker load --quiet --input "dist/raftmesh-$version-image.tar.gz"
 docker run --rm "raftmesh:$version" version | grep --fixed-strings "$version"
+if docker run --rm --user 0 --entrypoint grep "raftmesh:$version" -rl -e "PRIVATE KEY-----" /etc /root; then
+    echo "RAFTMESH_BASE: the image has these private keys; delete the base image, and create it without them" >&2
+    exit 2
+fi
 
 "$helm" lint --quiet --strict deploy/raftmesh
 # Helm ignores SOURCE_DATE_EPOCH, and stores the times of the files.
@@ -37,8 +41,9 @@ tar -c -C build --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --
 "$tools/bin/cyclonedx-py" requirements requirements/run.txt --pyproject pyproject.toml --output-reproducible \
     --output-file "$work/lock.json"
 "$python" scripts/bill_of_materials.py wheel <"$work/lock.json" >"dist/raftmesh-$version.cdx.json"
-"$python" scripts/bill_of_materials.py packages <"$work/lock.json" >"dist/raftmesh-$version-packages.cdx.json"
-docker run --rm --interactive --entrypoint python3 "raftmesh:$version" -c "$(<scripts/bill_of_materials.py)" image \
+"$work/tree/bin/python3" -I scripts/bill_of_materials.py packages --installed \
+    <"$work/lock.json" >"dist/raftmesh-$version-packages.cdx.json"
+docker run --rm --interactive --entrypoint python3 "raftmesh:$version" -c "$(<scripts/bill_of_materials.py)" image --installed \
     <"$work/lock.json" >"dist/raftmesh-$version-image.cdx.json"
 
 (cd dist && sha256sum raftmesh* >SHA256SUMS)
