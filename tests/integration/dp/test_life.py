@@ -382,9 +382,10 @@ async def test_it_ends_while_no_control_plane_answers(tmp_path: Path) -> None:
         return web.Response()
 
     asked = asyncio.Event()
-    async with serving(wait, make_certificate(tmp_path)) as port:
+    certificate = make_certificate(tmp_path)
+    async with serving(wait, certificate) as port:
         tmp_path.chmod(0o700)
-        proxy = Proxy(tmp_path, f"https://{HOST}:{port}")
+        proxy = Proxy(tmp_path, f"https://{HOST}:{port}", Path(certificate.cert_path))
         runner = await proxy.start()
         await asyncio.wait_for(asked.wait(), PATIENCE_S)
         runner.send_signal(signal.SIGTERM)
