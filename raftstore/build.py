@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftstore.errors import WrongDataDir
 
 # The same as `version` in pyproject.toml.
-RELEASE = "0.3.0"
+RELEASE = "0.4.0"
 # The newest and the oldest cluster version that this build supports (ADR 177).
 VERSION = 4
 OLDEST_VERSION = 3
