@@ -22,6 +22,7 @@ from mesh.proxies.types import ORIGINAL_SOURCE_MARK, PROBE_TTL
 INBOUND, OUTBOUND = "KUMA_MESH_INBOUND", "KUMA_MESH_OUTBOUND"
 TO_INBOUND, TO_OUTBOUND = f"{INBOUND}_REDIRECT", f"{OUTBOUND}_REDIRECT"
 REOPENED = "KUMA_MESH_REOPENED"
+REOPENED_OUTBOUND = "KUMA_MESH_REOPENED_OUTBOUND"
 BYPASSING = "KUMA_MESH_BYPASSING"
 ACCEPTING = "KUMA_MESH_ACCEPTING"
 DOCKER = "DOCKER_OUTPUT"
@@ -187,18 +188,7 @@ class Rules:
         if self._redirect.inbound.preserve_client_address:
             yield self._from_client_address("ACCEPT")
         outbound = self._redirect.outbound
-        for excluded in map(exclusion, outbound.exclude_ports_for_uids):
-            for protocol in excluded.protocols:
-                yield Rule(
-                    "RETURN",
-                    "excluded users",
-                    protocol,
-                    dports=excluded.ports,
-                    owner=excluded.uids,
-                    at_top=True,
-                )
-        for destination in self._addresses(outbound.exclude_ports_for_ips):
-            yield Rule("RETURN", "excluded destinations", destination=destination, at_top=True)
+        yield from self._excluded_calls()
         is_at_top = outbound.insert_redirect_instead_of_append
         if self.redirects_dns:
             forwarded = DOCKER if self._host.has_docker_dns else "RETURN"
@@ -230,6 +220,21 @@ class Rules:
             )
         yield from self._to_published_ports()
         yield Rule(OUTBOUND, "requests from this host", "tcp", at_top=is_at_top)
+
+    def _excluded_calls(self) -> Iterator[Rule]:
+        outbound = self._redirect.outbound
+        for excluded in map(exclusion, outbound.exclude_ports_for_uids):
+            for protocol in excluded.protocols:
+                yield Rule(
+                    "RETURN",
+                    "excluded users",
+                    protocol,
+                    dports=excluded.ports,
+                    owner=excluded.uids,
+                    at_top=True,
+                )
+        for destination in self._addresses(outbound.exclude_ports_for_ips):
+            yield Rule("RETURN", "excluded destinations", destination=destination, at_top=True)
 
     def _to_published_ports(self) -> Iterator[Rule]:
         """Docker also forwards this host's own connections. Envoy's must reach the process that Docker runs at the
@@ -362,6 +367,8 @@ class Rules:
             self._reserve_port(table)
         if self._redirect.inbound.preserve_client_address:
             table.add("OUTPUT", *self._replies_to_envoy())
+        if self._host.hardened and self._redirect.outbound.enabled:
+            self._drop_reopened_calls(table)
         if self._has_virtual_route:
             # The fallback route would deliver them to whatever listens on that port of this host.
             why = "packets for virtual IPs that were not redirected"
@@ -418,6 +425,30 @@ class Rules:
         for _, network in map(virtual_network, self._redirect.vnet.networks):
             if network.version == int(self._family[-1]):
                 yield rule(destination=str(network.network))
+
+    def _drop_reopened_calls(self, table: Table) -> None:
+        """Add the rules that delay a call while an earlier, unredirected connection with its ports is tracked.
+
+        TCP repeats the dropped SYN, which is redirected as soon as that conntrack entry has expired (ADR 269).
+        """
+        outbound = self._redirect.outbound
+        table.own += (REOPENED_OUTBOUND,)
+        why = "new calls in place of tracked connections"
+        table.add("OUTPUT", Rule(REOPENED_OUTBOUND, why, "tcp", is_reopening=True, at_top=True))
+        add = partial(table.add, REOPENED_OUTBOUND)
+        # A retransmitted SYN matches too, so the calls that are never redirected must pass.
+        add(*self._excluded_calls())
+        add(Rule("RETURN", "Envoy and the runner", owner=self._owner))
+        add(Rule("RETURN", "this host", leaving_by=self._host.loopback))
+        if self.redirects_dns:
+            add(Rule("RETURN", "DNS queries over TCP", "tcp", dport=DNS_PORT))
+        for port in outbound.include_ports:
+            add(Rule("DROP", "included ports", "tcp", dport=port))
+        if outbound.include_ports:
+            return
+        for port in outbound.exclude_ports:
+            add(Rule("RETURN", "excluded ports", "tcp", dport=port))
+        add(Rule("DROP", "all other requests"))
 
     # --- parts ----------------------------------------------------------------------------
 

@@ -13,6 +13,7 @@ import os
 import select
 import shutil
 import socket
+import struct
 import subprocess
 import sys
 import threading
@@ -311,6 +312,65 @@ def test_a_new_connection_cannot_take_the_place_of_an_open_one(site: Site, docke
                     client.connect(address)
             assert reached(site.switch, *address) == "inbound"
         uninstall(merge_settings([]))
+
+
+def connect_as_proxy(address: tuple[str, int]) -> socket.socket:
+    """Return a connection of the proxy's user from the host on which this thread is."""
+    os.seteuid(PROXY_UID)
+    try:
+        return socket.create_connection(address, PATIENCE_S)
+    finally:
+        os.seteuid(0)
+
+
+@pytest.mark.long
+def test_a_call_from_a_former_port_of_the_proxy_is_redirected(site: Site, docker: str) -> None:
+    install(merge_settings([]), PROXY_UID, [])
+    for family in FAMILIES:
+        with made_in(site.switch, family.switch) as server:
+            server.listen()
+            address = (family.switch, server.getsockname()[1])
+            with connect_as_proxy(address) as upstream:
+                source = upstream.getsockname()
+                with server.accept()[0] as accepted:
+                    accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                with pytest.raises(ConnectionResetError):
+                    upstream.recv(1)
+            with made_in(site.host, family.host) as application:
+                application.bind(source)
+                application.connect(address)
+                assert select.select([application, server], [], [], PATIENCE_S)[0] == [application]
+                assert application.recv(100) == b"outbound"
+
+
+@pytest.mark.parametrize(
+    "outbound", [{"excludePorts": [81]}, {"includePorts": [80]}, {"excludePortsForUIDs": ["tcp:81:0"]}]
+)
+@pytest.mark.long
+def test_an_excluded_call_can_repeat_its_syn(site: Site, docker: str, outbound: dict[str, Any]) -> None:
+    install(merge_settings([{"redirect": {"outbound": outbound}}]), PROXY_UID, [])
+    address = (CLIENT_ADDRESS, 81)
+    with entered(site.switch):
+        server = socket.create_server(address, backlog=0)
+    # The first connection fills the backlog, so the server drops the first SYN of the second.
+    with server, socket.create_connection(address, PATIENCE_S), socket.socket() as second:
+        second.setblocking(False)
+        second.connect_ex(address)
+        server.accept()[0].close()
+        assert select.select([server], [], [], PATIENCE_S)[0]
+
+
+def test_data_of_a_closed_proxy_socket_is_delivered(site: Site, docker: str) -> None:
+    """Its packets have no owner, so a conntrack zone for the proxy's user would separate them from their connection."""
+    install(merge_settings([]), PROXY_UID, [])
+    with made_in(site.switch, CLIENT_ADDRESS) as server:
+        server.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        server.listen()
+        with connect_as_proxy((CLIENT_ADDRESS, server.getsockname()[1])) as upstream:
+            sent = upstream.send(bytes(1 << 20))
+        with server.accept()[0] as accepted, accepted.makefile("rb") as stream:
+            accepted.settimeout(PATIENCE_S)
+            assert len(stream.read()) == sent
 
 
 async def test_containers_of_a_virtual_network_are_in_the_mesh(site: Site, docker: str) -> None:
