@@ -48,6 +48,7 @@ nav:
 - Concepts:
   - concepts/README.md
   - concepts/proxies.md
+  - concepts/readiness.md
   - concepts/services.md
   - concepts/tags-and-labels.md
   - concepts/policies.md

@@ -73,6 +73,13 @@ class HostMonitor:
         crash_loop = {Condition.CRASH_LOOP: self._crash_loop} if now < self._calm_at else {}
         return self._confirmed | crash_loop
 
+    def has_lost_rules(self) -> bool:
+        """Return whether another program has removed the host's rules, and they are still missing."""
+        # The condition outlasts a repair by two checks, but the instance must be ready again sooner.
+        with contextlib.suppress(OSError):
+            return Condition.REDIRECTION in self._confirmed and not probe.is_translated()
+        return False
+
     async def run(self) -> None:
         """Repeat the checks until cancelled."""
         suspected: dict[Condition, str] = {}

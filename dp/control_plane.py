@@ -18,13 +18,14 @@ from urllib.parse import urlsplit
 
 from dp.envoy.token_file import can_read_token
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
+from dp.host import status as host_status
 from dp.http.client import Address, Failed, Response, request_async
 from dp.opa import find_opa
 from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
 from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
-from mesh.proxies.types import PROBE_FEATURE
+from mesh.proxies.types import PORT_PROBES_FEATURE, PROBE_FEATURE
 from mesh.tasks.backoff import Backoff
 from raftmesh_api.transport.tls import verifying_context
 from raftmesh_api.version import installed_version
@@ -159,6 +160,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         request["dataplaneConfig"] = redirection_of(options)
     if options.cache_dir is not None or can_read_token(envoy_version):
         request["features"].append(RENEWAL_FEATURE)
+    if options.redirection is not None and host_status.path().exists():
+        request["features"].append(PORT_PROBES_FEATURE)
     if can_cap_rto():
         request["features"].append(RTO_MAX_FEATURE)
     if options.in_pod:

@@ -54,12 +54,14 @@ class Redirection:
     """options: the given ones with the resolved redirection. names: None until the proxy is known to be redirected.
 
     problem: what breaks traffic on this host, with the remedy; "" if nothing does.
+    is_removed: whether rules that this runner has seen were uninstalled.
     """
 
     def __init__(self, given: Options, directory: Path, readiness: Readiness) -> None:
         self.options = self._given = given
         self.names: NameService | None = None
         self.problem = ""
+        self.is_removed = False
         self._directory, self._readiness = directory, readiness
         networking = (given.resource or {}).get("networking")
         self._networking: Mapping[str, Any] = networking if isinstance(networking, Mapping) else {}
@@ -113,6 +115,17 @@ class Redirection:
         """Return a name of the mesh that applications keep looking up, and that does not exist; else ""."""
         return "" if self.names is None else self.names.unknown_name()
 
+    def awaits_rules(self) -> bool:
+        """Return whether the host's reconciler has yet to redirect the application's calls.
+
+        Without a reconciler, rules that have no record may be those of another program, so none are awaited.
+        """
+        settings = self.options.redirection
+        if settings is None or not settings.redirect.outbound.enabled or not status.path().exists():
+            return False
+        installed = record.read()
+        return installed is None or "outbound" not in ports_of(installed)
+
     def _name_service(self) -> NameService:
         if self.names is None:
             from dp.dns.service import NameService  # which other proxies need not load
@@ -151,6 +164,7 @@ class Redirection:
                 diagnosed = await asyncio.to_thread(self._diagnose, installed)
                 if diagnosed is not None:
                     checked, current_problems, due_s = installed, diagnosed, clock() + DIAGNOSE_S
+            self.is_removed = installed is None and _REMOVED in current_problems
             problems = [*current_problems, *self._dns_problems(installed)]
             if self.options.redirection is not None and (unrepaired := status.read()):
                 problems.append(unrepaired)

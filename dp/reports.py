@@ -1,4 +1,4 @@
-"""What the runner tells the control planes itself: its deregistration (ADR 66), and problems of its host.
+"""What the runner tells the control planes itself: its deregistration, its instance's status and its host's problems.
 
 The response says whether the proxy gets traffic. cp/proxies/server/runner_reports.py has the protocol.
 """
@@ -12,8 +12,9 @@ import json
 import logging
 import re
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -22,10 +23,12 @@ from dp.envoy import log_file
 from dp.envoy.admin import Admin
 from dp.errors import RunnerError
 from dp.http.client import Failed
+from dp.instance.monitor import InstanceMonitor
 from dp.options import Options
 from dp.workdir import write_private
 from mesh.conditions import Condition
-from mesh.tasks.concurrency import hedge
+from mesh.tasks.backoff import Backoff
+from mesh.tasks.concurrency import hedge, race
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -55,6 +58,10 @@ NAME_IN_USE: Final = (
     "its name is in use by another machine; give this one its own name and token, or stop the other proxy"
 )
 REJECTED: Final = r"/stats?usedonly&type=Counters&filter=(\.[lcr]ds|config_discovery)\..*update_rejected$"
+# Envoy counts the end of each xDS stream as a failed update.
+_STREAM_ENDS: Final = "cluster_manager.cds.update_failure"
+# While an application is stopped, the runner asks this often whether the Dataplane has moved it to another port.
+REFRESH_S: Final = 30.0
 
 
 def run_id_of(secret: str) -> str:
@@ -88,10 +95,15 @@ def current_run_id(directory: Path) -> str:
 
 
 class Recorded(NamedTuple):
-    """What the log has about this Envoy (mesh/proxies/serving.py)."""
+    """What the log has about this Envoy (mesh/proxies/serving.py).
+
+    Attributes:
+        applications: Those that the runner should watch; None from release 0.4.0, which ignores statuses and drains.
+    """
 
     state: str
     refused_ports: list[int]
+    applications: Sequence[Mapping[str, Any]] | None = None
 
 
 class NotRecorded(Exception):
@@ -113,6 +125,7 @@ class Reports:
 
     conditions: returns the message of each host condition; one that is empty does not hold.
     omitted_sni: returns, by zone, a server name that a proxyless application does not send to endpoints there.
+    instance: has the status of the applications and the redirection; None if the runner does not watch these.
     """
 
     def __init__(
@@ -120,7 +133,10 @@ class Reports:
         options: Options,
         conditions: Callable[[], Mapping[Condition, str]] = dict,
         omitted_sni: Callable[[], Mapping[str, str]] = dict,
+        instance: InstanceMonitor | None = None,
     ) -> None:
+        self._instance = instance
+        self._stream_ends = ""
         self._options = options
         self._conditions = conditions
         self._omitted_sni = omitted_sni
@@ -128,32 +144,37 @@ class Reports:
 
     async def deregister(self, timeout_s: float) -> bool:
         """Have the proxy taken out of the endpoints. Returns whether that was recorded; a failure is logged."""
-        reason = f"no response within {timeout_s:g} s"
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                while True:
-                    try:
-                        await self._report(deregisters=True)
-                    except NotRecorded as error:
-                        reason = str(error)
-                        if not error.may_succeed:
-                            break
-                        await asyncio.sleep(RETRY_S)
-                    else:
-                        log.info("control plane: removed this proxy from the endpoints")
-                        return True
-        log.warning("control plane: failed to deregister this proxy: %s", reason)
-        return False
+        try:
+            await _retry(partial(self._report, deregisters=True), timeout_s)
+        except NotRecorded as error:
+            log.warning("control plane: failed to deregister this proxy: %s", error)
+            return False
+        log.info("control plane: removed this proxy from the endpoints")
+        return True
+
+    async def change_drain(self, request: Mapping[str, Any], timeout_s: float) -> str:
+        """Send a DrainRequest for this instance. Returns why it was not recorded, or ""."""
+        try:
+            recorded = await _retry(partial(self._report, deregisters=False, drain=request), timeout_s)
+        except NotRecorded as error:
+            return str(error)
+        return "its release does not support drains; upgrade it" if recorded.applications is None else ""
 
     async def watch(
         self, admin: Admin, on_problem: Callable[[str], None], *, is_adopted: bool = False
     ) -> None:
-        """Report the host's problems, and ask what Envoy's rejections mean for its traffic, until cancelled.
+        """Report on the instance and its host, and ask what Envoy's rejections mean for its traffic, until cancelled.
 
         on_problem: called with the reason why the proxy is not ready, or with "", once that is known.
         is_adopted: whether an earlier runner started this Envoy, and so may have reported conditions for it.
         """
         await self._explain_start(admin)
+        watches = [self._watch_host(admin, on_problem, is_adopted=is_adopted)]
+        if self._instance is not None:
+            watches.append(self._watch_instance(self._instance))
+        await race(*watches)
+
+    async def _watch_host(self, admin: Admin, on_problem: Callable[[str], None], *, is_adopted: bool) -> None:
         told: object = ("", [], "")
         problem, failures, pause_s = "", 0, 0.0
         rejected: str | None = None
@@ -162,7 +183,7 @@ class Reports:
             pause_s = max(pause_s, CHECK_S)
             # An Envoy without file descriptors does not respond, and just then its conditions matter.
             with contextlib.suppress(Failed):
-                _, rejected = await admin.request("GET", REJECTED)
+                rejected = await self._read_rejections(admin)
             if rejected is None:
                 continue
             try:
@@ -187,6 +208,39 @@ class Reports:
             if is_adopted:
                 # Only now, so that readiness does not wait for a control plane.
                 told, is_adopted = None, False
+
+    async def _read_rejections(self, admin: Admin) -> str:
+        """Return Envoy's counters of rejections, and note whether it has lost its stream. Raises Failed."""
+        _, text = await admin.request("GET", f"{REJECTED}|^{_STREAM_ENDS}$")
+        before, _, rest = text.partition(_STREAM_ENDS)
+        stream_ends, _, after = rest.partition("\n")
+        if stream_ends != self._stream_ends and self._instance is not None:
+            # The control plane may return with an older status, from a backup.
+            self._instance.must_report.set()
+        self._stream_ends = stream_ends
+        return before + after
+
+    async def _watch_instance(self, instance: InstanceMonitor) -> None:
+        """Report each new status of the instance, until cancelled. This does not wait for an Envoy that hangs."""
+        backoff = Backoff(RETRY_S, PROBLEM_PAUSE_S_MAX)
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(REFRESH_S if instance.status.stopped else None):
+                    await instance.must_report.wait()
+            instance.must_report.clear()
+            if instance.status.report is None:
+                continue
+            try:
+                async with asyncio.timeout(ASK_S):
+                    recorded = await self._report(deregisters=False)
+            except (NotRecorded, TimeoutError) as error:
+                if not str(error).endswith(_NO_REPORTS):
+                    instance.must_report.set()
+                    await asyncio.sleep(backoff.failed())
+            else:
+                backoff.succeeded()
+                if recorded.applications is not None:
+                    instance.watch(recorded.applications)
 
     async def watch_proxyless(self) -> None:
         """Report storage errors and omitted server names, until cancelled. This is `watch` without an Envoy."""
@@ -246,7 +300,7 @@ class Reports:
             f"check the load of this machine, and Envoy's log in {self._options.work_dir / log_file.NAME}"
         )
 
-    async def _report(self, *, deregisters: bool) -> Recorded:
+    async def _report(self, *, deregisters: bool, drain: Mapping[str, Any] | None = None) -> Recorded:
         """Ask one control plane after the other, without waiting long for any. Raises NotRecorded."""
         options = self._options
         try:
@@ -257,14 +311,22 @@ class Reports:
         report = {**body, "goodbye": deregisters, "conditions": self._listed_conditions()}
         omitted = list(self._omitted_sni().items())[:OMITTED_SNI_MAX]
         report["omittedSni"] = {_printable_name(zone): _printable_name(name) for zone, name in omitted}
+        report["instance"] = self._instance.status.report if self._instance else None
+        report["drain"] = drain
+        ignored: Recorded | None = None
         errors: list[NotRecorded] = []
         addresses = sorted(options.current_addresses(), key=lambda address: address != self._last_address)
         requests = (self._ask(address, report) for address in addresses)
         async with aclosing(hedge(requests, HEDGE_S)) as results:
             async for result in results:
-                if isinstance(result, Recorded):
+                if isinstance(result, NotRecorded):
+                    errors.append(result)
+                elif result.applications is None and (report["instance"] or drain) and not deregisters:
+                    ignored = result  # during an upgrade, another replica may understand it
+                else:
                     return result
-                errors.append(result)
+        if ignored is not None and not any(error.may_succeed for error in errors):
+            return ignored
         reasons = "; ".join(map(str, errors))
         raise NotRecorded(
             reasons,
@@ -285,8 +347,11 @@ class Reports:
             with contextlib.suppress(ValueError, KeyError, TypeError):
                 document = json.loads(response.body)
                 self._last_address = address
-                return Recorded(str(document["state"]), list(map(int, document["refusedPorts"])))
-        text = " ".join(response.text.split())[:200]
+                refused_ports = list(map(int, document["refusedPorts"]))
+                return Recorded(str(document["state"]), refused_ports, document.get("applications"))
+        text = " ".join(response.text.split())[:MESSAGE_CHARS_MAX]
+        if response.status == 422 and report["drain"]:
+            raise NotRecorded(text, may_succeed=False)  # all replicas would say the same
         if response.status in (404, 405):
             text = _NO_REPORTS
         return NotRecorded(
@@ -294,6 +359,22 @@ class Reports:
             may_succeed=response.status in (409, 429, 503),
             awaits_envoy=response.status == 409 and text != NAME_IN_USE,
         )
+
+
+async def _retry(report: Callable[[], Awaitable[Recorded]], timeout_s: float) -> Recorded:
+    """Repeat a report while it may succeed. Raises NotRecorded."""
+    failure = NotRecorded(f"no response within {timeout_s:g} s", may_succeed=True)
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while True:
+                try:
+                    return await report()
+                except NotRecorded as error:
+                    if not error.may_succeed:
+                        raise
+                    failure = error
+                await asyncio.sleep(RETRY_S)
+    raise failure
 
 
 def _printable_name(name: str) -> str:

@@ -26,6 +26,7 @@ from dp.discovery.envoy_files import EnvoyFiles
 from dp.discovery.polling import ReplicaPoller
 from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address, parse_bootstrap
+from dp.envoy.adoption import left_running
 from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S, Deregister, drain, drain_inbounds, no_deregistration
 from dp.envoy.launcher import Launcher, Process
 from dp.envoy.process import forbid_core_dump
@@ -33,6 +34,8 @@ from dp.envoy.refusal import watch_refusals
 from dp.errors import AddressChanged, BootstrapRefused, Busy, EnvoyFailed
 from dp.host.address import next_address
 from dp.http.server import serve_http, tcp_socket
+from dp.instance.drain_socket import serve_drains
+from dp.instance.monitor import InstanceMonitor
 from dp.logs import files as access_log_files
 from dp.logs.streams import forward_output
 from dp.options import Options
@@ -158,17 +161,18 @@ async def _serve(options: Options, signals: Signals) -> None:
         async with services(options, directory, bootstrap, address, redirection, readiness) as opa_problem:
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
+            host = HostMonitor()
+            instance = _monitor_instance(redirection, host, launcher, bootstrap, stack)
             await launcher.hand_over(config, stopping)
             readiness.finish_handover(launcher.failure)
             admin, report = Admin(address), partial(setattr, readiness, "refusal")
             refusal = watch_refusals(
                 log_path, admin, credential.remedy, report, yields_name=options.yields_name
             )
-            host = HostMonitor()
             stack.callback(asyncio.ensure_future(host.run()).cancel)
-            reports = Reports(
-                options, partial(_conditions, host, credential, cache, redirection, opa_problem)
-            )
+            conditions = partial(_conditions, host, credential, cache, redirection, opa_problem)
+            reports = Reports(options, conditions, instance=instance)
+            await stack.enter_async_context(serve_drains(options, reports))
             on_problem = partial(setattr, readiness, "problem")
             watching = asyncio.ensure_future(
                 reports.watch(admin, on_problem, is_adopted=launcher.has_adopted)
@@ -177,6 +181,26 @@ async def _serve(options: Options, signals: Signals) -> None:
             start = partial(launcher.start, config)
             await _run_envoy(options, start, admin, refusal, signals, reports.deregister, host)
             await launcher.handovers.wait(stopping.result())
+
+
+def _monitor_instance(
+    redirection: Redirection,
+    host: HostMonitor,
+    launcher: Launcher,
+    bootstrap: Bootstrap,
+    stack: contextlib.AsyncExitStack,
+) -> InstanceMonitor | None:
+    """Watch the instance until the stack is closed. Returns None in a pod, whose readiness Kubernetes decides."""
+    options = redirection.options
+    if options.in_pod:
+        return None
+    is_adopted = left_running(options.work_dir) is not None
+    instance = InstanceMonitor(redirection, host.has_lost_rules, is_adopted=is_adopted)
+    instance.watch((bootstrap.networking or {}).get("applications", ()))
+    instance.check()
+    launcher.node_metadata = instance.node_metadata
+    stack.callback(asyncio.ensure_future(instance.run()).cancel)
+    return instance
 
 
 def _conditions(

@@ -30,6 +30,7 @@ from mesh.kinds.observability.insights import (
 )
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.overview import Status, dataplane_status, insight_of, zone_proxy_status, zone_status
+from mesh.proxies.serving import closed_ports_in, takes_traffic
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import ZONE_TAG, Resource
@@ -191,10 +192,12 @@ def _serves(dataplane: Resource[Dataplane], insight: Resource | None, service: s
     if insight is None or not insight.spec.is_online:
         return False
     networking = required(dataplane.spec.networking)
+    closed = closed_ports_in(dataplane, insight)
     if networking.gateway is not None:
-        return True
-    ready = (each for each in networking.inbound if each.service == service and each.is_ready)
-    return any(not insight.spec.is_closed_at(each.port) for each in ready)
+        return not closed.all
+    return any(
+        inbound.service == service and takes_traffic(inbound, closed) for inbound in networking.inbound
+    )
 
 
 def _service_type(dataplane: Resource[Dataplane]) -> ServiceType:

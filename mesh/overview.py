@@ -14,6 +14,7 @@ from mesh.documents.json_form import plain, rfc3339
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.zone import Zone
 from mesh.naming import kri_of
+from mesh.proxies.serving import ClosedPorts, Reason, closed_ports_in, unready_inbound
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import Resource
@@ -69,16 +70,18 @@ def dataplane_status(dataplane: Resource[Dataplane], insight: Resource | None) -
     if networking is not None and networking.gateway is not None:
         inbounds = []
     connected = insight is not None and insight.spec.is_online
-    reasons = list(_not_ready(inbounds, insight if connected else None))
+    reasons = list(_not_ready(inbounds, closed_ports_in(dataplane, insight)))
     if not connected or (inbounds and len(reasons) == len(inbounds)):
         return Status.OFFLINE, reasons
     return (Status.PARTIALLY_DEGRADED if reasons else Status.ONLINE), reasons
 
 
-def _not_ready(inbounds: list[Any], insight: Resource | None) -> Iterator[str]:
+def _not_ready(inbounds: list[Any], closed: ClosedPorts) -> Iterator[str]:
     for inbound in inbounds:
-        if not inbound.is_ready or (insight is not None and insight.spec.is_closed_at(inbound.port)):
-            yield f"inbound[port={inbound.port},svc={inbound.service}] is not ready"
+        if (unready := unready_inbound(inbound, closed)) is not None:
+            # The cases that Kuma has keep kumactl's exact words.
+            explanation = "" if unready.reason is Reason.UNHEALTHY else f": {unready.message}"
+            yield f"inbound[port={inbound.port},svc={inbound.service}] is not ready{explanation}"
 
 
 def zone_status(zone: Resource[Zone], insight: Resource | None) -> Status:

@@ -12,6 +12,22 @@ from raftmesh_api.zones import LinkState
 ProxyStatus = Literal["online", "degraded", "unready", "rejecting", "offline"]
 
 
+class UnreadyPort(Model, frozen=True):
+    """An inbound port that is not ready.
+
+    Attributes:
+        reason: "Drained", "ProxyStarting", "ProxyStopping", "ListenerRejected", "RedirectionPending",
+            "RedirectionLost", "ApplicationNotStarted", "ApplicationStopped" or "Unhealthy".
+        message: The same as a clause for users.
+        service: The service in the inbound's tags, if it has one.
+    """
+
+    port: int
+    reason: str
+    message: str
+    service: str = ""
+
+
 class ProxyState(Model, frozen=True, kw_only=True):
     """A Dataplane, ZoneIngress or ZoneEgress. Times are in RFC 3339, and unknown strings are empty.
 
@@ -49,6 +65,7 @@ class ProxyState(Model, frozen=True, kw_only=True):
     unready_services: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
     unready_ports: tuple[int, ...] = ()
+    unready_reasons: tuple[UnreadyPort, ...] = ()
     conditions: tuple[Any, ...] = ()
     omitted_sni: dict[str, str] | None = None
     duplicate: Any = None

@@ -321,7 +321,7 @@ class MeshHarness:
         senders = [partial(request, caller, port) for port in ports or caller.ports_of(service)]
         return await self.traffic_from(f"{caller.name} to {service}", senders, *instances)
 
-    async def traffic_from(self, name: str, senders: Sequence[Sender], *instances: Proxy) -> Traffic:
+    async def traffic_from(self, name: str, senders: Sequence[Sender], *instances: Machine) -> Traffic:
         """Like `traffic`, with functions that each send one request."""
         streak: list[str] = []
 

@@ -7,9 +7,11 @@ import contextlib
 import os
 import socket
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any
+from weakref import WeakSet
 
 import yaml
 
@@ -122,6 +124,10 @@ class Proxy(Machine):
     application_address = "127.0.0.1"
     _application: asyncio.Server | None = None
 
+    @cached_property
+    def _connections(self) -> WeakSet[asyncio.StreamWriter]:
+        return WeakSet()
+
     async def redirect(
         self, *options: str, default_route: bool = True, preserve_client_address: bool = False
     ) -> None:
@@ -145,6 +151,14 @@ class Proxy(Machine):
             with self.network.entered(self.number):
                 wire = socket.create_server((self.application_address, APPLICATION_PORT))
             self._application = await asyncio.start_server(self._answer, sock=wire)
+
+    def stop_application(self) -> None:
+        """Close the application's socket and its connections, as the end of a process does."""
+        if self._application is not None:
+            self._application.close()
+            self._application = None
+        for writer in self._connections:
+            writer.close()
 
     async def start(self, *, wait: bool = True) -> None:
         """Start application and proxy; with `wait`, until the proxy is ready. Raises RigFailed."""
@@ -197,6 +211,7 @@ class Proxy(Machine):
         return [outbound["port"] for outbound in outbounds if service_of(outbound) in names]
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._connections.add(writer)
         with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
             while True:
                 request = await reader.readuntil(b"\r\n\r\n")

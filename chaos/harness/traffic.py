@@ -15,6 +15,7 @@ from chaos.waiting import eventually
 
 PAUSE_S = 0.125
 TIMEOUT_S = 10.0
+IN_A_ROW = 32
 
 
 class Request(NamedTuple):
@@ -94,6 +95,30 @@ class Traffic:
             )
         except RigFailed as error:
             raise RigFailed(f"{error}; {self.summary()}") from None
+
+    async def avoids(self, instance: Machine, since: float) -> float:
+        """Wait until IN_A_ROW requests succeed at other instances. Raises RigFailed.
+
+        Args:
+            since: The monotonic time at which the instance stopped. The failures from then on are excused.
+
+        Returns:
+            The seconds after which the last request was sent that failed, or went to the instance.
+        """
+
+        async def avoided_from() -> float:
+            requests = self.since(since)
+            last = max(
+                (sent.sent_at for sent in requests if sent.served_by in ("", instance.name)), default=since
+            )
+            return last if len(self.since(last)) >= IN_A_ROW else 0.0
+
+        last = await eventually(
+            avoided_from, lambda: f"{instance.name} is avoided; {self.summary()}", poll_s=PAUSE_S
+        )
+        # A request that is under way when its server stops also fails without a mesh.
+        self.excused.append((since - 1, last))
+        return last - since
 
     def summary(self) -> str:
         failed = sum(not each.served_by for each in self.requests)

@@ -64,7 +64,9 @@ def _open_ports(*, after_deregistration: bool) -> Patches:
     """A proxy is an endpoint although it stops; or although it has not started."""
     return {
         "mesh.proxies.serving:closed_ports_in": lambda original: (
-            lambda insight: original(None if has_deregistered(insight) == after_deregistration else insight)
+            lambda proxy, insight: original(
+                proxy, None if has_deregistered(insight) == after_deregistration else insight
+            )
         )
     }
 

@@ -12,6 +12,8 @@ import msgspec
 from dp.dns.message import AAAA, A, record, text, wire
 
 TTL_S_MAX = 86_400
+# The first byte of 240.0.0.0/4, from which virtual IPs are taken by default.
+_FIRST_RESERVED = 240
 # Every runner answers this name, so that a host can test its lookups. The address is reserved for examples (RFC 5737).
 PROBE_NAME = "probe.raftmesh.mesh.local"
 PROBE_ADDRESS = "192.0.2.53"
@@ -32,21 +34,34 @@ class OnDemand(msgspec.Struct):
 
 
 class Document(msgspec.Struct, rename="camel"):
-    """ttl: seconds. extra_labels: for metrics."""
+    """The document `/dns`.
+
+    Attributes:
+        ttl: The lifetime of answers, in seconds.
+        extra_labels: The labels of metrics.
+        stopped_services: The virtual IP and port of each service without a ready instance, with its instances.
+    """
 
     records: list[Entry] = []
     ttl: int = 30
     extra_labels: dict[str, str] = {}
     on_demand: OnDemand = msgspec.field(default_factory=OnDemand)
+    stopped_services: list[tuple[str, int, list[tuple[str, int]]]] = []
 
 
 class Table:
-    """Answers by name and type, ready to be sent. Raises ValueError for what is no name or address."""
+    """Answers by name and type, ready to be sent. Raises ValueError for what is no name or address.
+
+    Attributes:
+        routable_addresses: The virtual IPs outside the reserved ranges, such as the cluster IPs of Kubernetes.
+    """
 
     def __init__(self, document: Document | None = None) -> None:
         document = document or Document()
         self._records: dict[bytes, tuple[bytes, bytes]] = {}
         self.labels = document.extra_labels
+        self.stopped_services = document.stopped_services
+        self.routable_addresses: list[str] = []
         self._incomplete = tuple(map(wire, document.on_demand.domains))
         self._asked = set(document.on_demand.asked)
         ttl_s = min(max(document.ttl, 0), TTL_S_MAX)
@@ -55,6 +70,8 @@ class Table:
             for ip in entry.ips:
                 # `::ffff:f000:1` is an answer for AAAA, though it stands for an IPv4 address.
                 address = ip_address(ip).packed
+                if address[0] > 0 and (address[0] < _FIRST_RESERVED or len(address) > 4):
+                    self.routable_addresses.append(ip)
                 packed[len(address)] += record(address, ttl_s)
             self._records[wire(entry.name)] = (packed[4], packed[16])
 

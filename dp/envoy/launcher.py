@@ -78,10 +78,12 @@ class Launcher:
 
     Attributes:
         failure: Why the Envoy of a former runner was not replaced although it should have been; otherwise "".
+        node_metadata: Returns further metadata for an Envoy that is about to start.
     """
 
     def __init__(self, options: Options, directory: Path, output: tuple[int, int]) -> None:
         self.failure = ""
+        self.node_metadata: Callable[[], Mapping[str, str]] = dict
         self.handovers = Handovers(options, directory)
         self._options = options
         self._directory = directory
@@ -275,7 +277,7 @@ class Launcher:
         versions = dict(config.get("node", {}).get("metadata", {}).get("version", {}))
         for program, version in (("kumaDp", installed_version("raftmesh")), ("envoy", self._version)):
             versions[program] = {**versions.get(program, {}), "version": version}
-        config = with_metadata(config, {"version": versions})
+        config = with_metadata(config, {"version": versions, **self.node_metadata()})
         config = with_runtime_flags(config, release_of(self._version))
         if can_read_token(self._version):
             config = reading_token(add_retry_policy(config), str(self._options.current_token_path))

@@ -1,6 +1,6 @@
 """An nftables table that belongs to this process, and so outlasts another program's `nft flush ruleset`.
 
-It bridges the moment until lost rules are installed again. The kernel deletes it when the process exits.
+The kernel deletes it when the process exits.
 See the table flag `owner` in nft(8); it needs Linux 5.12 and libnftables 0.9.9.
 """
 
@@ -8,11 +8,15 @@ from __future__ import annotations
 
 import ctypes
 import secrets
+import threading
 from collections.abc import Mapping, Sequence
 
 from dp.transparent_proxy.model import Family, Table
 from dp.transparent_proxy.nftables import ruleset
 from dp.transparent_proxy.programs import CannotInstall, call, find
+
+# The library has global state.
+_LOCK = threading.Lock()
 
 
 class OwnedTable:
@@ -20,19 +24,24 @@ class OwnedTable:
 
     def __init__(self) -> None:
         # A ruleset that was saved with this table must still load at the next boot, so the name is never reused.
-        self._name = f"raftmesh_{secrets.token_hex(4)}"
+        self.name = f"raftmesh_{secrets.token_hex(4)}"
         self._library: ctypes.CDLL | None = None
         self._context = ctypes.c_void_p()
         self._rules = ""
 
     def replace(self, tables: Mapping[Family, Sequence[Table]]) -> None:
-        """Replace its rules, unless they are those of the last attempt. Raises CannotInstall."""
-        rules = "".join(ruleset(tables[family], family, self._name, is_owned=True) for family in tables)
+        """Replace its rules. Raises CannotInstall."""
+        self.load("".join(ruleset(tables[family], family, self.name, is_owned=True) for family in tables))
+
+    def load(self, rules: str) -> None:
+        """Run nft commands, unless they are those of the last attempt. Raises CannotInstall."""
         if rules == self._rules:
             return
         self._rules = rules
-        library = self._library or self._open()
-        if library.nft_run_cmd_from_buffer(self._context, rules.encode()):
+        with _LOCK:
+            library = self._library or self._open()
+            has_failed = library.nft_run_cmd_from_buffer(self._context, rules.encode())
+        if has_failed:
             reason = library.nft_ctx_get_error_buffer(self._context).decode().partition("\n")[0]
             raise CannotInstall(
                 f"nftables: {reason}; tables with an owner need Linux 5.12 and nftables 0.9.9"

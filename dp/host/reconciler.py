@@ -30,6 +30,7 @@ from dp.host.firewall import FirewallTable
 from dp.host.logins import release_logins
 from dp.host.notification import notify
 from dp.host.owned_table import OwnedTable
+from dp.host.refuser import Refuser
 from dp.http.client import Address, Failed, request
 from dp.transparent_proxy import installation, record, routes
 from dp.transparent_proxy.checks import Listening, is_proxy_listening, list_listening
@@ -91,6 +92,7 @@ class Reconciler:
     def run(self) -> NoReturn:
         """Reconcile until the process is ended. Errors go to the log, `systemctl status` and the runner."""
         owned_table = OwnedTable()
+        refuser = Refuser()
         reported = None
         may_delay_logins = units.has_reconciler()
         while True:
@@ -101,7 +103,9 @@ class Reconciler:
                 self.obstacles.append(str(error))
             except Exception as error:  # noqa: BLE001 - the owned table would end with this process
                 self.obstacles.append(f"unexpected {type(error).__name__}: {error}")
-            _update_owned_table(owned_table)
+            if (installed := _recorded_settings()) is not None:
+                _update_owned_table(owned_table, installed)
+                refuser.follow(installed)
             with contextlib.suppress(OSError):
                 status.write(_one_line(self.obstacles))
             summary = _one_line(self.errors + self.obstacles)
@@ -312,10 +316,8 @@ def _close_bypassing(settings: Settings) -> None:
         log.warning("connections that bypassed the proxy are blocked, but not closed: %s", error)
 
 
-def _update_owned_table(owned_table: OwnedTable) -> None:
-    settings = _recorded_settings()
-    if settings is None:
-        return
+def _update_owned_table(owned_table: OwnedTable, settings: Settings) -> None:
+    """Keep the rules that bridge the moment until lost ones are installed again."""
     host = Host(int(settings.kuma_dp_user), hardened=True)
     families = FAMILIES[settings.ip_family_mode]
     try:

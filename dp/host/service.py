@@ -265,7 +265,13 @@ def remove(*, keeps_enrollment: bool = False) -> bool:
     had_unit = _remove_units([*_SERVICES, *_WANTED_SERVICES, units.LEGACY_PATH_UNIT])
     if had_unit and is_booted():
         call([systemctl_path(), "daemon-reload"])
-    for path in (reconciler.INSTALLED_RULES, reconciler.JOINING, reconciler.LOCK, status.path()):
+    for path in (
+        reconciler.INSTALLED_RULES,
+        reconciler.JOINING,
+        reconciler.LOCK,
+        status.path(),
+        status.socket_path(),
+    ):
         path.unlink(missing_ok=True)
     had_rules = uninstall(merge_settings([]))
     firewall.remove()

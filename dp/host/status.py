@@ -21,6 +21,11 @@ def path() -> Path:
     return record.path().with_suffix(".status")
 
 
+def socket_path() -> Path:
+    """Return the Unix socket at which the reconciler of this network namespace receives the runner's state."""
+    return record.path().with_suffix(".sock")
+
+
 def write(problem: str) -> None:
     """Publish the problem that a pass could not repair, or "". Raises OSError."""
     write_private(path(), f"{time.monotonic()} {problem}".encode(), mode=0o644, durable=False)

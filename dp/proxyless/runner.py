@@ -23,6 +23,7 @@ from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S
 from dp.errors import IN_USE, BadInput, BootstrapRefused
 from dp.http.messages import Request, ServerResponse
 from dp.http.server import serve_http
+from dp.instance.drain_socket import serve_drains
 from dp.options import Options
 from dp.proxyless import files
 from dp.proxyless.messages import Node
@@ -99,6 +100,7 @@ async def serving(options: Options) -> AsyncIterator[Relay]:
             options, lambda: {Condition.STORAGE: credential.storage_problem}, omitted_sni=relay.omitted_sni
         )
         stack.callback(asyncio.ensure_future(reports.watch_proxyless()).cancel)
+        await stack.enter_async_context(serve_drains(options, reports))
         yield relay
 
 

@@ -325,12 +325,18 @@ def _install(settings: Settings, host: Host, family: Family) -> _Applied:
             # At boot, the ports must be closed before the host gets its addresses.
             if host.protection is None:
                 raise
+    probes_ports = host.protection is not None and settings.redirect.outbound.enabled
     host = dataclasses.replace(
         host,
         has_docker_dns=packet_filter.has_docker_dns,
         routes_loopback=_routes_loopback(),
         matches_ttl=packet_filter.matches_ttl,
+        queues_calls=probes_ports and packet_filter.can_queue,
     )
+    if probes_ports and not host.queues_calls:
+        log.warning(
+            "%s: the kernel lacks NFQUEUE, so calls to closed ports are accepted, and then closed", family
+        )
     if not host.matches_ttl:
         log.warning(
             "%s: the kernel lacks the module xt_hl, so probes have the same address as clients", family

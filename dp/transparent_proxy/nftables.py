@@ -28,6 +28,7 @@ _HOOKS = {
 }
 _TARGETS_WITH_VALUE = {
     "REDIRECT": "redirect to :{}",
+    "NFQUEUE": "queue num {} bypass",
     "SNAT": "snat to {}",
     "MARK": "meta mark set {}",
     "CONNMARK": "ct mark set {}",

@@ -15,7 +15,7 @@ from dp.transparent_proxy import iptables, nftables
 from dp.transparent_proxy.iptables import has_ours, join_restore_inputs, removal_text, restore_text
 from dp.transparent_proxy.model import Family, Table
 from dp.transparent_proxy.nftables import TABLE, removal, ruleset
-from dp.transparent_proxy.rules import DOCKER
+from dp.transparent_proxy.rules import DOCKER, QUEUE_CALLS
 
 PLACES: Final = ("/usr/sbin", "/sbin", "/usr/bin", "/bin")
 NAMES: Final[Mapping[Family, str]] = {"ipv4": "iptables", "ipv6": "ip6tables"}
@@ -84,11 +84,19 @@ class Iptables(NamedTuple):
 
     @property
     def matches_ttl(self) -> bool:
-        """Whether the kernel accepts a rule for the TTL. It is tried in a chain to which no packet is sent."""
-        chain = f"{iptables.CHAIN}TTL_TEST"
-        match = "-m ttl --ttl-eq 1" if self.family == "ipv4" else "-m hl --hl-eq 1"
+        """Whether the kernel accepts a rule for the TTL."""
+        return self._accepts("-m ttl --ttl-eq 1" if self.family == "ipv4" else "-m hl --hl-eq 1")
+
+    @property
+    def can_queue(self) -> bool:
+        """Whether the kernel can pass packets to a process."""
+        return self._accepts(f"-j {QUEUE_CALLS.target}")
+
+    def _accepts(self, options: str) -> bool:
+        """Try a rule in a chain to which no packet is sent."""
+        chain = f"{iptables.CHAIN}TEST"
         # With our comment, the next installation removes the rule if this process is killed in between.
-        rule = f"-A {chain} {match} -m comment --comment {iptables.COMMENT}test"
+        rule = f"-A {chain} -m comment --comment {iptables.COMMENT}test {options}"
         restore = [self.restore, *self.options, "--noflush"]
         try:
             call(restore, f"*nat\n:{chain} - [0:0]\n{rule}\nCOMMIT\n")
@@ -135,6 +143,16 @@ class Nft(NamedTuple):
     has_docker_dns: bool = False
     is_last: bool = True
     matches_ttl: bool = True
+
+    @property
+    def can_queue(self) -> bool:
+        """Whether the kernel can pass packets to a process."""
+        table = Table("mangle", rules={"OUTPUT": [QUEUE_CALLS]})
+        try:
+            call([self.command, "--check", "-f", "-"], ruleset([table], self.family))
+        except CannotInstall:
+            return False
+        return True
 
     @property
     def forwarded_ports(self) -> set[int]:

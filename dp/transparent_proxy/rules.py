@@ -15,7 +15,7 @@ from enum import Enum, auto
 from functools import partial
 from ipaddress import ip_address
 
-from dp.transparent_proxy.model import Family, Rule, Table
+from dp.transparent_proxy.model import PROBE_QUEUE, QUEUED_MARK, Family, Rule, Table
 from dp.transparent_proxy.settings import Settings, address, exclusion, virtual_network
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK, PROBE_TTL
 
@@ -40,6 +40,10 @@ FORWARDED, ASKED = "CT --zone 1", "CT --zone 2"
 FORWARDED_ONE_WAY = "CT --zone-orig 1"
 # Envoy's connection from the client's address may get the same source port as a connection of the client itself.
 ORIGINAL_SOURCE_ZONE = "CT --zone-orig 3"
+# Without a process at the queue, the packet goes on.
+QUEUE_CALLS = Rule(
+    f"NFQUEUE --queue-bypass --queue-num {PROBE_QUEUE}", "calls to ports that may be closed", mark=QUEUED_MARK
+)
 
 
 class Protection(Enum):
@@ -60,6 +64,7 @@ class Host:
     Forwarded traffic is left alone (ADR 77). routes_loopback: whether some interface has `route_localnet`, without
     which a connection from the pass address cannot be forwarded to a container. matches_ttl: whether the packet filter
     can match the TTL, by which it recognizes probes. protection: None unless a reconciler keeps the rules in place.
+    queues_calls: whether the packet filter can pass a SYN to that reconciler (dp/host/refusals.py).
     """
 
     uid: int
@@ -70,6 +75,7 @@ class Host:
     routes_loopback: bool = False
     matches_ttl: bool = True
     protection: Protection | None = None
+    queues_calls: bool = False
 
 
 class Rules:
@@ -369,6 +375,8 @@ class Rules:
             table.add("OUTPUT", *self._replies_to_envoy())
         if self._host.hardened and self._redirect.outbound.enabled:
             self._drop_reopened_calls(table)
+        if self._host.queues_calls:
+            table.add("OUTPUT", QUEUE_CALLS)
         if self._has_virtual_route:
             # The fallback route would deliver them to whatever listens on that port of this host.
             why = "packets for virtual IPs that were not redirected"

@@ -419,6 +419,7 @@ CODES: dict[str, Code] = {
         "if one attempt may take that long, raise the perTryTimeout or set it to 0s",
     ),
     "no-proxies": Code("warning", "start a proxy for it, correct its selector, or delete it"),
+    "instance-drained": Code("info", "after the maintenance, run `raftmesh dp drain NAME --end`"),
     "inbound-not-ready": Code("warning", "check that the application is running and listening on its port"),
     "proxy-awaited": Code(
         "warning",

@@ -21,9 +21,9 @@ from mesh.kinds.observability.insights import (
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.proxies.identity import caller_name
-from mesh.proxies.serving import ClosedPorts, takes_traffic
+from mesh.proxies.serving import ClosedPorts, closed_ports_in, unready_inbound
 from mesh.resource import Resource
-from raftmesh_api.topology import ProxyState
+from raftmesh_api.topology import ProxyState, UnreadyPort
 
 _NONE = ("", "0")
 
@@ -60,8 +60,8 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
     rejections = rejections_of(stream.status) if stream.status and is_connected else ()
     version = stream.version or Version()
     certificate = getattr(insight and insight.spec, "mtls", None) or MtlsInsight()
-    refused = ClosedPorts(ports=stream.refused_ports)
-    of_kind = _of_dataplane(proxy, refused) if DATAPLANE.owns(proxy) else _of_zone_proxy(proxy)
+    closed = closed_ports_in(proxy, insight)
+    of_kind = _of_dataplane(proxy, closed) if DATAPLANE.owns(proxy) else _of_zone_proxy(proxy)
     if rejections or not is_connected:
         of_kind["status"] = "rejecting" if rejections else "offline"
     return ProxySummary(
@@ -113,13 +113,18 @@ def _of_zone_proxy(proxy: Resource) -> dict[str, Any]:
     return {"role": _zone_role(proxy.kind), "status": "online", "tags": _pairs(proxy.labels)}
 
 
-def _of_dataplane(proxy: Resource, refused: ClosedPorts) -> dict[str, Any]:
+def _of_dataplane(proxy: Resource, closed: ClosedPorts) -> dict[str, Any]:
     networking, tag_sets, services = proxy.spec.networking, proxy.spec.tag_sets, proxy.spec.services
     if networking is None:
         return {"role": "sidecar", "status": "online", "tags": _pairs(proxy.labels), "caller": proxy.name}
     inbounds = [each for each in networking.inbound if each.state != "Ignored"]
-    unready = [each for each in inbounds if not takes_traffic(each, refused)]
-    ready_services = {each.service for each in inbounds if takes_traffic(each, refused)}
+    unready = []
+    ready_services = set()
+    for inbound in inbounds:
+        if (why := unready_inbound(inbound, closed)) is None:
+            ready_services.add(inbound.service)
+        else:
+            unready.append(UnreadyPort(inbound.port, why.reason.value, why.message, inbound.service))
     return {
         "role": _role(networking),
         "status": "online" if not unready else "degraded" if ready_services else "unready",
@@ -130,6 +135,7 @@ def _of_dataplane(proxy: Resource, refused: ClosedPorts) -> dict[str, Any]:
         "unready_services": tuple(sorted({each.service for each in unready} - ready_services)),
         "ports": tuple(each.port for each in inbounds),
         "unready_ports": tuple(each.port for each in unready),
+        "unready_reasons": tuple(unready),
     }
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from datetime import datetime
+
+from msgspec.structs import replace
 
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxies import ProxySummary
@@ -15,17 +17,25 @@ from mesh.kinds.security.rollout import rollout_of
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential
+from mesh.proxies.serving import NOT_LISTENING, Reason
 from mesh.proxies.unreachable import is_unreachable, unreachable_proxies
 from mesh.quarantine.failures import failures
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
-from raftmesh_api.topology import ServiceSummary
+from raftmesh_api.topology import ServiceSummary, UnreadyPort
 
 # A certificate is near its end if less than this share of its lifetime is left. Then its renewal is overdue: raftmesh
 # renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.
 LIFETIME_LEFT_MIN = 0.15
 
 LEFT_OUT = "strict mTLS keeps callers from its pods without a sidecar (see `raftmesh doctor namespace`)"
+_DETAILS_MAX = 3
+# These have problems of their own: `application-unreachable`, `proxy-not-starting` and `redirection-broken`.
+_REPORTED_ELSEWHERE = (*NOT_LISTENING, Reason.PROXY_STARTING, Reason.REDIRECTION_LOST)
+_REMEDIES: Mapping[str, str] = {
+    Reason.PROXY_STOPPING: "if it should serve, stop its proxy and start it again",
+    Reason.REDIRECTION_PENDING: "if that lasts, see `systemctl status raftmesh-dp-rules` on its host",
+}
 _HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies became unreachable at once"}
 
 
@@ -45,7 +55,10 @@ def diagnose_topology(
                 "not-reconnected", ("Service", service.mesh, service.name, service.zone), message
             )
         else:
-            yield from _of_service(service)
+            members = [
+                topology.proxies.get(ResourceKey("Dataplane", service.mesh, name)) for name in service.proxies
+            ]
+            yield from _of_service(service, list(filter(None, members)))
     for key, proxy in topology.proxies.items():
         if key in awaited:
             yield diagnostic("proxy-awaited", (*key, proxy.zone), "has not reconnected since the restore")
@@ -127,14 +140,56 @@ def _of_omitted_sni(proxy: ProxySummary) -> Iterator[Diagnostic]:
         )
 
 
-def _of_service(service: ServiceSummary) -> Iterator[Diagnostic]:
+def _of_service(service: ServiceSummary, members: Sequence[ProxySummary]) -> Iterator[Diagnostic]:
     subject = "Service", service.mesh, service.name, service.zone
+    stopped = {proxy.name: ports for proxy in members if (ports := _stopped_ports(proxy, service))}
+    if stopped:
+        yield _of_stopped_applications(service, stopped)
+    if stopped and len(stopped) == len(members):
+        return
     left_out = f"; {LEFT_OUT}" if service.left_out else ""
     if service.status == "offline":
         message = f"has no healthy endpoint: 0 of {len(service.proxies)} proxies are connected and ready"
         yield diagnostic("no-healthy-endpoint", subject, message + left_out)
     elif service.status == "empty":
         yield diagnostic("no-proxies", subject, f"has no available proxy{left_out}")
+
+
+def _stopped_ports(proxy: ProxySummary, service: ServiceSummary) -> list[UnreadyPort]:
+    """Return the ports of a service at which the application of a connected proxy does not listen."""
+    if proxy.status == "offline":
+        return []
+    stopped = [port for port in proxy.unready_reasons if port.reason in NOT_LISTENING]
+    # A MeshService that selects by labels need not have the name of any tag.
+    return [port for port in stopped if port.service == service.name or service.name not in proxy.services]
+
+
+def _of_stopped_applications(service: ServiceSummary, stopped: Mapping[str, list[UnreadyPort]]) -> Diagnostic:
+    details = [f"{name}: {port.message}" for name, ports in stopped.items() for port in ports]
+    problem = diagnostic(
+        "application-unreachable",
+        ("Service", service.mesh, service.name, service.zone),
+        "has instances whose application does not accept connections",
+        "; ".join(details[:_DETAILS_MAX]),
+        instances=tuple(stopped),
+    )
+    # A proxy that only calls may declare a port that never had an application. Failing calls raise the severity.
+    has_run = any(port.reason == Reason.APPLICATION_STOPPED for ports in stopped.values() for port in ports)
+    return problem if has_run and not service.serving else replace(problem, severity="warning")
+
+
+def _of_readiness(proxy: ProxySummary) -> Iterator[Diagnostic]:
+    subject = proxy.type, proxy.mesh, proxy.name, proxy.zone
+    unready = [port for port in proxy.unready_reasons if port.reason not in _REPORTED_ELSEWHERE]
+    if not unready:
+        return
+    if unready[0].reason == Reason.DRAINED:
+        yield diagnostic("instance-drained", subject, f"was {unready[0].message}")
+        return
+    ports = ", ".join(str(port.port) for port in unready)
+    detail = "; ".join(dict.fromkeys(port.message for port in unready))
+    problem = diagnostic("inbound-not-ready", subject, f"is not ready on port {ports}", detail)
+    yield replace(problem, remedy=_REMEDIES.get(unready[0].reason, problem.remedy))
 
 
 def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
@@ -149,9 +204,8 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
         yield diagnostic(
             "proxy-offline", subject, "is disconnected" if proxy.since else "has never connected"
         )
-    elif proxy.unready_ports and not proxy.rejections:
-        ports = ", ".join(map(str, proxy.unready_ports))
-        yield diagnostic("inbound-not-ready", subject, f"is not ready on port {ports}")
+    elif not proxy.rejections:
+        yield from _of_readiness(proxy)
     duplicate = proxy.duplicate
     if duplicate is not None and duplicate.refused and duplicate.age_s(now_s) <= DUPLICATE_VALID_S:
         message = (

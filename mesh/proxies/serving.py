@@ -1,4 +1,9 @@
-"""Whether a proxy takes traffic, according to the newest stream in its insight (ADR 66).
+"""The readiness of an instance, for each port and with its reason (ADRs 66 and 263).
+
+A port is ready while its proxy serves, its host is redirected, its application listens, and it is not drained.
+Endpoints, the health of services and all outputs read that from `closed_ports_in`. Whatever is unknown counts as ready.
+
+The proxy's own part is the `state` of the newest stream in its insight:
 
 | state | since | until |
 |---|---|---|
@@ -7,20 +12,62 @@
 | `draining` | a health report showed that kuma-dp stops it | a report shows otherwise, or a new Envoy connects |
 | `goodbye` | its runner said that it stops, or the instance was revoked | a new Envoy connects |
 
-A proxy with a state is no endpoint, and neither is a port whose listener Envoy refused. Without an insight nothing is
-known against a proxy. Other zones do not get insights, so they read the label SERVING instead.
-
-The sidecar of a terminating pod serves on after its `goodbye`, so it is used if there is no other endpoint (ADR 253).
+Other zones do not get insights. They read the state of MeshServices, and the label SERVING of ingresses.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
+from enum import StrEnum
+from typing import NamedTuple
 
+from mesh.kinds.observability.insights import DiscoverySubscription, StoppedApplication
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.resource import SERVING, Resource
 
 LABELLED_KINDS = ("ZoneIngress", "MeshZoneAddress")
+
+
+class Reason(StrEnum):
+    """Why a port is not ready. The values appear in the API."""
+
+    DRAINED = "Drained"
+    PROXY_STARTING = "ProxyStarting"
+    PROXY_STOPPING = "ProxyStopping"
+    LISTENER_REJECTED = "ListenerRejected"
+    REDIRECTION_PENDING = "RedirectionPending"
+    REDIRECTION_LOST = "RedirectionLost"
+    APPLICATION_NOT_STARTED = "ApplicationNotStarted"
+    APPLICATION_STOPPED = "ApplicationStopped"
+    UNHEALTHY = "Unhealthy"
+
+
+NOT_LISTENING = (Reason.APPLICATION_NOT_STARTED, Reason.APPLICATION_STOPPED)
+
+
+class Unready(NamedTuple):
+    """The reason why a port is not ready, and a clause that explains it to users."""
+
+    reason: Reason
+    message: str
+
+    @property
+    def may_serve(self) -> bool:
+        """Whether the port is worth trying if no other is ready: it may recover while no replica can record that."""
+        return self.reason in (*NOT_LISTENING, Reason.REDIRECTION_LOST)
+
+
+_STARTING = Unready(Reason.PROXY_STARTING, "the proxy is starting")
+_STOPPING = Unready(Reason.PROXY_STOPPING, "the proxy has deregistered")
+_REJECTED = Unready(Reason.LISTENER_REJECTED, "Envoy rejected the port's configuration")
+_PROBE_FAILS = Unready(Reason.UNHEALTHY, "its serviceProbe fails")
+_MARKED = Unready(Reason.UNHEALTHY, "the inbound is marked as not ready")
+_REDIRECTIONS = {
+    "pending": Unready(Reason.REDIRECTION_PENDING, "the host's traffic is not redirected yet"),
+    "lost": Unready(Reason.REDIRECTION_LOST, "the host's traffic is no longer redirected"),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,30 +75,76 @@ class ClosedPorts:
     """The ports at which a proxy takes no traffic: `port in closed`.
 
     Attributes:
-        is_leaving: Whether it has deregistered, but is still connected and has all its listeners.
+        all: The reason that applies to all ports, if any.
+        ports: The reasons of single ports.
+        is_leaving: Whether it has deregistered, but is still connected and has all its listeners. The sidecar of a
+            terminating pod is then used if there is no other endpoint (ADR 253).
     """
 
-    all: bool = False
-    ports: tuple[int, ...] = ()
+    all: Unready | None = None
+    ports: tuple[tuple[int, Unready], ...] = ()
     is_leaving: bool = False
 
     def __contains__(self, port: int) -> bool:
-        return self.all or port in self.ports
+        return self.at(port) is not None
+
+    def at(self, port: int) -> Unready | None:
+        """Return why a port is closed; None if it is not."""
+        return self.all or next((unready for number, unready in self.ports if number == port), None)
 
 
-NONE_CLOSED, ALL_CLOSED = ClosedPorts(), ClosedPorts(all=True)
+NONE_CLOSED = ClosedPorts()
 
 
-def closed_ports_in(insight: Resource | None) -> ClosedPorts:
-    """Return the closed ports of the proxy with this insight."""
+def closed_ports_in(proxy: Resource | None, insight: Resource | None) -> ClosedPorts:
+    """Return the closed ports of a Dataplane, ZoneIngress or ZoneEgress, according to its insight."""
     if insight is None or not insight.spec.subscriptions:
         return NONE_CLOSED
+    if (drain := getattr(insight.spec, "drain", None)) is not None:
+        explanation = f" ({drain.reason})" if drain.reason else ""
+        return ClosedPorts(Unready(Reason.DRAINED, f"drained by {drain.actor}{explanation}"))
     last = insight.spec.subscriptions[-1]
-    if last.state == "goodbye" and insight.spec.is_online and not last.refused_ports:
-        return ClosedPorts(all=True, is_leaving=True)
+    if last.state == "starting":
+        return ClosedPorts(_STARTING)
     if last.state:
-        return ALL_CLOSED
-    return ClosedPorts(ports=last.refused_ports) if last.refused_ports else NONE_CLOSED
+        is_leaving = last.state == "goodbye" and insight.spec.is_online and not last.refused_ports
+        return ClosedPorts(_STOPPING, is_leaving=is_leaving)
+    if last.instance is not None and last.instance.redirection:
+        return ClosedPorts(_REDIRECTIONS[last.instance.redirection])
+    ports = (*((port, _REJECTED) for port in last.refused_ports), *_stopped_ports(proxy, last))
+    return ClosedPorts(ports=ports) if ports else NONE_CLOSED
+
+
+def _stopped_ports(proxy: Resource | None, stream: DiscoverySubscription) -> Iterator[tuple[int, Unready]]:
+    """Yield the inbound ports whose application does not listen."""
+    if stream.instance is None or proxy is None or not DATAPLANE.owns(proxy) or not proxy.spec.networking:
+        return
+    networking = proxy.spec.networking
+    stopped = {(report.address, report.port): report for report in stream.instance.stopped}
+    serving = set()
+    closed = {}
+    for inbound in networking.inbound:
+        # The runner names the application's address, so its report ends when the Dataplane names another one.
+        addresses = (networking.application_of(inbound, is_redirected=flag) for flag in (True, False))
+        if application := next(filter(None, map(stopped.get, addresses)), None):
+            closed[inbound.port] = _not_listening(application)
+        else:
+            serving.add(inbound.port)
+    yield from ((port, unready) for port, unready in closed.items() if port not in serving)
+
+
+def _not_listening(application: StoppedApplication) -> Unready:
+    host = f"[{application.address}]" if ":" in application.address else application.address
+    reason = Reason.APPLICATION_STOPPED if application.has_listened else Reason.APPLICATION_NOT_STARTED
+    return Unready(reason, f"the application does not listen on {host}:{application.port}")
+
+
+def unready_inbound(inbound: Inbound, closed: ClosedPorts) -> Unready | None:
+    """Return why an inbound of a Dataplane is not ready; None if it is."""
+    unready = closed.at(inbound.port)
+    if unready is not None or inbound.is_ready:
+        return unready
+    return _PROBE_FAILS if inbound.service_probe is not None else _MARKED
 
 
 def has_deregistered(insight: Resource | None) -> bool:
@@ -61,8 +154,8 @@ def has_deregistered(insight: Resource | None) -> bool:
 
 
 def takes_traffic(inbound: Inbound, closed: ClosedPorts) -> bool:
-    """Return whether an inbound of a Dataplane is an endpoint."""
-    return inbound.is_ready and inbound.port not in closed
+    """Return whether an inbound of a Dataplane is ready."""
+    return unready_inbound(inbound, closed) is None
 
 
 def is_serving(resource: Resource) -> bool:

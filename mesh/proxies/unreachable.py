@@ -72,7 +72,7 @@ def unreachable_proxies(reader: Reader, mesh: str, zone: str) -> list[Unreachabl
                 continue
             if insight.spec.is_unreachable:
                 unreachable.append((insight.modified_ms, proxy))
-            elif insight.spec.is_online and closed_ports_in(insight) == NONE_CLOSED:
+            elif insight.spec.is_online and closed_ports_in(proxy, insight) == NONE_CLOSED:
                 connected.append(proxy)
     unreachable.sort(key=lambda each: each[0])
     many = set(_many(unreachable, connected))

@@ -25,6 +25,7 @@ from mesh.records.tokens import IssuedToken
 from mesh.records.values import (
     Called,
     ChargedPolicies,
+    DrainedInstance,
     Epoch,
     Failure,
     JoinedName,
@@ -93,6 +94,8 @@ JOIN_TOKEN_USES = Record("enrollment-uses-", JoinTokenUses)
 # By a hash of the mesh and the name of a proxy that has joined with such a token; for a replica or a zone, by a hash
 # of the token's ID and the name.
 JOINED_NAME = Record("enrollment-name-", JoinedName)
+# By a hash of the mesh and the name of a Dataplane: exists while it is drained (cp/proxies/lifecycle/drains.py).
+DRAINED = Record("drained.", DrainedInstance, unreadable=None, cached=256)
 # By hashes of the mesh and the ID of a token: why it was last refused (cp/proxies/server/refusals.py).
 REFUSAL = Record("refusal.", Refusal, unreadable=None, cached=1024)
 # By the name of a revocation list: the IDs of expired tokens, and until when each is accepted, in Unix seconds.

@@ -172,3 +172,12 @@ class ZoneName(msgspec.Struct, frozen=True):
     name: str
     named_s: float = 0.0
     keeps_envoy_names: bool = False
+
+
+class DrainedInstance(msgspec.Struct, frozen=True):
+    """A drained Dataplane, with the operator's reason and the user or proxy that drained it."""
+
+    mesh: str
+    name: str
+    reason: str = ""
+    actor: str = ""

@@ -90,9 +90,11 @@ class Group(Command, click.Group):
 
 
 class LazyCommands(UserDict[str, Any]):
-    """Commands by name. Each is given as "module:function" below raftmesh.cli, and imported when it is looked up."""
+    """Commands by name. One that is given as "module:function" below raftmesh.cli is imported on first use."""
 
     def __getitem__(self, name: str) -> Any:
+        if not isinstance(self.data[name], str):
+            return self.data[name]
         module, _, function = self.data[name].partition(":")
         gc.disable()  # what is imported stays
         try:

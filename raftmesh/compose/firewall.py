@@ -8,12 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from dp.transparent_proxy.model import PROBE_MARK, PROBE_QUEUE, REFUSED_MARK
 from mesh.proxies.container_networks import NETWORK_REDIRECT_PORT
 from raftmesh.compose.layout import ADMIN_PORT, INBOUND_PORT, SIDECAR_PORTS, SIDECAR_UID
-
-PROBE_QUEUE = 1500
-PROBE_MARK = 0x1501
-REFUSED_MARK = 0x1502
 
 # The host and its neighbors are probed, too. A call to the internet would pay with a long round trip.
 _PRIVATE_RANGES = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")

@@ -211,7 +211,7 @@ class Overlay:
         gateways = layout.USUAL_GATEWAYS if service.has_usual_gateways else ""
         script += f"python -m raftmesh.compose.pod network {gateways} || exit; "
         # If this container ended with the prober, the application would lose its network.
-        script += "while true; do python -m raftmesh.compose.port_probes; sleep 1; done"
+        script += "while true; do python -m dp.transparent_proxy.port_probes; sleep 1; done"
         container = self._container("network", "sh", "-c", script)
         container |= self._network_dependencies(service)
         container |= {key: definition[key] for key in _MOVED_KEYS if key in definition}

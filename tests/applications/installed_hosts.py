@@ -4,8 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
-from chaos.harness.machines import Machine
+import msgspec
+from msgspec.structs import replace
+
+from chaos.harness.machines import PROXY_UID, Machine
+from chaos.harness.proxies import Proxy
 from chaos.waiting import eventually
+from dp.dns.table import PROBE_ADDRESS, PROBE_NAME
+from dp.host.service import Installation
+from dp.transparent_proxy import record
 from raftmesh.cli.processes.dp_host import InstallFlags, installation_from
 from tests.applications.call import PATIENCE_S
 from tests.applications.deployment import Deployment
@@ -32,14 +39,37 @@ async def install_host(
     options += [f"--address={proxy.address}", "--cp-address=https://127.0.0.1:5678"]
     flags = parse_flags(InstallFlags, "dp", "install", service, *options)
     installation = installation_from(service, flags)
-    is_preserved = installation.redirection.redirect.inbound.preserve_client_address
     networking = installation.dataplane["networking"]
     networking["transparentProxying"]["loading"] = "OnDemand" if deployment.path is Path.ON_DEMAND else "All"
     for inbound in networking["inbound"]:
         inbound.update(inbound_fields)
-    await proxy.redirect(default_route=default_route, preserve_client_address=is_preserved)
+    if default_route:
+        await proxy.run("ip", "route", "add", "default", "via", proxy.network.client_address)
+    await _start_reconciler(proxy, installation)
     await deployment.start_proxy(proxy, deployment.cluster, networking)
+    await until_prints(proxy, PROBE_ADDRESS, "getent", "hosts", PROBE_NAME)
     return proxy
+
+
+async def _start_reconciler(proxy: Proxy, installation: Installation) -> None:
+    """Start `dp reconcile`, and give the runner its settings, as the units do."""
+    settings = proxy.directory / "transparent-proxy.yaml"
+    settings.write_bytes(msgspec.json.encode(replace(installation.redirection, kuma_dp_user=str(PROXY_UID))))
+    dataplane = proxy.directory / "dataplane.yaml"
+    dataplane.write_bytes(msgspec.json.encode(installation.dataplane))
+    record.DIRECTORY.mkdir(exist_ok=True)
+    state = proxy.private(str(record.DIRECTORY))
+    state.mkdir()
+    await proxy.spawn(
+        "rules", *proxy.program, "dp", "reconcile", f"--config={settings}", f"--dataplane-file={dataplane}"
+    )
+
+    async def has_started() -> bool:
+        return any(state.glob("*.status"))
+
+    await eventually(has_started, "the reconciler has made its first pass", PATIENCE_S, poll_s=0.1)
+    proxy.options.append(f"--transparent-proxy-config={settings}")
+    proxy.use_own_user(net_admin=installation.redirection.redirect.inbound.preserve_client_address)
 
 
 def hostname(deployment: Deployment, service: str, machine: Machine) -> str:

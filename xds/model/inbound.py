@@ -26,6 +26,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     envoy_zone: replaces the zone in the listener's tags, because Envoy drains a listener whose metadata changes.
     in_container_network: whether the application gets each call at its original address and port (ADR 246).
     redirect_port: the port at which a catch-all inbound accepts all redirected connections; 0 for other inbounds.
+    sheds_connections: whether the port is not ready, so that HTTP clients should connect to another instance.
     """
 
     facts: InboundFacts
@@ -52,6 +53,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     envoy_zone: str = ""
     in_container_network: bool = False
     redirect_port: int = 0
+    sheds_connections: bool = False
 
     @property
     def callers_mesh(self) -> str:

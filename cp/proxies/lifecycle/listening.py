@@ -122,6 +122,7 @@ def continue_subscription(
             state=last.state,
             refused_ports=last.refused_ports,
             conditions=host_conditions(last),
+            instance=last.instance,
             omitted_sni=last.omitted_sni,
             duplicate=last.duplicate,
         )

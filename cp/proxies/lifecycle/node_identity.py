@@ -11,6 +11,7 @@ import msgspec
 import orjson
 
 from cp.proxies.lifecycle.reported_admin import reported_admin
+from dp.instance.status import METADATA_KEY
 from dp.reports import PREDECESSORS, RUN_ID
 from mesh.kinds.observability.insights import Version
 from mesh.proxies.credential import Credential
@@ -139,9 +140,9 @@ def _version(reported: Any) -> Version | None:
         return None
 
 
-# These keys are not copied from the node. The resource is a record of its own, and the version and run ID are stored
-# with each subscription. Only the control plane may set the credential.
-_RECORDED_ELSEWHERE = ("dataplane.resource", "version", RUN_ID, CREDENTIAL)
+# These keys are not copied from the node. The resource is a record of its own, and the version, run ID and
+# instance status are stored with each subscription. Only the control plane may set the credential.
+_RECORDED_ELSEWHERE = ("dataplane.resource", "version", RUN_ID, METADATA_KEY, CREDENTIAL)
 
 
 def _recorded(node: NodeInfo, document: Mapping[str, Any] | None) -> dict[str, Any]:

@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 from msgspec.structs import replace
 
 from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.instance_reports import initial_status
 from cp.proxies.lifecycle.listening import Listening
 from cp.proxies.lifecycle.node_identity import NodeIdentity
 from cp.proxies.lifecycle.presence import Slot, stream_status, subscription_id
@@ -139,6 +140,7 @@ class Registrar:
             version=proxy.version,
             run_id=proxy.run_id,
             source_address=proxy.source_address,
+            instance=initial_status(peer.node) if proxy.run_id else None,
         )
         registration = Registration(proxy, stream, self._loop.time(), self._live.index)
         registration.probe = lambda: self._probe(peer, registration)

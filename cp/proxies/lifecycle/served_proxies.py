@@ -30,6 +30,7 @@ from msgspec.structs import replace
 
 from cp.http_errors import Problem
 from cp.pki.certificates.ca_backends import enabled_backend
+from cp.proxies.lifecycle.drains import recorded_drain
 from cp.proxies.lifecycle.duplicates import (
     ANSWER_S,
     Step,
@@ -459,6 +460,8 @@ class ServedProxies:
         if not registration.recorded or not self._is_served(last, streams):
             spec = self._connected(spec, registration, view)
         spec = _with_report(_with_listening(spec, registration, now), registration, view)
+        if isinstance(spec, DataplaneInsight) and spec.drain != (drain := recorded_drain(view, proxy.key)):
+            spec = replace(spec, drain=drain)
         if spec is kept:
             return registration.probation_end(now)
         write = Put(Key(*insight_key(proxy.key)), _encoded(proxy.key, spec))

@@ -1,11 +1,12 @@
-"""`POST /runner/report` on the port for proxies: a runner deregisters, and learns whether its proxy gets traffic.
+"""`POST /runner/report` on the data-plane port: a runner reports on its instance, drains it, or deregisters.
 
 The proxy's token is in the header `Authorization`, and the body is a `Report`. Its `secret` is the value whose SHA-256
 is the `runId` in the metadata of the runner's Envoy. So a report only counts for the Envoy of the newest stream, and
 only from its runner: not from another holder of the token, nor from the runner of an earlier Envoy.
 
-The response is `{"state": …, "refusedPorts": […]}`, once the report is in the log. Errors are plain text: 401 for the
-token, 409 if the log has no stream of that Envoy, 422 for an invalid body, 503 if another replica should be asked.
+The response is `{"state": …, "refusedPorts": […], "applications": […]}`, once the report is in the log. Errors are
+plain text: 401 for the token, 409 if the log has no stream of that Envoy, 422 for an invalid body or a drain that is
+not possible, 503 if another replica should be asked.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
+from cp.proxies.lifecycle.drains import change_drain
+from cp.proxies.lifecycle.instance_reports import InstanceReport, newer_status, watched_applications
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.proxies.lifecycle.presence import insight_key, newest, newest_replaced
 from cp.proxies.server.bootstrap import HTTP_STATUS, read_body
@@ -35,6 +39,7 @@ from mesh.kinds.observability.insights import (
 )
 from mesh.resource import ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
+from raftmesh_api.drains import DrainRequest
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Txn
@@ -44,10 +49,14 @@ from xds.server.addresses import plain_address
 TIMEOUT_S = 5.0
 # Writes of errors per second and worker. A deregistration needs no limit: an Envoy has only one.
 CONDITION_WRITES_PER_S = 10
+# Requests fail while a change of readiness waits, and a deployment restarts many applications at a time.
+READINESS_WRITES_PER_S = 100
 # The same for each proxy, so that one runner cannot use up the writes of all.
 PROXY_WRITES_PER_S, PROXY_WRITES_AT_ONCE = 0.5, 5
+PROXY_READINESS_WRITES_AT_ONCE = 16
 _PROXY_BUDGETS_MAX = 1024
 CONDITIONS_MAX = 16
+_TOO_MANY = "too many changes are being reported; retry"
 
 _Name = Annotated[str, msgspec.Meta(max_length=253, pattern=r"\A[!-~]*\Z")]
 _Message = Annotated[str, msgspec.Meta(max_length=MESSAGE_CHARS_MAX, pattern=r"\A[ -~]*\Z")]
@@ -65,6 +74,8 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     Attributes:
         conditions: All faults of its host. Runners of release 0.3.0 send the four fields after it instead.
         omitted_sni: By zone, a server name that its gRPC library does not send to endpoints there.
+        instance: The state of its redirection and its applications.
+        drain: Set if `raftmesh dp drain` was run on its host.
     """
 
     proxy_type: Annotated[str, msgspec.Meta(max_length=16)]
@@ -78,15 +89,19 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     unknown_name: _Name = ""
     opa_error: _Message = ""
     omitted_sni: Annotated[dict[_Name, _Name], msgspec.Meta(max_length=OMITTED_SNI_MAX)] = {}
+    instance: InstanceReport | None = None
+    drain: DrainRequest | None = None
 
 
 class WriteBudget:
-    """Limits the writes of conditions, for each proxy and for all together."""
+    """Limits the writes that runners cause, for each proxy and for all together."""
 
-    def __init__(self) -> None:
-        self._of_all = TokenBucket(CONDITION_WRITES_PER_S, CONDITION_WRITES_PER_S)
+    def __init__(
+        self, total_per_s: int = CONDITION_WRITES_PER_S, proxy_burst: int = PROXY_WRITES_AT_ONCE
+    ) -> None:
+        self._of_all = TokenBucket(total_per_s, total_per_s)
         self._of_proxy = lru_cache(_PROXY_BUDGETS_MAX)(
-            lambda key: TokenBucket(PROXY_WRITES_PER_S, PROXY_WRITES_AT_ONCE)
+            lambda key: TokenBucket(PROXY_WRITES_PER_S, proxy_burst)
         )
 
     def take(self, key: ResourceKey, now: float) -> bool:
@@ -102,6 +117,7 @@ class RunnerReports:
         self._live = live
         self._authentication = authentication
         self._condition_writes = WriteBudget()
+        self._readiness_writes = WriteBudget(READINESS_WRITES_PER_S, PROXY_READINESS_WRITES_AT_ONCE)
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post(PATH, self.handle)]
@@ -118,8 +134,11 @@ class RunnerReports:
             await self._authentication.admit(
                 node, {"authorization": request.headers.get("Authorization", "")}
             )
+            key = key_of(node)
             async with asyncio.timeout(TIMEOUT_S):
-                stream = await self._record(insight_key(key_of(node)), report)
+                stream = await self._record(insight_key(key), report)
+                if report.drain is not None:
+                    await self._drain(key, report.drain)
         except (msgspec.DecodeError, RecursionError) as error:
             return web.Response(status=422, text=f"request: {error}")
         except BootstrapError as error:
@@ -128,7 +147,21 @@ class RunnerReports:
             return web.Response(status=HTTP_STATUS.get(refused.code, 422), text=refused.detail)
         except (StoreError, TimeoutError) as error:
             return web.Response(status=503, text=str(error) or "the report was not recorded in time; retry")
-        return web.json_response({"state": stream.state or "", "refusedPorts": stream.refused_ports})
+        applications = watched_applications(self._live.view.get(*key))
+        return web.json_response(
+            {"state": stream.state or "", "refusedPorts": stream.refused_ports, "applications": applications}
+        )
+
+    async def _drain(self, key: ResourceKey, request: DrainRequest) -> None:
+        """Begin or end the drain of the runner's own instance. Raises BootstrapError and StoreError."""
+        if key.kind != "Dataplane":
+            raise BootstrapError(422, f"a {key.kind} cannot be drained; stop it, which fails no request")
+        if not self._readiness_writes.take(insight_key(key), time.monotonic()):
+            raise BootstrapError(503, _TOO_MANY)
+        try:
+            await change_drain(self._store, self._live, key, request, f"proxy {key.mesh}.{key.name}")
+        except Problem as problem:
+            raise BootstrapError(503 if problem.status == 503 else 422, problem.detail) from None
 
     async def _record(self, key: ResourceKey, report: Report) -> DiscoverySubscription:
         """Write a report to an insight, again after a conflict. Returns the stream with it."""
@@ -145,13 +178,15 @@ class RunnerReports:
                 last,
                 state=state,
                 conditions=host_conditions(report),
+                instance=newer_status(last.instance, report.instance),
                 omitted_sni=report.omitted_sni or None,
                 **dict.fromkeys(FORMER_CONDITION_FIELDS, ""),
             )
             if wanted == last:
                 return last
-            if state == last.state and not self._condition_writes.take(key, time.monotonic()):
-                raise BootstrapError(503, "too many errors are being reported; retry")
+            budget = self._condition_writes if wanted.instance == last.instance else self._readiness_writes
+            if state == last.state and not budget.take(key, time.monotonic()):
+                raise BootstrapError(503, _TOO_MANY)
             cause = "proxy reported on its host" if state == last.state else "proxy deregistered"
             write, precondition = newest_replaced(insight, wanted)
             index = (

@@ -147,6 +147,7 @@ function inbounds(proxy, { inbound = [], address }) {
     Protocol: (each) => each.protocol ?? each.tags?.["kuma.io/protocol"] ?? "tcp",
     Application: (each) => `${each.serviceAddress ?? each.address ?? address}:${each.servicePort ?? each.port}`,
     State: { value: (each) => state(each)[1], cell: (each) => badge(...state(each)) },
+    Reason: (inbound) => proxy.unreadyReasons?.find(({ port }) => port === inbound.port)?.message ?? "",
   });
 }
 

@@ -183,6 +183,47 @@ class HostCondition(Model):
     message: str = ""
 
 
+class StoppedApplication(Model):
+    """An address at which an inbound expects its application, and at which nothing listens.
+
+    Attributes:
+        address: The IP address to which the proxy connects.
+        port: The application's port.
+        has_listened: Whether the runner has seen the application listen there before.
+    """
+
+    address: str = ""
+    port: UInt32 = 0
+    has_listened: bool = False
+
+
+class InstanceStatus(Model):
+    """The state of a proxy's host and application, as its runner reported it.
+
+    Attributes:
+        sequence: A number that grows with each change, so that a delayed report cannot replace a newer one.
+        redirection: `pending` until the application can resolve and call mesh names, and `lost` if the host's rules
+            were removed afterwards. It is absent otherwise.
+        stopped: The applications that do not listen.
+    """
+
+    sequence: int = 0
+    redirection: Literal["pending", "lost"] | None = None
+    stopped: tuple[StoppedApplication, ...] = ()
+
+
+class Drain(Model):
+    """The removal of an instance from load balancing by `raftmesh dp drain`.
+
+    Attributes:
+        reason: The operator's explanation.
+        actor: The user who drained the instance, or its own proxy.
+    """
+
+    reason: str = ""
+    actor: str = ""
+
+
 # In release 0.3.0, reports and subscriptions had a field for each condition.
 FORMER_CONDITION_FIELDS = {
     "cache_error": Condition.STORAGE,
@@ -245,6 +286,7 @@ class DiscoverySubscription(Model):
     duplicate: DuplicateProxy | None = None
     displaced: DisplacedRun | None = None
     conditions: tuple[HostCondition, ...] = ()
+    instance: InstanceStatus | None = None
 
 
 class MtlsInsight(Model):
@@ -283,15 +325,12 @@ class DataplaneInsight(Model):
     metadata: dict[str, Any] | None = None
     open_telemetry: dict[str, Any] | None = None
     registered_version: int | None = None  # see cp/proxies/lifecycle/presence.py
+    drain: Drain | None = None  # see cp/proxies/lifecycle/drains.py
 
     @property
     def is_online(self) -> bool:
         """Whether the proxy has an open xDS connection."""
         return any(s.connect_time and not s.disconnect_time for s in self.subscriptions)
-
-    def is_closed_at(self, port: int) -> bool:
-        """Return whether the proxy is known to take no traffic at a port."""
-        return any(s.state or port in s.refused_ports for s in self.subscriptions[-1:])
 
     @property
     def is_unreachable(self) -> bool:

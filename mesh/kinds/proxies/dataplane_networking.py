@@ -249,6 +249,13 @@ class Networking(Model):
     admin: EnvoyAdmin | None = None
     listeners: tuple[Listener, ...] = ()
 
+    def application_of(self, inbound: Inbound, *, is_redirected: bool) -> tuple[str, int]:
+        """Return the address and the port at which the proxy reaches the application of an inbound."""
+        port = inbound.service_port or inbound.port
+        is_proxys_port = not is_redirected and port == inbound.port
+        default = "127.0.0.1" if is_proxys_port else inbound.address or self.address
+        return inbound.service_address or default, port
+
     def reached_at(self, inbound: Inbound | None = None) -> str:
         """Return the address or host name at which others reach the proxy, or one of its inbounds."""
         return self.advertised_address or (inbound.address if inbound is not None else "") or self.address

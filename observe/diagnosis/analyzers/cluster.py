@@ -38,6 +38,8 @@ def check_controllers(state: ClusterState) -> Iterator[Diagnostic]:
     "proxy-awaited",
     "proxy-offline",
     "inbound-not-ready",
+    "instance-drained",
+    "application-unreachable",
     "proxy-duplicated",
     "cache-not-written",
     "redirection-broken",

@@ -196,6 +196,9 @@ def _is_effect(effect: Diagnostic, cause: Diagnostic) -> bool:
         # Advice to start a proxy that runs, or to replace a token that can be readmitted, would mislead.
         is_same_proxy = bool(effect.instances) and effect.instances == cause.instances
         return is_same_proxy and effect.code in ("proxy-offline", "token-expired")
+    if cause.code == "application-unreachable" and effect.code == "instance-unreachable":
+        # An installed host refuses the connections to a stopped application before its proxy sees them.
+        return cause.zone == effect.zone and set(effect.instances) <= set(cause.instances)
     if cause.code == "proxy-offline":
         is_frozen = effect.code == "no-response" or (effect.code == "slow-application" and effect.instances)
         return bool(is_frozen or effect.code in _UNREACHED[:2]) and set(effect.instances) <= set(

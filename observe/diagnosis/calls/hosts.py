@@ -72,6 +72,7 @@ _MEANINGS: Mapping[str, _Meaning] = {
         "has broken traffic redirection",
         at_server=(
             *_UNDELIVERED,
+            "no-healthy-endpoint",
             "redirection-broken",
             "tls-mismatch",
             "application-unreachable",

@@ -76,6 +76,7 @@ def merge_causes(causes: Iterable[ProbableCause]) -> list[ProbableCause]:
         problem = cause.problem
         is_of_calls = cause.calls or problem.code in (
             "no-healthy-endpoint",
+            "application-unreachable",
             "traffic-denied",
             "proxyless-closed",
         )

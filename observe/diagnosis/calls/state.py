@@ -14,7 +14,7 @@ from cp.services.services import MANAGER as SERVICE_GENERATOR
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxies import ProxySummary
 from mesh.kinds.proxies.pods import name_in_zone
-from mesh.proxies.serving import has_deregistered
+from mesh.proxies.serving import Reason, has_deregistered
 from mesh.registry import POLICY_KINDS
 from mesh.resource import CANARY, MANAGED_BY, Resource, ResourceKey, is_proxyless
 from observe.diagnosis.calls.comparisons.siblings import with_detail
@@ -75,6 +75,8 @@ def probable_causes(evidence: Evidence, problems: Iterable[Diagnostic]) -> Itera
             continue
         if problem.code == "no-healthy-endpoint":
             yield _without_endpoints(evidence, problem)
+        elif problem.code == "application-unreachable":
+            yield _of_stopped_applications(evidence, problem)
         elif problem.code in ("traffic-denied", "zone-not-trusted"):
             yield _of_mesh(evidence, problem)
         elif problem.code in DOWN and proxy is not None and _has_just_left(evidence, proxy):
@@ -207,8 +209,11 @@ def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> ProbableCause
     names = {each.name: name_in_zone(evidence.resource(each)) for each in instances}
     states = {
         "disconnected": [names[each.name] for each in instances if each.status == "offline"],
-        "not ready": [names[each.name] for each in instances if each.status != "offline"],
     }
+    for proxy in instances:
+        if proxy.status != "offline":
+            reasons = [port.message for port in proxy.unready_reasons if port.reason != Reason.UNHEALTHY]
+            states.setdefault(reasons[0] if reasons else "not ready", []).append(names[proxy.name])
     detail = "; ".join(f"{state}: {format_names(each)}" for state, each in states.items() if each)
     problem = replace(problem, detail=detail, instances=tuple(sorted(names.values())))
     problem = _if_cut_off(evidence, problem, instances)
@@ -216,8 +221,25 @@ def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> ProbableCause
         _of_down(evidence, instances),
         of_service(problem.mesh, problem.name, "left"),
     )
-    is_stopped = bool(instances) and all(_has_just_left(evidence, each) for each in instances)
-    return ProbableCause(problem, suspects, is_configured=True, is_counted=is_stopped)
+    is_changing = bool(instances) and all(
+        _has_just_left(evidence, proxy) or _is_starting(proxy) for proxy in instances
+    )
+    return ProbableCause(problem, suspects, is_configured=True, is_counted=is_changing)
+
+
+def _is_starting(proxy: ProxySummary) -> bool:
+    starting = (Reason.PROXY_STARTING, Reason.REDIRECTION_PENDING)
+    return proxy.status == "unready" and all(port.reason in starting for port in proxy.unready_reasons)
+
+
+def _of_stopped_applications(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
+    proxies = [
+        evidence.topology.proxies[ResourceKey("Dataplane", problem.mesh, name)] for name in problem.instances
+    ]
+    names = tuple(name_in_zone(evidence.resource(proxy)) for proxy in proxies)
+    # An application that has listened before did not stop because its proxy joined.
+    new = [proxy for proxy in proxies if proxy.unready_reasons[0].reason == Reason.APPLICATION_NOT_STARTED]
+    return ProbableCause(replace(problem, instances=names), _of_down(evidence, new), is_counted=False)
 
 
 def _if_cut_off(evidence: Evidence, problem: Diagnostic, proxies: Sequence[ProxySummary]) -> Diagnostic:

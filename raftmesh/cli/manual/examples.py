@@ -70,7 +70,8 @@ dp run -d web-1.yaml --dataplane-token-file token --ca-cert-file ca.pem --cp-add
 dp install web --port 8080 --join-token-file web.join  # under systemd
 dp reconcile --config redirect.yaml --dataplane-file web-1.yaml  # under another supervisor, as root
 dp wait --timeout 1m  # before an application that needs its proxy
-dp drain --work-dir /run/web-proxy  # before the application stops
+dp drain --reason 'kernel update'  # on the instance's host
+dp drain backend-1 --end  # from any host
 dp version  # of the runner, without a control plane
 node-agent run --node worker-1  # in the chart's DaemonSet
 node-agent wait --pod-uid 6f1c7a52-3b0e-4d19-9c44-0a8e5d2b7f31  # in an injected init container

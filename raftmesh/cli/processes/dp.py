@@ -6,7 +6,6 @@ import asyncio
 import json
 import logging
 import os
-import signal
 import sys
 from collections.abc import Mapping
 from dataclasses import replace
@@ -35,12 +34,11 @@ from dp.options import (
 from dp.otel.environment import Variables, variables_in
 from dp.runner import run
 from dp.transparent_proxy import record
-from dp.workdir import runner_process
 from mesh.proxies.types import SIDECAR
-from raftmesh.cli.command import group
+from raftmesh.cli.command import LazyCommands, group
 from raftmesh.cli.kuma.recorded import KUMA_DP, entries_of
 from raftmesh.cli.output import is_terminal, show
-from raftmesh.cli.parameters import FILE, output_option, pass_flags
+from raftmesh.cli.parameters import output_option, pass_flags
 from raftmesh.cli.processes import dp_host
 from raftmesh.cli.processes.dp_access import joined_mesh, kept_name, with_control_plane
 from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
@@ -387,19 +385,8 @@ def run_proxy(service: str | None, described: ServiceFlags, flags: RunFlags, log
         raise Unwritable(f"{error}; the disk may be full, or --work-dir unusable") from None
 
 
-@dp.command("drain")
-@click.option(
-    "--work-dir",
-    type=FILE,
-    default=POD_WORK_DIR,
-    envvar=["RAFTMESH_DATAPLANE_RUNTIME_WORK_DIR", "KUMA_DATAPLANE_RUNTIME_WORK_DIR"],
-    help=f"that of the proxy (default: {POD_WORK_DIR}, as in a pod)",
-)
-def drain(work_dir: str) -> None:
-    """Take a proxy out of the endpoints; its application can still call others."""
-    os.kill(runner_process(Path(work_dir)), signal.SIGUSR2)
-
-
+# This command needs the API's client, which a runner must not load.
+dp.commands = LazyCommands({**dp.commands, "drain": "processes.dp_drain:drain"})
 dp.add_command(dp_host.install)
 dp.add_command(dp_host.uninstall)
 dp.add_command(dp_host.reconcile)

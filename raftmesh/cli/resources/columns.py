@@ -11,6 +11,7 @@ from mesh.registry import Kind
 from raftmesh.cli.names import ORIGIN_COLUMNS, label_of
 from raftmesh.cli.tables import age
 from raftmesh_api.problems import PolicyStatus
+from raftmesh_api.topology import ProxyState
 
 Document = Mapping[str, Any]
 Column = tuple[str, Callable[[Document], str]]
@@ -32,6 +33,13 @@ def columns_of(kinds: Sequence[Kind], *, is_wide: bool, has_status: bool = False
         columns += _POLICY if all(kind.is_policy for kind in kinds) else ()
         columns += _SERVICE if all(kind.is_destination for kind in kinds) else ()
     return (*columns, *(_STATUS if has_status else ()), ("AGE", _age))
+
+
+def readiness_of(proxy: ProxyState) -> str:
+    """Return "Ready", or why a proxy is not."""
+    states = {"online": "Ready", "degraded": "Partly ready", "unready": "Not ready"}
+    reasons = "; ".join(dict.fromkeys(port.message for port in proxy.unready_reasons))
+    return ": ".join(filter(None, (states.get(proxy.status, proxy.status.capitalize()), reasons)))
 
 
 def tags_of(dataplane: Document) -> str:

@@ -12,6 +12,7 @@ import click
 import orjson
 
 from mesh.documents.label_selectors import EVERYTHING, Requirements
+from mesh.proxies.serving import NOT_LISTENING, Reason
 from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from raftmesh.cli.access.issued_tokens import show_tokens
@@ -34,7 +35,7 @@ from raftmesh.cli.names import (
 )
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import TABLE, at_option, exclusive, output_option
-from raftmesh.cli.resources.columns import STATUS, columns_of
+from raftmesh.cli.resources.columns import STATUS, columns_of, readiness_of
 from raftmesh.cli.resources.prune import key_of, requirements_of, selector_option
 from raftmesh.cli.resources.writing.preconditions import version_of
 from raftmesh.cli.tables import table
@@ -43,6 +44,7 @@ from raftmesh.client.errors import ApiError
 from raftmesh_api.endpoint import Document
 from raftmesh_api.history import Commit
 from raftmesh_api.problems import LIST_STATUSES, PolicyStatus
+from raftmesh_api.topology import GET_TOPOLOGY, ProxyState
 
 NOT_MODIFIED = 304
 _TABLES = ("table", "wide")
@@ -298,7 +300,27 @@ def _formatted(
         for each in page["items"]
     ]
     columns = columns_of(kinds, is_wide=output == "wide" or has_namespaces, has_status=bool(statuses))
+    if client is not None and kinds == [KINDS["Dataplane"]]:
+        states = _proxy_states(client, page["items"])
+        # A proxy that is drained or has no application must not look like the others, not even to a script.
+        reasons = {port.reason for state in states.values() for port in state.unready_reasons}
+        if (states and wants_status) or reasons & {Reason.DRAINED, *NOT_LISTENING}:
+            cells = {key: readiness_of(state) for key, state in states.items()}
+            columns += (("STATUS", lambda document: cells.get(key_of(dict(document)), "-")),)
     return table([name for name, _ in columns], [[cell(each) for _, cell in columns] for each in rows])
+
+
+def _proxy_states(client: Client, dataplanes: Sequence[Document]) -> dict[ResourceKey, ProxyState]:
+    """Return the states of some Dataplanes; none from a control plane that has none, such as Kuma."""
+    keys = set(map(key_of, dataplanes))
+    try:
+        proxies = client.request(GET_TOPOLOGY).proxies if keys else []
+    except ApiError as error:
+        if error.status >= 500:
+            raise
+        return {}
+    states = {ResourceKey(proxy.type, proxy.mesh, proxy.name): proxy for proxy in proxies}
+    return {key: states[key] for key in keys & states.keys()}
 
 
 def statuses_of(client: Client, documents: Sequence[Document]) -> dict[ResourceKey, PolicyStatus]:

@@ -19,12 +19,13 @@ from raftmesh.compose.resilience.injector import READY, Fault, Flow
 LABEL = "io.raftmesh.test"
 RESPONSE_S = 120.0
 _LINE_BYTES_MAX = 1 << 20
-_SOURCES = ("raftmesh/compose/packet_queue.py", "raftmesh/compose/resilience/injector.py")
+_SOURCES = ("dp/transparent_proxy/packet_queue.py", "raftmesh/compose/resilience/injector.py")
 _DOCKERFILE = """\
 USER 0
 RUN missing="$(command -v iptables >/dev/null || echo iptables) $(command -v python3 >/dev/null || echo python3)"; \\
     [ "$missing" = " " ] || { apt-get update && apt-get install -y --no-install-recommends $missing; }
 WORKDIR /injector
+COPY dp dp
 COPY raftmesh raftmesh
 HEALTHCHECK NONE
 ENTRYPOINT []

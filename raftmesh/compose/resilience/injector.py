@@ -20,7 +20,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from raftmesh.compose.packet_queue import ACK, FIN, RST, SYN, Packet, PacketQueue, Verdict
+from dp.transparent_proxy.packet_queue import ACK, FIN, RST, SYN, Packet, PacketQueue, Verdict
 
 QUEUE = 5959
 RESET_MARK = 0x5959

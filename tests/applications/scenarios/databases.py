@@ -56,10 +56,12 @@ async def copy(call: Call) -> str:
         Difference(
             MESHED,
             Observation("connected, then closed"),
-            "The proxy accepts a connection before it knows whether the server does. So `nc -z` succeeds, and "
-            '`psql "host=a,b"` does not try `b`.',
-            "Check readiness with the protocol (`pg_isready`, `redis-cli ping`). Make the instances one service with a "
-            "`serviceProbe`, or let the client try the next host after any error.",
+            "The proxy accepts a connection before it knows whether the server does. Hosts of `dp install` "
+            "[refuse it](../concepts/readiness.md#refused-connections), as does the Compose overlay. The difference "
+            "remains for other hosts, pods, explicit outbounds, gateways and public addresses. It also remains for the "
+            "name of a service that is external or in another zone, has a route, or has no proxy or more than 16.",
+            "Use `dp install` at both ends. Otherwise, check readiness with the protocol (`pg_isready`), and call the "
+            "instances as one service, whose stopped instances get no connections.",
         )
     ],
 )

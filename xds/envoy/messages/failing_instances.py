@@ -61,13 +61,28 @@ function envoy_on_response(response)
   end
 end
 """
+_SHEDDING_SCRIPT = """\
+function envoy_on_request(request)
+  request:streamInfo():drainConnectionUponCompletion()
+end
+"""
 
 
 def mark_responses(draft: Draft) -> None:
     """Let the cluster of an application mark its 4xx responses while it sends nothing but errors."""
     # In the listener, the filter would also see the proxy's own denials and rate limits.
+    _run_script(draft, _SCRIPT)
+
+
+def shed_connections(draft: Draft) -> None:
+    """Let the cluster of an application end each client connection gracefully after its next request."""
+    # Unlike a drain of the listener, this can be undone, and lets open streams run to their end.
+    _run_script(draft, _SHEDDING_SCRIPT)
+
+
+def _run_script(draft: Draft, script: str) -> None:
     cluster.http_options(draft)["http_filters"] = [
-        named_extension("envoy.filters.http.lua", _LUA, {"default_source_code": {"inline_string": _SCRIPT}}),
+        named_extension("envoy.filters.http.lua", _LUA, {"default_source_code": {"inline_string": script}}),
         named_extension("envoy.filters.http.upstream_codec", _CODEC, {}),
     ]
 

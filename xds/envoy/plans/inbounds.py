@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from mesh.kinds.observability import meshaccesslog
 from mesh.kinds.traffic import meshglobalratelimit
+from mesh.proxies.serving import NOT_LISTENING, Reason
 from xds.engine import Context, Query, derivation
 from xds.envoy.messages.collectors import Server
 from xds.envoy.policies import hooks
@@ -27,6 +28,8 @@ from xds.model.identity import permissions
 from xds.model.inbound import Inbound
 from xds.model.inputs import policy_config
 from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import closed_ports, dataplane_facts
+from xds.model.inputs.facts import is_http
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.policy_sets import PolicySet, members, requires_mtls
 from xds.model.shares import inbound_share
@@ -93,6 +96,22 @@ def _listener_choice(ctx: Context, common: Inbound, policies: PolicySet, zone: s
     return shared_listener.query(_configured(common, _configs(ctx, policies, zone)))
 
 
+@derivation
+def _shedding_ports(ctx: Context, mesh: str, name: str) -> frozenset[int]:
+    """Return the HTTP ports of the applications that have stopped or are drained.
+
+    A caller behind a zone ingress does not know the instances, and stays with one for as long as its connection lasts.
+    """
+    closed = closed_ports(ctx, "Dataplane", mesh, name)
+    facts = dataplane_facts(ctx, mesh, name)
+    ports = set()
+    for inbound in facts.inbounds if facts is not None else ():
+        unready = closed.at(inbound.port)
+        if unready and unready.reason in (Reason.DRAINED, *NOT_LISTENING) and is_http(inbound.protocol):
+            ports.add(inbound.service_port)
+    return frozenset(ports)
+
+
 def inbound_items(
     ctx: Context, plain: Inbound, policies: PolicySet, name: str, client: Client, *, is_patched: bool
 ) -> Iterator[Item]:
@@ -119,5 +138,7 @@ def inbound_items(
         listener = inbound_listener.query(_configured(inbound, _configs(ctx, policies, client.zone)))
         yield Item(LISTENER, plain.listener_name, listener)
     cluster = replace(plain, configs=needs.of_cluster, security=None, proxy=(), source=None)
+    if plain.facts.service_port in _shedding_ports(ctx, plain.mesh, name):
+        cluster = replace(cluster, sheds_connections=True)
     yield Item(CLUSTER, plain.cluster_name, inbound_cluster.query(cluster))
     yield from server_items(needs.servers, client)

@@ -401,7 +401,7 @@ def _telemetry(
         labels = dynamic_config.name_labels(facts) if names is not None else ()
         socket = client.socket("kuma-mesh-metric-config")
         value = dynamic_config.Dynamic(
-            socket, published, names, labels, client.unified, otel, asking, has_agent
+            socket, published, names, labels, client.unified, otel, asking, has_agent, client.probes_ports
         )
         yield Item(LISTENER, value.name, dynamic_config.dynamic_listener.query(value))
 

@@ -25,6 +25,7 @@ from xds.envoy.messages import hcm, holding
 from xds.envoy.messages.collectors import otel_collector
 from xds.envoy.resources.opa import serve_document
 from xds.model.inputs.addresses.names import DOMAINS_ON_DEMAND, Asking, Names, addresses_by_name, loaded_names
+from xds.model.inputs.addresses.stopped_services import stopped_services
 from xds.model.inputs.client import SOCKET_STEM_CHARS_MAX
 from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.model.inputs.facts import Pairs
@@ -46,7 +47,7 @@ _LABELS_OF_NAMES = {"kuma_workload": WORKLOAD, "k8s_kuma_io_namespace": K8S_NAME
 class Dynamic:
     """What the listener depends on. metrics, otel: the documents `/meshmetric` and `/otel`, "" for none. names: what
     `/dns` lists, None if there is none. labels: of the metrics about names. asking: None if `/dns` lists all.
-    opa: whether there is the document `/opa`."""
+    opa: whether there is the document `/opa`. lists_stopped: whether `/dns` lists the stopped services."""
 
     socket: str
     metrics: str
@@ -56,6 +57,7 @@ class Dynamic:
     otel: str = ""
     asking: Asking | None = None
     opa: bool = False
+    lists_stopped: bool = False
 
     @property
     def name(self) -> str:
@@ -149,6 +151,8 @@ def _routes(value: Dynamic, key: str, body: str) -> Iterator[Draft]:
 
 def _names_document(ctx: Context, value: Dynamic, names: Names) -> str:
     rest = f'"ttl":{DNS_TTL_S},"extraLabels":{_text(dict(value.labels))}'
+    if value.lists_stopped and (stopped := stopped_services(ctx, names, value.asking)):
+        rest += f',"stoppedServices":{_text(stopped)}'
     if value.asking is None:
         return f'{{"records":{name_records(ctx, names)},{rest}}}'
     records = _records(loaded_names(ctx, names, value.asking))

@@ -76,7 +76,9 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
     transparency.complete_cluster(draft)
     if is_http(facts.protocol):
         transparency.complete_application_pool(draft)
-    if facts.protocol in failing_instances.PROTOCOLS:
+    if inbound.sheds_connections and is_http(facts.protocol):
+        failing_instances.shed_connections(draft)
+    elif facts.protocol in failing_instances.PROTOCOLS:
         failing_instances.mark_responses(draft)
     if inbound.in_container_network:
         cluster.use_original_destination(draft)

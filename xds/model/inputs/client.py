@@ -8,7 +8,7 @@ from enum import IntEnum, IntFlag
 from typing import NamedTuple
 
 from mesh.proxies.listener_parts import SHARED_PARTS_FEATURE
-from mesh.proxies.types import EARLY_DENIAL_FEATURE, PROBE_FEATURE
+from mesh.proxies.types import EARLY_DENIAL_FEATURE, PORT_PROBES_FEATURE, PROBE_FEATURE
 from mesh.records.loading import DELTA_FEATURE
 from xds.demand_requests import OnDemandRequest
 
@@ -126,6 +126,11 @@ class Client:
     def can_ask(self) -> bool:
         """Whether Envoy can ask for a destination, and has a directory for the socket that this needs."""
         return DELTA_FEATURE in self.features and bool(self.work_dir)
+
+    @property
+    def probes_ports(self) -> bool:
+        """Whether its host refuses calls to the services that the document `/dns` lists as stopped."""
+        return PORT_PROBES_FEATURE in self.features
 
     @property
     def asks_for_names(self) -> bool:

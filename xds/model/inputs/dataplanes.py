@@ -205,8 +205,12 @@ def dataplane_facts(ctx: Context, mesh: str, name: str) -> DataplaneFacts | None
 
 @derivation
 def closed_ports(ctx: Context, kind: str, mesh: str, name: str) -> ClosedPorts:
-    """The ports at which a proxy takes no traffic. Not among its facts: its own configuration does not depend on it."""
-    return closed_ports_in(ctx.get(INSIGHT_OF_KIND[kind], mesh, name))
+    """The ports at which a proxy takes no traffic. They change more often than its facts, so they are apart."""
+    insight = ctx.get(INSIGHT_OF_KIND[kind], mesh, name)
+    streams = insight.spec.subscriptions[-1:] if insight is not None else ()
+    # Only a stopped application makes the result depend on the Dataplane.
+    has_stopped = any(stream.instance and stream.instance.stopped for stream in streams)
+    return closed_ports_in(ctx.get(kind, mesh, name) if has_stopped else None, insight)
 
 
 @lru_cache(maxsize=SHARED_FACTS_MAX)

@@ -65,7 +65,7 @@ class Endpoint(NamedTuple):
 
     unreachable: the control plane does not know whether it still runs (mesh/proxies/unreachable.py).
     labels: those of its Dataplane. subset: set if its service has a version split (xds/model/inputs/versions.py).
-    is_last_resort: it is a terminating pod, which only gets requests if there is no other endpoint.
+    is_last_resort: it is not ready, but may serve, so it gets requests if there is no other endpoint.
     """
 
     zone: str
@@ -95,7 +95,9 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
             continue
         closed = closed_ports(ctx, "Dataplane", mesh, name)
         is_last_resort = closed.is_leaving and facts.is_pod and not _is_revoked_pod(ctx, mesh, name)
-        if inbound.port not in closed or is_last_resort:
+        unready = closed.at(inbound.port)
+        is_last_resort = is_last_resort or (unready is not None and unready.may_serve)
+        if unready is None or is_last_resort:
             tags = tuple(pair for pair in inbound.tags if pair[0] != SERVICE_TAG)
             address, port = inbound.advertised, inbound.port
             if facts.is_pod and any(each.port == port for each in endpoints):
@@ -143,7 +145,7 @@ def _has_labels(wanted: Pairs, labels: Pairs) -> bool:
 
 
 def preferred_endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
-    """Return the endpoints without the terminating pods, unless no other one is known to run, in any zone."""
+    """Return the endpoints without those of last resort, unless no other one is known to run, in any zone."""
     if all(endpoint.is_last_resort or endpoint.unreachable for endpoint in endpoints):
         return endpoints
     return tuple(endpoint for endpoint in endpoints if not endpoint.is_last_resort)

@@ -164,7 +164,6 @@ WATCHED = {
     "cp/pki/certificates/issuer.py": "",
     "observe/api/checks.py": "the replica that asked polls for the result or the error",
     "raftmesh/compose/resilience/runner.py": "the fault is awaited when the checks end",
-    "raftmesh/compose/port_probes.py": "TCP repeats a SYN that gets no verdict",
     "raftmesh/demo/traffic.py": "the clients' ends are awaited",
     "raftmesh/demo/zone_scenario.py": "the end of the stream of changes is awaited",
     "cp/process/child.py": "without its heartbeats, the supervisor kills an idle worker",

@@ -36,7 +36,7 @@ def test_troubles_come_by_urgency_with_the_words_of_envoy() -> None:
         ("no-healthy-endpoint", "b", ""),
         ("configuration-rejected", "rejects", "bad filter"),
         ("no-proxies", "c", ""),
-        ("inbound-not-ready", "sick", ""),
+        ("inbound-not-ready", "sick", "the inbound is marked as not ready"),
         ("proxy-offline", "gone", ""),
     ]
 

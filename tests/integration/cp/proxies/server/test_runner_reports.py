@@ -72,6 +72,17 @@ async def test_nobody_deregisters_for_another_proxy(
     assert not has_deregistered(api.worker.live.view.get(*INSIGHTS["sidecar"]))
 
 
+async def test_a_runner_drains_only_its_own_instance(make_api: ApiFactory, tmp_path: Path) -> None:
+    api, options = await connected(make_api, tmp_path, "sidecar")
+    request = {"drained": True, "force": True}
+    assert "authentication failed" in await Reports(replace(options, name="db")).change_drain(request, 30)
+    assert await Reports(options).change_drain(request, 30) == ""
+    insight = (await api.get("/meshes/default/dataplane-insights/web")).json
+    assert insight["drain"] == {"actor": "proxy default.web"}
+    with_new_run_id({}, tmp_path)  # the right token, but another Envoy
+    assert await Reports(options).change_drain({"drained": False}, 0.3)
+
+
 class LiveEnvoy(Admin):
     async def request(self, method: str, path: str) -> tuple[int, str]:
         return 200, "LIVE" if path == "/ready" else ""

@@ -68,7 +68,7 @@ def test_the_proxy_keeps_its_traffic_while_the_old_envoy_has_no_stream() -> None
             (await connect(world, OLD)).cut()
             await asyncio.sleep(1)
             await connect(world, NEW)
-            assert closed_ports_in(world.insight()) == NONE_CLOSED
+            assert closed_ports_in(None, world.insight()) == NONE_CLOSED
 
     run(story())
 
@@ -81,8 +81,8 @@ def test_ports_that_the_new_envoy_refuses_count_only_if_it_stays() -> None:
             refusing = Listening(has_started=True, has_responded=True, refused=frozenset({10000}))
             world.replicas[0].registrar.listens(new.stream.peer, refusing)
             await asyncio.sleep(1)
-            assert 10000 not in closed_ports_in(world.insight())
+            assert 10000 not in closed_ports_in(None, world.insight())
             await asyncio.sleep(HANDOVER_S)
-            assert 10000 in closed_ports_in(world.insight())
+            assert 10000 in closed_ports_in(None, world.insight())
 
     run(story())

@@ -1,0 +1,125 @@
+"""The reconciler's thread that keeps the rules of dp/host/refusals.py current, and probes the queued calls.
+
+The rules are in an owned table, so they end with the process, and can never keep a port closed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import logging
+import socket
+import struct
+import threading
+from typing import Final
+
+import msgspec
+
+from dp.host import status
+from dp.host.notification import notify
+from dp.host.owned_table import OwnedTable
+from dp.host.refusals import RunnerState, ruleset
+from dp.http.server import unix_socket
+from dp.transparent_proxy.model import PROBE_QUEUE
+from dp.transparent_proxy.packet_queue import PacketQueue
+from dp.transparent_proxy.port_probes import answer_queue, is_refused
+from dp.transparent_proxy.programs import CannotInstall
+from dp.transparent_proxy.settings import Settings
+
+log = logging.getLogger("raftmesh.dp")
+
+STATE_BYTES_MAX: Final = 4 << 20
+WATCHDOG_S: Final = 6
+_CREDENTIALS: Final = struct.Struct("iII")
+_ACCEPTED: Final = "connections to a stopped application will be accepted, and then closed: %s"
+
+
+class Refuser:
+    """Refuses the connections to stopped applications. It starts with its first settings."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.new_event_loop()
+        self._table = OwnedTable()
+        self._libc = ctypes.CDLL(None)
+        self._settings: Settings | None = None
+        self._uid = 0
+        self._state = RunnerState()
+        self._instances: dict[tuple[str, int], tuple[tuple[str, int], ...]] = {}
+        self._error = ""
+
+    def follow(self, settings: Settings) -> None:
+        """Take the settings of the installed rules. The reconciler's main thread calls this."""
+        if settings == self._settings:
+            return
+        is_first = self._settings is None
+        self._settings = settings
+        self._uid = int(settings.kuma_dp_user)
+        self._loop.call_soon_threadsafe(self._update_rules)
+        if is_first:
+            threading.Thread(target=self._run, name="refusals", daemon=True).start()
+
+    def _run(self) -> None:
+        try:
+            self._loop.run_until_complete(self._serve())
+        except OSError as error:
+            log.warning(_ACCEPTED, error)
+        # Incoming connections are refused without a queue.
+        self._loop.run_forever()
+
+    async def _serve(self) -> None:
+        listening = unix_socket(str(status.socket_path()), 0o666)
+        await asyncio.start_unix_server(self._follow_runner, sock=listening, limit=STATE_BYTES_MAX)
+        queue = PacketQueue(PROBE_QUEUE)
+        await asyncio.gather(answer_queue(queue, self._is_closed), _feed_watchdog())
+
+    async def _follow_runner(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer):
+            peer = writer.get_extra_info("socket").getsockopt(
+                socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size
+            )
+            _, uid, _ = _CREDENTIALS.unpack(peer)
+            if uid != self._uid:
+                return
+            with contextlib.suppress(OSError, ValueError, msgspec.DecodeError):
+                async for line in reader:
+                    self._use(msgspec.json.decode(line, type=RunnerState))
+            # Envoy may serve on without its runner. All other refusals are checked again for each connection.
+            self._use(msgspec.structs.replace(self._state, is_starting=False))
+
+    def _use(self, state: RunnerState) -> None:
+        self._state = state
+        self._instances = {(ip, port): instances for ip, port, instances in state.stopped_services}
+        self._update_rules()
+
+    def _update_rules(self) -> None:
+        assert self._settings is not None
+        try:
+            self._table.load(ruleset(self._table.name, self._settings, self._state))
+        except (CannotInstall, ValueError) as error:
+            if str(error) != self._error:
+                log.warning(_ACCEPTED, error)
+            self._error = str(error)
+
+    async def _is_closed(self, address: str, port: int) -> bool:
+        """Probe an address; for a virtual IP, the service's instances, of which one may be back already."""
+        targets = self._instances.get((address, port)) or [(address, port)]
+        return all(await asyncio.gather(*(is_refused(*target, self._proxy_socket) for target in targets)))
+
+    def _proxy_socket(self, family: int) -> socket.socket:
+        """Return a socket of the proxy's user, to which the same rules apply as to Envoy's connections."""
+        # Unlike seteuid, this changes only the calling thread.
+        own_uid = self._libc.setfsuid(self._uid)
+        try:
+            return socket.socket(family)
+        finally:
+            self._libc.setfsuid(own_uid)
+
+
+async def _feed_watchdog() -> None:
+    """Have systemd restart this process if it hangs: Linux does not repeat a SYN while that is in the queue."""
+    # WatchdogSec in the unit would also apply after a downgrade, to a release that sends no such messages.
+    notify(f"WATCHDOG_USEC={WATCHDOG_S * 1_000_000}".encode())
+    while True:
+        notify(b"WATCHDOG=1")
+        await asyncio.sleep(WATCHDOG_S / 3)

@@ -1,0 +1,134 @@
+"""Find out whether an application listens, without connecting to it.
+
+A connection would count against limits such as MariaDB's `max_connect_errors`, and start a socket-activated service.
+"""
+
+from __future__ import annotations
+
+import errno
+import select
+import socket
+import struct
+from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import Any, Final, NamedTuple
+
+# See sock_diag(7) and netlink(7).
+_NETLINK_SOCK_DIAG: Final = 4
+_SOCK_DIAG_BY_FAMILY: Final = 20
+_DUMP_REQUEST: Final = 0x301
+_LISTEN_STATE: Final = 1 << 10
+_HEADER: Final = struct.Struct("IHH8x")
+_SOURCE_OFFSET: Final = _HEADER.size + 8
+_RECEIVE_BYTES: Final = 32768
+
+# On a redirected host, connections from Envoy's source addresses reach the application itself.
+_PASS_ADDRESSES: Final = {socket.AF_INET: "127.0.0.6", socket.AF_INET6: "::6"}
+_RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
+# Linux holds back the last packet of the handshake for 200 ms.
+_REFUSAL_MS: Final = 50
+
+_parse = lru_cache(maxsize=1024)(ip_address)
+
+
+class Application(NamedTuple):
+    """The address and the port to which the proxy forwards the calls of one inbound port."""
+
+    inbound_port: int
+    address: str
+    port: int
+
+
+def parse_applications(listed: Iterable[Mapping[str, Any]], *, is_redirected: bool) -> list[Application]:
+    """Read the list of cp/proxies/lifecycle/instance_reports.py."""
+    address_key = "redirectedAddress" if is_redirected else "address"
+    return [Application(entry["inboundPort"], entry[address_key], entry["port"]) for entry in listed]
+
+
+class SocketCheck:
+    """Checks the applications of one proxy."""
+
+    def __init__(self, *, is_redirected: bool) -> None:
+        self._is_redirected = is_redirected
+        self._forwarded: set[Application] = set()
+
+    def is_stopped(self, application: Application) -> bool:
+        """Return whether an application is known not to listen. One on another host or behind DNAT is not."""
+        try:
+            if _has_listener(application):
+                self._forwarded.discard(application)
+                return False
+            if application in self._forwarded or not _is_local(application):
+                return False
+            if self._is_refused(application):
+                return True
+        except (OSError, ValueError):
+            # A sandbox may forbid netlink, and the address may be a host name.
+            return False
+        self._forwarded.add(application)
+        return False
+
+    def _is_refused(self, application: Application) -> bool:
+        """Return whether the kernel refuses a SYN. It may forward a port without a socket to a container."""
+        family = _family(application)
+        with socket.socket(family) as probe:
+            probe.setblocking(False)
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+            # With a delayed ACK, the reset comes first, and the server never accepts a connection.
+            probe.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
+            if self._is_redirected:
+                probe.bind((_PASS_ADDRESSES[family], 0))
+            error = probe.connect_ex((application.address, application.port))
+            if probe.getsockname()[1] == application.port:
+                return True  # the probe was given the free port, and may have connected to itself
+            if error == errno.EINPROGRESS:
+                answer = select.poll()
+                answer.register(probe, select.POLLOUT)
+                answer.poll(_REFUSAL_MS)
+                error = probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        return error == errno.ECONNREFUSED
+
+
+def _family(application: Application) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in application.address else socket.AF_INET
+
+
+def _is_local(application: Application) -> bool:
+    address = _parse(application.address)
+    if address.is_loopback:
+        return True
+    # This only looks up the route, whose source is the destination itself if that is local.
+    with socket.socket(_family(application), socket.SOCK_DGRAM) as lookup:
+        lookup.connect((application.address, application.port))
+        return _parse(lookup.getsockname()[0]) == address
+
+
+def _has_listener(application: Application) -> bool:
+    wanted = _parse(application.address)
+    # An IPv6 socket may also accept IPv4, as those of Java and Go do.
+    for family in dict.fromkeys((_family(application), socket.AF_INET6)):
+        for address in _listening_addresses(family, application.port):
+            bound = getattr(address, "ipv4_mapped", None) or address
+            if bound.is_unspecified or bound == wanted:
+                return True
+    return False
+
+
+def _listening_addresses(family: socket.AddressFamily, port: int) -> Iterator[IPv4Address | IPv6Address]:
+    """Yield the addresses that listen on a TCP port. /proc/net/tcp would also walk the table of connections."""
+    request = struct.pack("BB2xI", family, socket.IPPROTO_TCP, _LISTEN_STATE) + struct.pack("!H46x", port)
+    address_end = _SOURCE_OFFSET + (4 if family == socket.AF_INET else 16)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(_HEADER.pack(_HEADER.size + len(request), _SOCK_DIAG_BY_FAMILY, _DUMP_REQUEST) + request)
+        messages = b""
+        while True:
+            messages = messages or kernel.recv(_RECEIVE_BYTES)
+            length, kind, _ = _HEADER.unpack_from(messages)
+            if kind != _SOCK_DIAG_BY_FAMILY:
+                # Both the end of a dump and an error carry a status.
+                if status := struct.unpack_from("i", messages, _HEADER.size)[0]:
+                    raise OSError(-status, "sock_diag failed")
+                return
+            yield _parse(messages[_SOURCE_OFFSET:address_end])
+            messages = messages[length:]

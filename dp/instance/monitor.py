@@ -1,0 +1,129 @@
+"""Watch an instance's applications and redirection, for the control plane and for the host's reconciler."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import socket
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from dp.host.status import socket_path
+from dp.instance.applications import SocketCheck, parse_applications
+from dp.instance.status import METADATA_KEY, Status
+
+if TYPE_CHECKING:
+    from dp.redirection import Redirection
+
+log = logging.getLogger("raftmesh.dp")
+
+# Linux announces neither the start nor the end of a listening socket to an unprivileged process.
+CHECK_S: Final = 0.25
+SEND_S: Final = 0.1
+
+
+class InstanceMonitor:
+    """Keeps the status of a sidecar's instance current.
+
+    Args:
+        has_lost_rules: Returns whether another program has removed the host's rules.
+        is_adopted: Whether the Envoy of an earlier runner serves.
+
+    Attributes:
+        must_report: Set whenever the control plane may lack the current status.
+    """
+
+    def __init__(
+        self, redirection: Redirection, has_lost_rules: Callable[[], bool], *, is_adopted: bool
+    ) -> None:
+        self.status = Status(is_adopted=is_adopted)
+        self.must_report = asyncio.Event()
+        self._redirection = redirection
+        self._has_lost_rules = has_lost_rules
+        self._is_adopted = is_adopted
+        self._is_redirected = redirection.options.redirection is not None
+        self._is_pending = self._is_redirected
+        self._sockets = SocketCheck(is_redirected=self._is_redirected)
+        self._reconciler = _ReconcilerLink()
+        self.watch([])
+
+    def watch(self, applications: Sequence[Mapping[str, Any]]) -> None:
+        """Replace the applications by those that the control plane lists."""
+        self._applications = parse_applications(applications, is_redirected=self._is_redirected)
+
+    def node_metadata(self) -> dict[str, str]:
+        """Return the metadata with which a new Envoy presents the current status."""
+        return {METADATA_KEY: json.dumps(self.status.report)} if self.status.report else {}
+
+    async def run(self) -> None:
+        """Repeat the check until cancelled."""
+        try:
+            while self._applications or self._is_redirected:
+                await asyncio.sleep(CHECK_S)
+                self.check()
+        finally:
+            self._reconciler.close()
+
+    def check(self) -> None:
+        """Update the status."""
+        before = set(self.status.stopped)
+        are_stopped = {
+            application: self._sockets.is_stopped(application) for application in self._applications
+        }
+        if self.status.observe(are_stopped, self._redirection_state(), time.monotonic()):
+            self.must_report.set()
+        for application in sorted(before.symmetric_difference(self.status.stopped).intersection(are_stopped)):
+            verb = "listens" if application in before else "does not listen"
+            log.info("application: %s on port %d of %s", verb, application.port, application.address)
+        if self._is_redirected:
+            names = self._redirection.names
+            self._reconciler.publish(
+                {
+                    "is_starting": self._is_pending,
+                    "stopped": self.status.stopped,
+                    "stopped_services": names.server.table.stopped_services if names else [],
+                    "virtual_ips": names.server.table.routable_addresses if names else [],
+                }
+            )
+
+    def _redirection_state(self) -> str | None:
+        redirection = self._redirection
+        if self._is_pending:
+            # The application of an Envoy that serves has resolved its names before.
+            awaits_names = (
+                not self._is_adopted and redirection.names is not None and redirection.names.awaited()
+            )
+            self._is_pending = bool(awaits_names) or redirection.awaits_rules()
+        if self._is_pending:
+            return "pending"
+        if self._is_redirected and (redirection.is_removed or self._has_lost_rules()):
+            return "lost"
+        return None
+
+
+class _ReconcilerLink:
+    """Sends each new `dp.host.refusals.RunnerState` to `raftmesh dp reconcile`, if the host runs that."""
+
+    def __init__(self) -> None:
+        self._socket: socket.socket | None = None
+        self._sent: object = None
+
+    def publish(self, state: Mapping[str, Any]) -> None:
+        try:
+            if self._socket is None:
+                self._socket = socket.socket(socket.AF_UNIX)
+                self._socket.settimeout(SEND_S)
+                self._socket.connect(str(socket_path()))
+            # Sending nothing fails if the reconciler has ended. Its successor needs the state again.
+            self._socket.sendall(b"" if state == self._sent else json.dumps(state).encode() + b"\n")
+            self._sent = state
+        except OSError:
+            self.close()
+
+    def close(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+        self._socket = None
+        self._sent = None

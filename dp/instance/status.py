@@ -1,0 +1,74 @@
+"""Turn the observations of an instance into the status that its runner reports. This module does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from dp.instance.applications import Application
+from mesh.tasks.token_bucket import TokenBucket
+
+# In the metadata of Envoy's node: the status at its start, as JSON, so that it is never an endpoint too early.
+METADATA_KEY: Final = "instanceStatus"
+APPLICATIONS_MAX: Final = 256
+# A reload may close its socket and bind again. Retries bridge that gap, so it is not reported.
+GRACE_S: Final = 0.7
+# An application that flaps returns to the endpoints only this often, which bounds the writes to the log.
+RETURNS_PER_S: Final = 0.1
+RETURNS_AT_ONCE: Final = 6
+
+
+@dataclass(slots=True)
+class _History:
+    has_listened: bool = False
+    stopped_at: float | None = None
+    is_reported: bool = False
+    returns: TokenBucket = field(default_factory=lambda: TokenBucket(RETURNS_PER_S, RETURNS_AT_ONCE))
+
+    def observe(self, is_stopped: bool, now: float) -> None:
+        if not is_stopped:
+            self.has_listened = True
+            self.stopped_at = None
+            self.is_reported = self.is_reported and not self.returns.take(now)
+            return
+        if self.stopped_at is None:
+            self.stopped_at = now
+        if not self.has_listened or now >= self.stopped_at + GRACE_S:
+            self.is_reported = True
+
+
+class Status:
+    """The status of one instance.
+
+    Args:
+        is_adopted: Whether an earlier runner may have reported on the same Envoy, so that good news is news, too.
+
+    Attributes:
+        report: An InstanceStatus as JSON; None as long as the instance has always been ready.
+        stopped: The applications that are reported as stopped.
+    """
+
+    def __init__(self, *, is_adopted: bool = False) -> None:
+        self.report: dict[str, Any] | None = None
+        self.stopped: list[Application] = []
+        self._histories: dict[Application, _History] = {}
+        self._facts: dict[str, Any] = {} if is_adopted else {"redirection": None, "stopped": []}
+
+    def observe(self, are_stopped: Mapping[Application, bool], redirection: str | None, now: float) -> bool:
+        """Take the result of a check at a monotonic time in seconds, and return whether the report has changed."""
+        self._histories = {key: self._histories.get(key) or _History() for key in are_stopped}
+        for application, history in self._histories.items():
+            history.observe(are_stopped[application], now)
+        self.stopped = [key for key, history in self._histories.items() if history.is_reported]
+        listed = [
+            {"address": key.address, "port": key.port, "hasListened": self._histories[key].has_listened}
+            for key in self.stopped
+        ]
+        facts = {"redirection": redirection, "stopped": listed}
+        if facts == self._facts:
+            return False
+        self._facts = facts
+        # The monotonic clock also orders the reports of successive runners, since their Envoy ends with the boot.
+        self.report = {"sequence": int(now * 1000), **facts}
+        return True

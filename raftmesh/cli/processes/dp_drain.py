@@ -1,0 +1,171 @@
+"""`raftmesh dp drain`: take an instance out of load balancing for maintenance, and put it back (ADR 263)."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import signal
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import click
+import msgspec
+
+from dp.envoy.admin import admin_address
+from dp.errors import BadInput, RunnerError
+from dp.host.units import PROXY
+from dp.http.client import Failed, request
+from dp.instance.drain_socket import request_drain
+from dp.options import POD_WORK_DIR, default_work_dir
+from dp.workdir import BOOTSTRAP, runner_process
+from raftmesh.cli.command import SelectingCommand, command
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.names import mesh_option
+from raftmesh.cli.output import Progress, show, warn
+from raftmesh.cli.parameters import DURATION, FILE, exclusive, output_option
+from raftmesh.client.client import Client
+from raftmesh.client.errors import ApiError
+from raftmesh_api.drains import REASON_CHARS_MAX, SET_DRAIN, DrainRequest
+
+INSTALLED_WORK_DIR = Path("/run", PROXY)
+# Callers in all zones have their new endpoints after this time without a call.
+QUIET_S = 3.0
+POLL_S = 0.5
+ANSWER_S = 5.0
+# The statistics of the application's clusters. At a TCP port, each connection counts as a request.
+_CALLS = re.compile(
+    r"^cluster\.(?:localhost_|self_inbound_)[^.]*\.upstream_rq_(total|active): (\d+)$", re.MULTILINE
+)
+
+
+@command(cls=SelectingCommand)
+@click.argument("name", required=False, help="the name of a Dataplane (default: the proxy of this host)")
+@click.option(
+    "--reason", default="", help="an explanation that `get`, `inspect`, `doctor` and the web UI show"
+)
+@click.option("--end", is_flag=True, help="end the drain, so that the instance gets calls again")
+@click.option("--force", is_flag=True, help="also drain the last ready instance of a service")
+@click.option(
+    "--wait", "wait_s", type=DURATION, default="30s", help="how long to wait for open calls (default: 30s)"
+)
+@click.option(
+    "--work-dir",
+    type=FILE,
+    default="",
+    envvar=["RAFTMESH_DATAPLANE_RUNTIME_WORK_DIR", "KUMA_DATAPLANE_RUNTIME_WORK_DIR"],
+    help="for stop hooks: only deregister the proxy with this work directory until it restarts, as in a pod",
+)
+@mesh_option()
+@output_option()
+@connection_options
+def drain(
+    name: str | None,
+    reason: str,
+    end: bool,
+    force: bool,
+    wait_s: float,
+    work_dir: str,
+    mesh: str,
+    output: str,
+    connection: Connection,
+) -> None:
+    """Take an instance out of load balancing, or put it back.
+
+    The drain outlasts restarts, until `--end`. The application can still call others, and be called by its address.
+    """
+    exclusive({"--end": end, "--reason or --force": reason or force})
+    if not name and not work_dir and _has_runner(Path(POD_WORK_DIR)):
+        work_dir = POD_WORK_DIR
+    if work_dir:
+        exclusive({"--work-dir": work_dir, "NAME, --end or --reason": name or end or reason})
+        os.kill(runner_process(Path(work_dir)), signal.SIGUSR2)
+        show(output, {"deregistered": True}, "the proxy deregisters until it is stopped and started")
+        return
+    if len(reason) > REASON_CHARS_MAX or not reason.isprintable():
+        raise BadInput(f"--reason: must be one line of at most {REASON_CHARS_MAX} printable characters")
+
+    wanted = DrainRequest(drained=not end, reason=reason, force=force)
+    if name:
+        client = connection.client()
+        client.request(SET_DRAIN, wanted, mesh=mesh, name=name)
+        read_stats = partial(_remote_stats, client, mesh, name)
+        ending = f"raftmesh dp drain {name} --end" + (f" --mesh {mesh}" if mesh != "default" else "")
+    else:
+        directory = _own_work_dir()
+        name = request_drain(directory, msgspec.to_builtins(wanted))
+        read_stats = partial(_local_stats, directory)
+        ending = "raftmesh dp drain --end"
+    if end:
+        show(
+            output,
+            {"name": name, "drained": False},
+            f"{name} is not drained; it gets calls while it is ready",
+        )
+        return
+    is_idle = _wait_until_idle(read_stats, wait_s)
+    show(
+        output,
+        {"name": name, "drained": True, "idle": is_idle},
+        f"{name} is drained; to end that, run `{ending}`",
+    )
+
+
+def _has_runner(directory: Path) -> bool:
+    with contextlib.suppress(BadInput):
+        return bool(runner_process(directory))
+    return False
+
+
+def _own_work_dir() -> Path:
+    """Return the work directory of the installed proxy, or of this user's only `dp run`. Raises BadInput."""
+    if _has_runner(INSTALLED_WORK_DIR):
+        return INSTALLED_WORK_DIR
+    if INSTALLED_WORK_DIR.exists() and not os.access(INSTALLED_WORK_DIR, os.X_OK):
+        raise BadInput("draining the installed proxy requires root privileges; run the command with sudo")
+    candidates = default_work_dir("", "").parent.glob(f"raftmesh-dp-{os.getuid()}-*")
+    # Any user can create a directory of such a name.
+    running = [path for path in candidates if path.lstat().st_uid == os.geteuid() and _has_runner(path)]
+    if len(running) != 1:
+        found = "several proxies" if running else "no proxy with a default work directory"
+        raise BadInput(f"NAME: is required, because this user runs {found}; see `raftmesh get dataplanes`")
+    return running[0]
+
+
+def _local_stats(directory: Path) -> str:
+    admin = admin_address((directory / BOOTSTRAP).read_bytes())
+    return request(admin, "GET", "/stats?usedonly&filter=upstream_rq_", timeout_s=ANSWER_S).text
+
+
+def _remote_stats(client: Client, mesh: str, name: str) -> str:
+    return str(client.call("GET", f"/meshes/{mesh}/dataplanes/{name}/stats").body)
+
+
+def _wait_until_idle(read_stats: Callable[[], str], wait_s: float) -> bool:
+    """Wait until the application has no open call, and got none for QUIET_S. Otherwise warn, and return False."""
+    began = quiet_since = time.monotonic()
+    total = 0
+    with Progress() as progress:
+        while True:
+            try:
+                counters = _CALLS.findall(read_stats())
+            except (ApiError, Failed, OSError, RunnerError) as error:
+                time.sleep(min(QUIET_S, wait_s))
+                warn(f"calls may still be open, because the proxy's statistics cannot be read: {error}")
+                return False
+            now = time.monotonic()
+            active = sum(int(value) for kind, value in counters if kind == "active")
+            before = total
+            total = sum(int(value) for kind, value in counters if kind == "total")
+            if total != before:
+                quiet_since = now
+            if not active and now >= quiet_since + QUIET_S:
+                return True
+            if now >= began + wait_s:
+                break
+            progress.show(f"waiting for the callers to leave: {active} requests or connections are open")
+            time.sleep(POLL_S)
+    warn(f"{active} requests or connections are still open, and calls by address may still arrive")
+    return False

@@ -1,0 +1,77 @@
+"""Endpoints and all summaries agree on which instances are ready, and why."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from chaos.builders import mesh, mesh_service, policy
+from mesh.analysis.proxies import summarise
+from mesh.overview import Status, dataplane_status
+from tests.support.mesh.instances import STOPPED, instance_documents
+from tests.support.xds.envoy.worlds import resource, view_of
+from xds.engine import Engine
+from xds.model.inputs.addresses.kubernetes import Reach
+from xds.model.inputs.addresses.names import Names
+from xds.model.inputs.addresses.stopped_services import stopped_services
+from xds.model.inputs.endpoints import preferred_endpoints, service_endpoints
+
+
+def engine_of(*documents: dict[str, Any]) -> Engine:
+    service = mesh_service("api", vip="241.0.0.1")
+    service["status"]["addresses"] = [{"hostname": "api.svc.mesh.local"}]
+    return Engine(view_of([mesh(), service, *documents]))
+
+
+def addresses(*documents: dict[str, Any]) -> list[str]:
+    endpoints = engine_of(*documents).get(service_endpoints, "default", "api", 80)
+    return [endpoint.address for endpoint in preferred_endpoints(endpoints)]
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason", "is_last_resort"),
+    [
+        ({"state": "starting"}, "ProxyStarting", False),
+        ({"state": "goodbye"}, "ProxyStopping", False),
+        ({"refusedPorts": [80]}, "ListenerRejected", False),
+        ({"instance": {"redirection": "pending"}}, "RedirectionPending", False),
+        ({"instance": {"redirection": "lost"}}, "RedirectionLost", True),
+        ({"instance": STOPPED}, "ApplicationStopped", True),
+        ({"instance": STOPPED, "drain": {"actor": "ada"}}, "Drained", False),
+        ({"instance": STOPPED, "state": "goodbye"}, "ProxyStopping", False),
+    ],
+)
+def test_all_readers_agree_on_an_unready_instance(
+    fields: dict[str, Any], reason: str, is_last_resort: bool
+) -> None:
+    unready = instance_documents(1, **fields)
+    assert addresses(*unready, *instance_documents(2)) == ["10.0.0.2"]
+    assert addresses(*unready) == ["10.0.0.1"] * is_last_resort
+    proxy, insight = map(resource, unready)
+    (port,) = summarise(proxy, insight, "").unready_reasons
+    assert port.reason == reason
+    status, (note,) = dataplane_status(proxy, insight)
+    assert status is Status.OFFLINE and note.endswith(port.message)
+
+
+def test_a_report_ends_when_the_dataplane_moves_its_application() -> None:
+    proxy, insight = instance_documents(1, instance=STOPPED)
+    proxy["networking"]["inbound"][0]["servicePort"] = 8081
+    assert addresses(proxy, insight, *instance_documents(2)) == ["10.0.0.1", "10.0.0.2"]
+
+
+def test_a_service_is_listed_as_stopped_unless_an_instance_or_a_route_serves_it() -> None:
+    def listed(*documents: dict[str, Any]) -> object:
+        names = Names("default", "", Reach(None, None), False, (), False)
+        return engine_of(*instance_documents(1, instance=STOPPED), *documents).get(
+            stopped_services, names, None
+        )
+
+    rule = {"default": {"backendRefs": [{"kind": "MeshService", "name": "other", "port": 80}]}}
+    route = policy(
+        "MeshTCPRoute", "moved", to=[{"targetRef": {"kind": "MeshService", "name": "api"}, "rules": [rule]}]
+    )
+    assert listed() == (("241.0.0.1", 80, (("10.0.0.1", 80),)),)
+    assert listed(*instance_documents(2)) == ()
+    assert listed(route) == ()
