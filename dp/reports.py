@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from dp.control_plane import post_json, tls_context
 from dp.envoy import log_file
-from dp.envoy.admin import Admin
+from dp.envoy.admin import REJECTED, Admin
 from dp.errors import RunnerError
 from dp.http.client import Failed
 from dp.instance.monitor import InstanceMonitor
@@ -57,7 +57,6 @@ _NO_REPORTS: Final = "Kuma and older releases of raftmesh do not accept reports"
 NAME_IN_USE: Final = (
     "its name is in use by another machine; give this one its own name and token, or stop the other proxy"
 )
-REJECTED: Final = r"/stats?usedonly&type=Counters&filter=(\.[lcr]ds|config_discovery)\..*update_rejected$"
 # Envoy counts the end of each xDS stream as a failed update.
 _STREAM_ENDS: Final = "cluster_manager.cds.update_failure"
 # While an application is stopped, the runner asks this often whether the Dataplane has moved it to another port.

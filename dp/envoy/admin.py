@@ -14,6 +14,8 @@ from dp.errors import EnvoyFailed
 from dp.http.client import Address, Failed, request_async
 
 REQUEST_TIMEOUT_S = 5.0
+# The path of the counters of rejected configuration.
+REJECTED = r"/stats?usedonly&type=Counters&filter=(\.[lcr]ds|config_discovery)\..*update_rejected$"
 
 
 @lru_cache(maxsize=1)
