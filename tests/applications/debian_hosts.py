@@ -9,12 +9,12 @@ from pathlib import Path
 
 from chaos.commands import run_blocking
 from chaos.harness.systemd import SystemdMachine
-from tests.applications.servers import install
+from tests.applications.servers import CACHE, install
 from tests.support.runners.systemd_site import UNITS
 
 # Installing these would change the resolver and the firewall of the real machine, so they are only unpacked.
 _UNPACKED = ("ufw", "systemd-resolved", "libnss-resolve")
-_PACKAGES = Path("/var/cache/raftmesh-tests/host-packages")
+_PACKAGES = CACHE / "host-packages"
 _NGINX = """pid /run/nginx.pid;
 events {}
 http { server { listen 80; listen [::]:80; location / { %s; } } }

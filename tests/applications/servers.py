@@ -16,6 +16,8 @@ from chaos.trials import RigFailed
 from chaos.waiting import eventually
 
 PROGRAMS = Path(__file__).with_name("programs")
+CACHE = Path("/var/cache/raftmesh-tests")
+"""Keeps the software that is not installed as a Debian package."""
 NOBODY = 65534
 START_S = 180.0
 _PORTS = itertools.count(7001)

@@ -21,10 +21,16 @@ const handlers = {
     request.socket.destroy();
   },
   // Closes a connection that was idle for 2.5 s at the worst moment: when the next request has just been sent.
-  impatient(request, response) {
-    if (performance.now() - request.socket.lastUsedAt > 2500) return request.socket.destroy();
-    request.socket.lastUsedAt = performance.now();
-    response.end("ok");
+  impatient(request, response, query) {
+    const connection = request.stream?.session ?? request.socket;
+    if (performance.now() - connection.lastUsedAt > 2500) return connection.destroy();
+    connection.lastUsedAt = performance.now();
+    return handlers.ok(request, response, query);
+  },
+  // As `barrier`, and names the connection of the request.
+  connection(request, response, query) {
+    response.setHeader("x-client-port", request.socket.remotePort);
+    handlers.barrier(request, response, query);
   },
   // Describes the request as it has arrived.
   async echo(request, response) {

@@ -8,7 +8,15 @@ import json
 import re
 
 from tests.applications.call import Call
-from tests.applications.model import GATEWAYS, HTTP_AWARE, MESHED, Difference, Observation, scenario
+from tests.applications.model import (
+    GATEWAYS,
+    HTTP_AWARE,
+    MESHED,
+    TO_SIDECAR,
+    Difference,
+    Observation,
+    scenario,
+)
 from tests.applications.servers import NODE, NODE_HTTP2, Server, nginx
 
 
@@ -36,6 +44,48 @@ async def more_streams(call: Call) -> str:
 async def server_retires_connections(call: Call) -> str:
     """A server sends GOAWAY after 50 requests, while more POST requests are under way."""
     return await _h2load(call, call.url("/"), 400, 2, "-c10", "-H:method: POST")
+
+
+@scenario(
+    NODE_HTTP2.dedicated("callers"),
+    saw="a connection each",
+    differences=[
+        Difference(
+            HTTP_AWARE - TO_SIDECAR,
+            Observation("shared connections"),
+            "A proxy multiplexes its requests to an HTTP/2 server without a sidecar. Some servers, such as gunicorn "
+            "with threads, serve the streams of a connection in turn.",
+            "Declare the port as `http` or `tcp`.",
+        )
+    ],
+)
+async def concurrent_callers(call: Call) -> str:
+    """Twelve clients each have a request open at an HTTP/2 server."""
+    url = call.url("/connection", count=12)
+    ports = await asyncio.gather(*(call.curl(url, show="%header{x-client-port}") for _ in range(12)))
+    return "a connection each" if len(set(map(int, ports))) == 12 else "shared connections"
+
+
+@scenario(
+    NODE_HTTP2.dedicated("impatient"),
+    saw="all succeed",
+    differences=[
+        Difference(
+            HTTP_AWARE - TO_SIDECAR,
+            Observation("some fail"),
+            "A proxy keeps its connections to an HTTP/2 server without a sidecar, and expects GOAWAY before they "
+            "close. Some servers, such as Hypercorn, send none.",
+            "Declare the port as `http` or `tcp`.",
+        )
+    ],
+)
+async def idle_close_without_goaway(call: Call) -> str:
+    """An HTTP/2 server closes an idle connection exactly when it is used again."""
+    statuses = set()
+    for _ in range(4):
+        statuses.add(await call.curl("--data", "order", call.url("/impatient")))
+        await asyncio.sleep(3)
+    return "all succeed" if statuses == {"200"} else "some fail"
 
 
 @scenario(NODE_HTTP2, saw="in the request: True, in the response: True")

@@ -41,8 +41,8 @@ HEADERS_COUNT_MAX = 2000
 
 POOL_IDLE_S = 3600
 APPLICATION_POOL_IDLE_NS = 500_000_000
-"""HTTP/1.1 servers close idle connections without notice, some after one second, and a request that is sent at that
-moment is lost. So the proxy closes them first."""
+"""HTTP/1.1 servers, and some HTTP/2 servers, close idle connections without notice, some after one second. A request
+that is sent at that moment is lost. So the proxy closes them first."""
 
 SAFE_METHODS = "GET|HEAD|OPTIONS"
 
@@ -93,6 +93,8 @@ TO_SAME_ZONE = FlowControl(MIB, 1024)
 TO_OTHER_ZONE = FlowControl(4 * MIB, 511)
 # A server's limit is unknown until it has sent its settings. RFC 9113 recommends that it allows at least 100 streams.
 TO_APPLICATION = FlowControl(MIB, 100)
+# Some servers, such as gunicorn, serve the streams of a connection in turn, so callers must not share one.
+TO_LOCAL_HTTP2 = FlowControl(MIB, 1)
 TO_OUTSIDE = FlowControl(4 * MIB, 100)
 
 
@@ -260,7 +262,7 @@ def complete_proxy_pool(draft: Draft, flow_control: FlowControl, *, pings: bool,
 
 def complete_server_pool(draft: Draft, flow_control: FlowControl) -> None:
     """Complete the HTTP options of a cluster whose requests go to a server without passing another HTTP proxy."""
-    # HTTP/2 servers announce the end of a connection.
+    # Most HTTP/2 servers announce the end of a connection, and a new one to another host is expensive.
     is_http2 = _http2_options(draft) is not None
     idle_timeout = seconds(POOL_IDLE_S) if is_http2 else duration_ns(APPLICATION_POOL_IDLE_NS)
     _complete_pool(draft, flow_control, idle_timeout)
@@ -278,10 +280,11 @@ def detect_dead_servers(draft: Draft) -> None:
     binding["socket_options"] = [*binding.get("socket_options", ()), USER_TIMEOUT]
 
 
-def complete_application_pool(draft: Draft) -> None:
+def complete_application_pool(draft: Draft, protocol: str) -> None:
     """Complete the HTTP options of the cluster behind an inbound."""
-    complete_server_pool(draft, TO_APPLICATION)
-    if _http2_options(draft) is None:
+    complete_server_pool(draft, TO_LOCAL_HTTP2 if protocol == "http2" else TO_APPLICATION)
+    # gRPC servers serve streams concurrently, and send GOAWAY.
+    if protocol != "grpc":
         # A local connection is cheap. A longer `idleTimeout` is meant for TCP ports, and would only lose requests.
         _limit_idle_time(draft, APPLICATION_POOL_IDLE_NS)
 

@@ -75,7 +75,7 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
     hooks.INBOUND_CLUSTER.apply(draft, inbound)
     transparency.complete_cluster(draft)
     if is_http(facts.protocol):
-        transparency.complete_application_pool(draft)
+        transparency.complete_application_pool(draft, facts.protocol)
     if inbound.sheds_connections and is_http(facts.protocol):
         failing_instances.shed_connections(draft)
     elif facts.protocol in failing_instances.PROTOCOLS:
