@@ -12,8 +12,9 @@ docs/reference/differences.md is generated from these declarations.
     gateway_api.py   the resources that a Gateway and its routes are translated to
     call.py          the client's side of one scenario
     scenarios/       the scenarios, by subject
+    kafka/           the clients of test_kafka.py, and the script that installs them and the brokers
     envoy_limits.py  Envoy's default limits and timeouts, each with its scenario or a reason
     debian_hosts.py  hosts under systemd with Debian's own units, which test_hosts.py boots and reconfigures
 
-test_hosts.py and test_clusters.py are long tests, because they need more time and packages.
+All test modules but test_applications.py are long, because they need more time and packages.
 """
