@@ -19,6 +19,7 @@ from raftstore import private_files
 
 BOOTSTRAP = "bootstrap.yaml"
 TOKEN = "current.token"
+TOKEN_SECRET = "token-source.json"
 LOCK = "lock"
 # Longer ones leave no room for the names of sockets, of which Linux takes 107 bytes.
 PATH_BYTES_MAX = 85
@@ -120,11 +121,13 @@ def write_token(path: Path, token: str) -> None:
         try:
             with open(path, "r+b", buffering=0) as file:
                 size = os.fstat(file.fileno()).st_size
-                # Readers ignore trailing spaces. The file grows first, so that a failure leaves the former token.
+                # The file grows first, so that a failure leaves the former token.
                 padded = token.encode().ljust(size)
                 if os.pwrite(file.fileno(), b" " * (len(padded) - size), size) < len(padded) - size:
                     raise unwritable
                 os.pwrite(file.fileno(), padded, 0)
+                # Envoy sends the content as it is.
+                file.truncate(len(token.encode()))
         except OSError:
             raise unwritable from None
 

@@ -19,6 +19,7 @@ from hypothesis import HealthCheck, Phase, settings
 from chaos.minimal_settings import LOCALHOST_IS_ADMIN
 from cp.runtime.settings.schema import Config
 from dp.ports import PART
+from tests.support.envoy_crashes import assert_no_crash
 from tests.support.paths import ROOT
 
 # readline exports it to the workers of xdist, and tables would be cut to that width.
@@ -102,6 +103,15 @@ def _short_garbage_collections() -> None:
     """
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _envoy_does_not_crash(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    base = tmp_path_factory.getbasetemp()
+    of_earlier_modules = set(os.listdir(base))
+    yield
+    for name in set(os.listdir(base)) - of_earlier_modules:
+        assert_no_crash(base / name)
 
 
 @pytest.fixture(scope="module")

@@ -24,10 +24,16 @@ from raftmesh.demo.launcher import THIS_BUILD
 ROOT = Path(__file__).parents[2]
 DIRECTORY = ROOT / "run" / "outages"
 FORMER_ENVOY = "1.39.3"
+_former_builds: set[str] = set()
 
 
 class Unavailable(Exception):
     """This machine lacks something that the scenario needs."""
+
+
+def has_provided_former_builds() -> bool:
+    """Return whether this process has asked for an earlier release of raftmesh or Envoy."""
+    return bool(_former_builds)
 
 
 async def _made(name: str, make: Callable[[Path], Awaitable[object]]) -> Path:
@@ -58,6 +64,7 @@ async def own_clock(machine: Machine) -> WallClock:
 
 async def former_envoy() -> Path:
     """Return the binary of the Envoy release before ours. The first call needs the network. Raises Unavailable."""
+    _former_builds.add("envoy")
     name = f"envoy-{FORMER_ENVOY}"
 
     async def install(draft: Path) -> None:
@@ -95,6 +102,7 @@ def build_in(tree: Path) -> list[str]:
 async def former_tree(name: str = "") -> Path:
     """Return the directory with the files of a commit or a release, by default the newest. Raises Unavailable."""
     commit = releases().get(name or newest_release(), name)
+    _former_builds.add(commit)
 
     async def extract(draft: Path) -> None:
         await run("git", "-C", str(ROOT), "archive", f"--prefix={commit}/", f"--output={draft}/tar", commit)

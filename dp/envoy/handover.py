@@ -23,6 +23,7 @@ from dp.control_plane import Bootstrap
 from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.adoption import Adopted, Running, left_running, started_at
+from dp.envoy.crashes import CrashReporter
 from dp.envoy.draining import finish_connections
 from dp.envoy.generations import Generation, State, left_generations
 from dp.envoy.process import Envoy, forbid_core_dump
@@ -53,8 +54,9 @@ class Handovers:
         successor: The admin interface of the new Envoy until it serves or is given up; otherwise None.
     """
 
-    def __init__(self, options: Options, directory: Path) -> None:
+    def __init__(self, options: Options, directory: Path, crashes: CrashReporter) -> None:
         self.successor: Admin | None = None
+        self._crashes = crashes
         self._options = options
         self._directory = directory
         self._draining: dict[Generation, asyncio.Task[None]] = {}
@@ -183,6 +185,7 @@ class Handovers:
             ):  # the next runner would only begin the drain again
                 old.save()
         self._draining[old] = asyncio.create_task(_drain(old, deadline))
+        self._draining[old].add_done_callback(lambda _: self._crashes.report())
 
     async def _close_listeners(self, old: Generation) -> None:
         serving = left_running(self._directory)

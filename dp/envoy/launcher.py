@@ -17,20 +17,21 @@ from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.admin_port import with_shared_admin_port
 from dp.envoy.adoption import Adopted, Running, left_running, record, request_id
+from dp.envoy.crashes import CrashReporter
 from dp.envoy.draining import drain
 from dp.envoy.handover import POLL_S, Handovers, claim_connections
 from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy, forbid_core_dump
 from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.runtime_flags import flags_for, with_runtime_flags
 from dp.envoy.stats_tags import faster
-from dp.envoy.token_file import can_read_token, reading_token
-from dp.errors import BootstrapRefused, RunnerError
+from dp.envoy.token_file import can_poll_token, can_read_token, reading_token, token_secret
+from dp.errors import BootstrapRefused, RunnerError, Unwritable
 from dp.http.client import Failed
 from dp.opa.left_agents import stop_agents
 from dp.options import Options, check_resource
 from dp.reports import Reports, current_run_id, with_metadata, with_new_run_id
 from dp.versions import release_of
-from dp.workdir import write_bootstrap
+from dp.workdir import TOKEN_SECRET, write_bootstrap, write_private
 from raftmesh_api.version import installed_version
 
 log = logging.getLogger("raftmesh.dp")
@@ -84,7 +85,8 @@ class Launcher:
     def __init__(self, options: Options, directory: Path, output: tuple[int, int]) -> None:
         self.failure = ""
         self.node_metadata: Callable[[], Mapping[str, str]] = dict
-        self.handovers = Handovers(options, directory)
+        self._crashes = CrashReporter(directory / log_file.NAME)
+        self.handovers = Handovers(options, directory, self._crashes)
         self._options = options
         self._directory = directory
         self._output = output
@@ -111,6 +113,7 @@ class Launcher:
         if self._claiming is not None:
             self._claiming.cancel()
         await self.handovers.close()
+        self._crashes.report()
         if left_running(self._directory) is None:
             await stop_agents(self._directory)
 
@@ -260,6 +263,7 @@ class Launcher:
     async def start(self, config: Mapping[str, Any]) -> Process:
         """Start Envoy, except the first time if it runs. config: its bootstrap. Raises EnvoyFailed."""
         assert self._bootstrap is not None
+        self._crashes.report()
         if self._serving is not None:
             envoy, self._serving = self._serving, None
             return envoy
@@ -280,7 +284,8 @@ class Launcher:
         config = with_metadata(config, {"version": versions, **self.node_metadata()})
         config = with_runtime_flags(config, release_of(self._version))
         if can_read_token(self._version):
-            config = reading_token(add_retry_policy(config), str(self._options.current_token_path))
+            path = str(self._options.current_token_path)
+            config = reading_token(add_retry_policy(config), path, secret_path=self._write_token_secret())
         elif self._options.cache_dir is None:
             log.warning(
                 "envoy: version %s keeps using the token that it started with; to use a renewed one, upgrade it or "
@@ -288,6 +293,17 @@ class Launcher:
                 self._version,
             )
         return config
+
+    def _write_token_secret(self) -> str:
+        """Return the path of the SDS file for the token; "" if Envoy cannot use one."""
+        token_path = self._options.current_token_path
+        if not (can_poll_token(self._version) and token_path.exists()):
+            return ""
+        path = self._directory / TOKEN_SECRET
+        # Envoy must restart on a full disk, too. The file of an earlier start has the same content.
+        with contextlib.suppress(Unwritable):
+            write_private(path, token_secret(str(token_path)))
+        return str(path) if path.exists() else ""
 
     async def _load(self) -> Envoy:
         command = command_line(self._binary, STANDARD_INPUT, self._options)

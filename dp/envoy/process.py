@@ -119,7 +119,7 @@ def dying_with_parent() -> Callable[[], None]:
 
 
 def forbid_core_dump(pid: int) -> None:
-    """Call this before Envoy is stopped. Envoy 1.40 can crash as it exits, and a dump would hold its private keys."""
+    """Call this before Envoy is stopped. If it crashed as it exits, a dump would hold its private keys."""
     with contextlib.suppress(OSError):
         resource.prlimit(pid, resource.RLIMIT_CORE, (0, 0))
 

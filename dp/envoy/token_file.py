@@ -1,4 +1,4 @@
-"""Changes a bootstrap so that Envoy reads its token from a file for each stream. Pure.
+"""Changes a bootstrap so that Envoy takes its current token from a file. Pure.
 
 Envoy's own gRPC client sends a fixed header. Google's client can read a file, but knows only one control plane. So the
 cluster of the control planes gets an upstream filter that replaces the header.
@@ -7,6 +7,7 @@ cluster of the control planes gets an upstream filter that replaces the header.
 from __future__ import annotations
 
 import copy
+import json
 import re
 from collections.abc import Mapping
 from typing import Any, Final
@@ -15,6 +16,10 @@ from dp.versions import release_of
 
 # The oldest release with which this was tested.
 ENVOY_MIN: Final = (1, 36)
+_POLLING_ENVOY_MIN: Final = (1, 40)
+# A watch would miss a rewrite on a full disk, and takes inotify instances, of which a user may have only 128.
+_POLL_INTERVAL: Final = "1s"
+_SECRET_NAME: Final = "system_token"
 TAP: Final = "system_tap"
 """The name of the runtime layer of `raftmesh tap`, and of the cluster that adds the token to its entries (ADR 104)."""
 _TYPE: Final = "type.googleapis.com/envoy.extensions."
@@ -35,10 +40,29 @@ def can_read_token(envoy_version: str) -> bool:
     return release_of(envoy_version) >= ENVOY_MIN
 
 
-def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool = False) -> dict[str, Any]:
+def can_poll_token(envoy_version: str) -> bool:
+    """Return whether an Envoy of this version takes the `secret_path` of `reading_token`."""
+    return release_of(envoy_version) >= _POLLING_ENVOY_MIN
+
+
+def token_secret(path: str) -> bytes:
+    """Return the content of an SDS file whose secret refers to a token file."""
+    secret = {
+        "@type": _TYPE + "transport_sockets.tls.v3.Secret",
+        "name": _SECRET_NAME,
+        "genericSecret": {"secret": {"filename": path}},
+    }
+    return json.dumps({"resources": [secret]}).encode()
+
+
+def reading_token(
+    bootstrap: Mapping[str, Any], path: str, *, keep_header: bool = False, secret_path: str = ""
+) -> dict[str, Any]:
     """Return the bootstrap whose streams and reports have the token that is in the file when they open.
 
-    keep_header: whether the token in the bootstrap is sent while the file holds none.
+    Args:
+        keep_header: Whether the token in the bootstrap is sent while the file holds none.
+        secret_path: A file with the `token_secret`. Envoy then polls the token, and needs no script. Prefer this.
     """
     edited = copy.deepcopy(dict(bootstrap))
     sources = (
@@ -65,14 +89,14 @@ def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool 
             added[:] = [
                 each for each in added if keep_header or each["append"]["header"]["key"] != "authorization"
             ]
-            options["httpFilters"] = [naming, *token_filters(path)]
+            options["httpFilters"] = [naming, *token_filters(path, secret_path)]
         elif cluster["name"] in names:
             http2 = {
                 "@type": f"type.googleapis.com/{_HTTP}",
                 "explicitHttpConfig": {"http2ProtocolOptions": {}},
             }
             options = cluster.setdefault("typedExtensionProtocolOptions", {}).setdefault(_HTTP, http2)
-            options["httpFilters"] = token_filters(path)
+            options["httpFilters"] = token_filters(path, secret_path)
     return edited
 
 
@@ -88,16 +112,37 @@ def tap_source(bootstrap: Mapping[str, Any]) -> dict[str, Any] | None:
     return next((each["rtdsLayer"]["rtdsConfig"]["apiConfigSource"] for each in layers), None)
 
 
-def token_filters(path: str) -> list[dict[str, Any]]:
+def token_filters(path: str, secret_path: str = "") -> list[dict[str, Any]]:
     """Return the last upstream filters of a cluster. Unless the path is empty, they send the token in that file."""
-    escaped = re.sub(rb"[^\w/.-]", lambda byte: b"\\%03d" % byte[0][0], path.encode(errors="surrogateescape"))
-    source = {"inlineString": _SCRIPT.replace("PATH", escaped.decode())}
-    reading = {
-        "name": "envoy.filters.http.lua",
-        "typedConfig": {"@type": _TYPE + "filters.http.lua.v3.Lua", "defaultSourceCode": source},
-    }
     codec = {
         "name": "envoy.filters.http.upstream_codec",
         "typedConfig": {"@type": _TYPE + "filters.http.upstream_codec.v3.UpstreamCodec"},
     }
-    return [reading, codec] if path else [codec]
+    if not path:
+        return [codec]
+    return [_injector_filter(secret_path) if secret_path else _script_filter(path), codec]
+
+
+def _injector_filter(secret_path: str) -> dict[str, Any]:
+    source = {"pathConfigSource": {"path": secret_path, "pollInterval": _POLL_INTERVAL}}
+    generic = {
+        "@type": _TYPE + "http.injected_credentials.generic.v3.Generic",
+        "credential": {"name": _SECRET_NAME, "sdsConfig": source},
+    }
+    injector = {
+        "@type": _TYPE + "filters.http.credential_injector.v3.CredentialInjector",
+        "overwrite": True,
+        # The control plane decides whether a proxy needs a token.
+        "allowRequestWithoutCredential": True,
+        "credential": {"name": "envoy.http.injected_credentials.generic", "typedConfig": generic},
+    }
+    return {"name": "envoy.filters.http.credential_injector", "typedConfig": injector}
+
+
+def _script_filter(path: str) -> dict[str, Any]:
+    escaped = re.sub(rb"[^\w/.-]", lambda byte: b"\\%03d" % byte[0][0], path.encode(errors="surrogateescape"))
+    source = {"inlineString": _SCRIPT.replace("PATH", escaped.decode())}
+    return {
+        "name": "envoy.filters.http.lua",
+        "typedConfig": {"@type": _TYPE + "filters.http.lua.v3.Lua", "defaultSourceCode": source},
+    }

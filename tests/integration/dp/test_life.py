@@ -23,10 +23,12 @@ from aiohttp import web
 
 from chaos.waiting import eventually
 from dp.control_plane import REPLICAS_PATH
+from dp.envoy.process import forbid_core_dump
 from dp.envoy.runtime_flags import FLAGS
 from dp.http.client import Address, Failed, Response, request_async
 from dp.ports import free_ports
 from tests.support.certificates import Certificate, make_certificate
+from tests.support.envoy_crashes import assert_no_crash
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
@@ -245,6 +247,23 @@ async def test_it_ends_when_the_connections_have(proxy: Proxy) -> None:
     said = (await runner.stderr.read()).decode()
     assert "[info]" not in said  # as Envoy writes
     assert "[info]" in (proxy.directory / "envoy.log").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.long
+async def test_a_crash_is_reported_once_and_fails_tests(proxy: Proxy) -> None:
+    runner = await proxy.run()
+    aborted = proxy.envoy()
+    forbid_core_dump(aborted)
+    os.kill(aborted, signal.SIGABRT)
+    await until(lambda: proxy.envoy() not in (0, aborted), runner)
+    await until(lambda: proxy.says("LIVE"), runner)
+    runner.send_signal(signal.SIGTERM)
+    _, errors = await asyncio.wait_for(runner.communicate(), PATIENCE_S)
+    assert errors.count(b"envoy: crashed while running (Aborted)") == 1
+    with pytest.raises(AssertionError, match="Envoy has crashed"):
+        assert_no_crash(proxy.directory)
+    (proxy.directory / "envoy.log").unlink()
 
 
 async def test_a_second_signal_ends_a_drain(proxy: Proxy) -> None:

@@ -27,6 +27,7 @@ import pytest
 import pytest_asyncio
 
 from chaos.harness.isolation import isolated
+from tests.support.envoy_crashes import assert_no_crash
 from tests.support.packet_filters import can_redirect
 
 if TYPE_CHECKING:
@@ -235,6 +236,7 @@ def machines_directory(request: pytest.FixtureRequest) -> Iterator[Path]:
     directory.chmod(0o755)
     print(f"the logs are in {directory}")
     yield directory
+    assert_no_crash(directory)
     if not request.session.testsfailed:
         shutil.rmtree(directory)
 

@@ -39,6 +39,7 @@ from dp.transparent_proxy.resolution import resolve
 from dp.workdir import work_dir, write_bootstrap
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
+from tests.support.envoy_crashes import assert_no_crash
 from xds.envoy.proxies.audit import audit, copy_held
 from xds.envoy.proxies.derived_config import demand_of
 from xds.model.identity.provider import IdentityProvider
@@ -380,6 +381,7 @@ async def running(
         if process.returncode is None:
             process.kill()
         await process.wait()
+    assert_no_crash(proxy.directory)
 
 
 # --- the usual mesh ----------------------------------------------------------------------------------
