@@ -8,9 +8,12 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 venv=$1 what=$2
 python=${PYTHON:-python3}
+# An existing environment keeps its interpreter.
+[[ ! -x $venv/bin/pip ]] || python=$venv/bin/python
 
-"$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
-    { echo "raftmesh needs Python 3.11 or newer: make PYTHON=/path/to/python3.11" >&2; exit 1; }
+# For a newer version, the locked packages have no wheels.
+"$python" -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 15))' ||
+    { echo "raftmesh supports Python 3.11 to 3.14; remove $venv if it exists, and run make with PYTHON=/path/to/python3.13" >&2; exit 1; }
 if [[ ! -x $venv/bin/pip ]]; then
     echo "creating a virtual environment in $venv"
     "$python" -m venv "$venv"
