@@ -22,6 +22,7 @@ _SECTIONS = {
     **dict.fromkeys(policies_with(lambda kind: kind.has_otel_backends), ".backends["),
     "MeshOpenTelemetryBackend": ".endpoint.",
 }
+COLLECTOR_KINDS = tuple(_SECTIONS)
 _ADDRESS_FIELDS = (".url", ".endpoint", ".address")
 # The domains of the default hostname generators, and of services by tags.
 _MESH_HOST = re.compile(r"(\w+://)?[\w.-]+\.mesh(\.local)?\.?([:/]|$)", re.IGNORECASE)
@@ -36,13 +37,14 @@ def address_errors(resource: Resource, reader: Reader) -> Iterator[FieldError]:
     if resource.kind not in _SECTIONS:
         return
     stored = reader.get(*resource.key)
-    known = set(_addresses(stored).values()) if stored is not None else set()
-    for path, address in _addresses(resource).items():
+    known = set(collector_addresses(stored).values()) if stored is not None else set()
+    for path, address in collector_addresses(resource).items():
         if address not in known and _MESH_HOST.match(address):
             yield FieldError(path, _UNREACHABLE)
 
 
-def _addresses(resource: Resource) -> dict[str, str]:
+def collector_addresses(resource: Resource) -> dict[str, str]:
+    """Return the address or URL of each collector by its field path, for a resource of `COLLECTOR_KINDS`."""
     return {
         path: text
         for path, text in _strings(msgspec.to_builtins(resource.spec), "spec")

@@ -341,6 +341,11 @@ CODES: dict[str, Code] = {
         "warning",
         "apply the proxy's file, or delete the stored resource and restart the proxy",
     ),
+    "collector-needs-mtls": Code(
+        "warning",
+        "remove that port from the collector's inbounds, and exclude it from redirection (--exclude-inbound-ports); "
+        "or declare it as tcp, and select it with a MeshTLS in mode Permissive",
+    ),
     "log-not-written": Code(
         "warning",
         "start their runners with --access-log-dir, or add the directory to the setting defaults.accessLogDirs",

@@ -10,9 +10,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
+from msgspec.structs import replace
+
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, about
-from mesh.analysis.registry import Needs, analyzer
+from mesh.analysis.registry import Category, Needs, analyzer
 from mesh.indexes import target_term
 from mesh.kinds.policy_structs import BYTES, REQUESTS
 from mesh.kinds.proxies.dataplane_networking import Inbound
@@ -23,6 +25,7 @@ from mesh.policy.matching.proxy import gateway_proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import consider
 from mesh.policy.metadata import Meta
 from mesh.policy.values import Item, TargetRef, elements, target_of
+from mesh.proxies.well_known_ports import SERVER_FIRST
 from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS, policies_with
 from mesh.resource import SERVICE_TAG, Resource
@@ -245,3 +248,18 @@ def _listeners(reader: Reader, policy: Item, gateway: Resource[MeshGateway]) -> 
 def _protocols_at(gateway: Resource[MeshGateway], ports: set[int]) -> set[str]:
     listeners = gateway.spec.conf.listeners if gateway.spec.conf else ()
     return {"http" if each.protocol.startswith("HTTP") else "tcp" for each in listeners if each.port in ports}
+
+
+# With this scope, only the Dataplanes that have changed are analyzed again.
+@analyzer("wrong-protocol", inputs=["Dataplane"], needs=Needs.RELATED, category=Category.ADVICE)
+def check_server_first_ports(dataplane: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report an HTTP inbound at the usual port of a protocol in which the server speaks first."""
+    networking = dataplane.spec.networking
+    for inbound in networking.inbound if networking is not None else ():
+        port = inbound.target_port
+        usual = SERVER_FIRST.get(port) or SERVER_FIRST.get(inbound.service_port)
+        if usual is None or inbound.app_protocol != "http":
+            continue
+        message = f"declares port {port} as HTTP, but it usually serves {usual}, whose clients would hang"
+        remedy = f"if it does, declare it as tcp (--port {port}/tcp, appProtocol or kuma.io/protocol)"
+        yield replace(about(dataplane, "wrong-protocol", message), severity="warning", remedy=remedy)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from dp.errors import BadInput
+from mesh.proxies.well_known_ports import NOT_HTTP
 
 LOOPBACK = "127.0.0.1"
 PORT_SYNTAX = "[SERVICE=]PORT[:APP_PORT][/PROTOCOL]"
@@ -21,24 +22,6 @@ _OUTBOUND = re.compile(
     r"(?P<local_port>[0-9]{1,5})=(?:(?P<kind>\w+)/)?(?P<name>[\w.-]+)(?:@(?P<zone>[\w.-]+))?:(?P<port>[0-9]{1,5})"
 )
 _KINDS = {kind.lower(): kind for kind in ("MeshService", "MeshMultiZoneService", "MeshExternalService")}
-# As HTTP, these fail. If the server speaks first, its clients hang without an error.
-_NOT_HTTP = {
-    21: "FTP",
-    25: "SMTP",
-    110: "POP3",
-    143: "IMAP",
-    587: "SMTP",
-    1883: "MQTT",
-    2181: "ZooKeeper",
-    3306: "MySQL",
-    4222: "NATS",
-    5432: "PostgreSQL",
-    5672: "AMQP",
-    6222: "NATS",
-    6379: "Redis",
-    11211: "Memcached",
-    27017: "MongoDB",
-}
 
 
 class ServicePort(NamedTuple):
@@ -83,12 +66,17 @@ def parse_ports(service: str, texts: Sequence[str], protocol: str) -> list[Servi
 
 def protocol_warnings(ports: Sequence[ServicePort]) -> list[str]:
     """Return a warning for each well-known port of another protocol that is declared as HTTP."""
-    return [
-        f"--port {port.port}: is declared as HTTP, but usually serves {_NOT_HTTP[port.port]}, whose clients would hang "
-        f"or fail; if it does, specify --port {port.port}/tcp"
-        for port in ports
-        if port.protocol == "http" and port.port in _NOT_HTTP
-    ]
+    warnings = []
+    for port in ports:
+        usual = NOT_HTTP.get(port.port) or NOT_HTTP.get(port.app_port)
+        if port.protocol != "http" or usual is None:
+            continue
+        numbers = str(port.port) if port.app_port == port.port else f"{port.port}:{port.app_port}"
+        warnings.append(
+            f"--port {numbers}: is declared as HTTP, but usually serves {usual}, whose clients would hang or fail; "
+            f"if it does, specify --port {numbers}/tcp"
+        )
+    return warnings
 
 
 def inbounds_beside(ports: Sequence[ServicePort], listen_ports: Sequence[int]) -> list[dict[str, Any]]:

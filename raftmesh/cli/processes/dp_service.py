@@ -27,6 +27,7 @@ from raftmesh.cli.processes.dp_dataplane import (
     parse_labels,
     parse_outbound,
     parse_ports,
+    protocol_warnings,
 )
 from raftmesh.cli.processes.dp_flags import RunFlags
 
@@ -122,6 +123,8 @@ def _has_own_ports(flags: RunFlags) -> bool:
 def dataplane_of(service: str, described: ServiceFlags, flags: RunFlags) -> dict[str, Any]:
     """Return the Dataplane; its address is "" until `with_address` has detected one. Raises BadInput."""
     ports = parse_ports(service, described.ports, described.protocol or "http")
+    for warning in protocol_warnings(ports):
+        log.warning("%s", warning)
     outbounds = [parse_outbound(text) for text in described.outbounds]
     if _has_own_ports(flags):
         inbounds = inbounds_beside(ports, described.listen_ports)

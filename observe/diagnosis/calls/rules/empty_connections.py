@@ -17,13 +17,13 @@ from observe.traffic.comparison import Margin, Proportion, compare_with_limit
 from observe.traffic.edges import Edge, Values
 from observe.traffic.failures import Failure, Reason
 
-_MESSAGE = "is declared as HTTP, but its callers connect and send no request"
+_MESSAGE = "declares {port} as HTTP, but its callers connect and send no request"
 _DETAIL = "they seem to wait for the server to speak first, as with MySQL or SMTP"
-_REMEDY = "declare the port as tcp (appProtocol or kuma.io/protocol)"
+_REMEDY = "declare the port as tcp (--port {number}/tcp, appProtocol or kuma.io/protocol)"
 # A connection is only counted when its client gives up.
 _CLIENT_TIMEOUT_S = 30.0
 _MAJORITY = Margin(0.5, 0.5)
-# It takes five connections. The test is not repeated on healthy calls, because a single request rules it out.
+# Certainty takes five connections. The test is not repeated on healthy calls, because a single request rules it out.
 _ALPHA = 0.05
 
 
@@ -45,8 +45,11 @@ def _at_caller(evidence: Evidence, edge: Edge, values: Values) -> Iterator[Proba
     as_tcp = [evidence.traffic.edges[other] for other in edges if other[1].protocol == "tcp"]
     if any(other.last_seen > values.last_seen + evidence.lag_s for other in as_tcp):
         return  # the declaration has been corrected
-    if as_tcp or _are_many(evidence, values):
-        yield _cause(evidence, edge, values, Rates(values.empty_rate, values.empty_rate))
+    cause = _cause(evidence, edge, values, Rates(values.empty_rate, values.empty_rate))
+    if not (as_tcp or _are_many(evidence, values)):
+        # Somebody whose client hangs tries only once or twice, but these may also be a pool's unused connections.
+        cause.problem = replace(cause.problem, severity="unknown")
+    yield cause
 
 
 def _at_instances(evidence: Evidence, edge: Edge, values: Values) -> Iterator[ProbableCause]:
@@ -69,8 +72,12 @@ def _cause(
 ) -> ProbableCause:
     failure = Failure(Reason.CANCELLED, instance=instance)
     symptom = Symptom(evidence, *edge, evidence.traffic.edges[edge], failure)
-    problem = symptom.problem("wrong-protocol", _MESSAGE, _DETAIL, of_instance=True)
-    cause = ProbableCause(replace(problem, remedy=_REMEDY), symptom.of_servers, is_configured=True)
+    # A service that is defined by its tag has no port of its own.
+    port = symptom.target.port or symptom.server_port
+    message = _MESSAGE.format(port=f"port {port}" if port else "its port")
+    remedy = _REMEDY.format(number=port or "PORT")
+    problem = symptom.problem("wrong-protocol", message, _DETAIL, of_instance=True)
+    cause = ProbableCause(replace(problem, remedy=remedy), symptom.of_servers, is_configured=True)
     cause.calls[call_of(edge)] = rates
     # The HTTP edge has never had a request, so it began with the problem.
     cause.since = as_http.first_seen

@@ -329,6 +329,19 @@ EXAMPLES = {
             for n in range(1, 5)
         ],
     ),
+    "check_server_first_ports": Example(
+        "wrong-protocol", "port 3306 as HTTP", dataplane("db", 3306, protocol="http")
+    ),
+    "check_collector_inbounds": Example(
+        "collector-needs-mtls",
+        "port 9411 of 192.168.0.1",
+        policy(
+            "MeshTrace",
+            "p",
+            default={"backends": [{"type": "Zipkin", "zipkin": {"url": "http://192.168.0.1:9411/spans"}}]},
+        ),
+        [mesh(mtls=MTLS), dataplane("zipkin", 9411)],
+    ),
     "check_collector_env": Example(
         "ignored-field",
         "use grpc",

@@ -63,3 +63,11 @@ def test_destinations_from_other_zones_are_selected_by_labels() -> None:
 def test_wrong_flags_are_named(flags: str, message: str) -> None:
     with pytest.raises(BadInput, match=message):
         described(flags)
+
+
+@pytest.mark.parametrize("port", ["9092", "5672", "80:5432"])
+def test_a_well_known_port_is_not_silently_http(port: str, caplog: pytest.LogCaptureFixture) -> None:
+    described(f"--port {port}/tcp")
+    assert not caplog.text
+    described(f"--port {port}")
+    assert f"specify --port {port}/tcp" in caplog.text

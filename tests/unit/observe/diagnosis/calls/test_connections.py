@@ -87,6 +87,12 @@ def test_empty_connections(empty: int, earlier_requests: int, requests: int, is_
     assert problems(zone) == ["error wrong-protocol"] * is_listed
 
 
+def test_one_empty_connection_is_listed_as_inconclusive() -> None:
+    zone = Zone()
+    zone.count(web=counter(f"empty.k.out;{API}", 1))
+    assert problems(zone) == ["unknown wrong-protocol"]
+
+
 def rare_calls(zone: Zone, count: int, **reports: Report) -> list[list[str]]:
     """Send these reports once a minute, and empty ones in between. Return the problems after each report."""
     lists = []

@@ -1,0 +1,35 @@
+"""A collector is reported only if its inbound rejects the plain text that proxies send."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.builders import MTLS, Json, dataplane, mesh, policy
+from mesh.admission.labels import ControlPlane
+from mesh.analysis.context import AnalysisContext
+from mesh.analysis.runner import ViewAnalysis
+from tests.support.xds.envoy.worlds import view_of
+
+BACKEND = {"type": "OpenTelemetry", "openTelemetry": {"endpoint": "192.168.0.1:4317"}}
+
+
+def is_reported(*documents: Json) -> bool:
+    context = AnalysisContext(view_of(documents), ControlPlane(mode="zone"))
+    return any(problem.code == "collector-needs-mtls" for problem in ViewAnalysis().run(context))
+
+
+@pytest.mark.parametrize(
+    "sender",
+    [
+        policy("MeshTrace", "p", default={"backends": [BACKEND]}),
+        policy("MeshAccessLog", "p", rules=[{"default": {"backends": [BACKEND]}}]),
+        policy("MeshOpenTelemetryBackend", "p", endpoint={"address": "192.168.0.1"}),
+    ],
+)
+def test_only_a_strict_inbound_is_reported(sender: Json) -> None:
+    collector = dataplane("collector", 4317)
+    permissive = policy("MeshTLS", "open", rules=[{"default": {"mode": "Permissive"}}])
+    assert is_reported(mesh(mtls=MTLS), collector, sender)
+    assert not is_reported(mesh(), collector, sender)
+    assert not is_reported(mesh(mtls=MTLS), collector, sender, permissive)
+    assert not is_reported(mesh(mtls=MTLS), dataplane("collector", 80), sender)
