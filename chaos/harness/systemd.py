@@ -158,6 +158,10 @@ class SystemdMachine(Machine):
         await self.kill()
 
     async def kill(self) -> None:
+        if self.process.running:
+            # Envoy's log is in memory. Keep it, so that the test can search it for crashes.
+            with contextlib.suppress(OSError), (self.directory / "envoy.log").open("ab") as kept:
+                kept.write(Path(f"/proc/{self._init_pid}/root/run/raftmesh-dp/envoy.log").read_bytes())
         await super().kill()
         # It stays busy until the kernel has torn down the machine's namespaces.
         await eventually(self._remove_cgroup, f"the cgroup of {self.name} is removed", poll_s=0.1)
