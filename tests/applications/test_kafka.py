@@ -15,21 +15,24 @@ from functools import partial
 import pytest
 import pytest_asyncio
 
-from chaos.commands import CommandFailed
+from chaos.commands import CommandFailed, missing
+from chaos.harness.clusters import Cluster
 from chaos.harness.isolation import use_absent_resolver
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MeshHarness
+from chaos.harness.systemd import SystemdMachine
 from chaos.waiting import eventually
 from tests.applications.call import PATIENCE_S
-from tests.applications.deployment import Deployment
-from tests.applications.installed_hosts import install_host, until_prints
+from tests.applications.installed_hosts import until_prints
 from tests.applications.model import Path
 from tests.applications.servers import CACHE, START_S
 
 SOURCES = pathlib.Path(__file__).with_name("kafka")
 INSTALLED = CACHE / "kafka"
+MISSING = missing(["systemd-nspawn"])
 
 pytestmark = [
+    pytest.mark.skipif(bool(MISSING), reason="needs systemd-nspawn"),
     pytest.mark.long,
     pytest.mark.isolated(
         root=True, shared=True, prepare=partial(subprocess.check_call, [SOURCES / "install.sh", INSTALLED])
@@ -151,20 +154,40 @@ async def absent_resolver(shared_harness: MeshHarness) -> None:
     await use_absent_resolver(shared_harness.directory, shared_harness.network)
 
 
+async def add_host(harness: MeshHarness, cluster: Cluster | None, name: str, arguments: str) -> Machine:
+    """Return a host on which `dp install` has run with these arguments; without a control plane, a plain one."""
+    if cluster is None:
+        return await harness.machine(Machine, f"direct-{name}")
+    host = await harness.machine(SystemdMachine, name)
+    host.create_disk()
+    tags = [f"--tag=kuma.io/service={service}" for service in ("kafka", "kafka-controller", "shop")]
+    token = await cluster.raftmesh("generate", "dataplane-token", f"--name={name}", "--valid-for=24h", *tags)
+    host.write("/root/token", token)
+    host.write("/root/ca.pem", cluster.ca_path.read_text())
+    await host.boot()
+    await host.enable_networkd()
+    await host.shell("chmod 600 /root/token")
+    address = f"https://{cluster.replicas[0].address}:5678"
+    access = f"--cp-address {address} --token-file /root/token --ca-cert-file /root/ca.pem"
+    await host.shell(f"raftmesh dp install {arguments} --name {name} {access}")
+    return host
+
+
 @pytest_asyncio.fixture(scope="module", loop_scope="module", params=[Path.DIRECT, Path.TRANSPARENT])
 async def kafka(request: pytest.FixtureRequest, shared_harness: MeshHarness) -> AsyncIterator[Kafka]:
-    deployment = Deployment(shared_harness, request.param, [])
-    deployment.follows_readme = True
-    await deployment.start()
-    arguments = "kafka --port 9092/kafka --port kafka-controller=9093/tcp"
-    brokers = [await install_host(deployment, f"kafka-{number}", arguments) for number in range(3)]
-    client = await install_host(deployment, "shop", "shop --port 80 --direct-access kafka")
+    cluster = None
     if request.param is not Path.DIRECT:
-        await deployment.until_applied()
-    cluster = Kafka(brokers, client)
-    await cluster.start()
-    yield cluster
-    await deployment.close()
+        cluster = await shared_harness.cluster(size=1)
+        await cluster.raftmesh("mesh", "init", "--allow-all")
+    add = partial(add_host, shared_harness, cluster)
+    arguments = "kafka --port 9092/kafka --port kafka-controller=9093/tcp"
+    brokers = [await add(f"kafka-{number}", arguments) for number in range(3)]
+    client = await add("shop-1", "shop --port 80 --direct-access kafka")
+    deployed = Kafka(brokers, client)
+    await deployed.start()
+    yield deployed
+    for host in (*brokers, client):
+        await host.kill()
 
 
 async def test_messages_reach_a_consumer_group(kafka: Kafka) -> None:
