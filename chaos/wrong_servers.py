@@ -7,9 +7,10 @@ from the correct one in a single method.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
+from typing import TypeVar
 
 from msgspec import structs
 
@@ -21,10 +22,13 @@ from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
+from cp.write.writer import ResourceWriter
+from mesh.view import View
 from raftstore.port import Checksum, Status, Store
 from raftstore.state.records import Requests
 from raftstore.types import Bookmark, Commit, FeedItem, Outcome, Put, Txn
 
+T = TypeVar("T")
 ENVIRON = LOOPBACK | NO_KEYS | TAGGED_SERVICES
 REPLICAS = ("r1", "r2", "r3")
 LAG_S = 0.02
@@ -107,6 +111,15 @@ class WritesTwice(Replica):
         return outcome
 
 
+class IgnoresConditions(Replica):
+    """Applies the writes of clients although their keys have changed since they were planned."""
+
+    async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
+        if all(isinstance(write, Put) and write.key.kind == KIND for write in txn.writes):
+            txn = structs.replace(txn, preconditions=())
+        return await super().submit(txn)
+
+
 class HalfTransactions(Replica):
     """Writes the parts of a transaction one after the other."""
 
@@ -169,6 +182,19 @@ class HastyWorker(SkippingWorker):
     live_type = HastyLive
 
 
+class UnconfirmedWriter(ResourceWriter):
+    """Rejects writes because of its own view, which no quorum has confirmed."""
+
+    async def check_with_view(self, check: Callable[[View], T]) -> T:
+        return check(self._live.view)
+
+
+class UnconfirmedWorker(Worker):
+    def __init__(self, config: Config, store: Store) -> None:
+        with apply({"cp.process.worker:ResourceWriter": lambda _: UnconfirmedWriter}):
+            super().__init__(config, store)
+
+
 @dataclass(frozen=True)
 class Wrong:
     """A server with one error. `breaks`: the guarantee whose validator must detect it."""
@@ -182,6 +208,8 @@ class Wrong:
 RIGHT = Wrong("right")
 WRONG = (
     Wrong("server: stale read served as linearizable", "Linearizable", StaleReads),
+    Wrong("server: write rejected from a stale view", "Linearizable", Lagging, UnconfirmedWorker),
+    Wrong("server: conditions of writes ignored", "Linearizable", IgnoresConditions),
     Wrong("server: acknowledges what it never wrote", "Durable", LosesWrites),
     Wrong("server: request-id table dropped", "ExactlyOnce", WritesTwice),
     Wrong("server: the index of a read ignored", "ReadYourWrites", Lagging, HastyWorker),

@@ -2,6 +2,7 @@
 
     writers    put, delete, and transactions of two keys, each with a request id, repeated
                through the next replica until the outcome is known
+    updaters   conditional writes without a request id, each sent once; a rejection counts as a read
     readers    linearizable reads of one key and of a pair, and reads that carry an index
     watchers   one stream per replica, resumed at the next one when it is interrupted
 
@@ -17,7 +18,10 @@ import itertools
 import random
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
 from uuid import uuid4
+
+from aiohttp import ClientConnectorError
 
 from chaos.guarantees import Acked, Atomic, ReadAt, Served
 from chaos.waiting import Timeout, eventually
@@ -34,6 +38,7 @@ from chaos.workload.history import (
 )
 from chaos.workload.linearizability import Operation
 from chaos.workload.watch_client import Watcher
+from cp.limits import INDEX_WAIT_S
 from cp.net.api_client import FAILURES, ApiClient
 from raftmesh_api.headers import REQUEST_ID_HEADER
 from raftmesh_api.transport.responses import ApiResponse
@@ -42,6 +47,8 @@ from raftstore.types import Key, Outcome
 SLOTS = 5
 OPERATIONS_PER_KEY = 150
 REQUEST_S = 3.0
+# A replica without a quorum waits for one before it responds, and that late response must be checked, too.
+PATIENT_REQUEST_S = 3 * INDEX_WAIT_S
 CONNECT_S = 1.0
 SETTLE_S = 60.0  # time for a write or a watcher after all faults have ended
 PAUSE_S = 0.01
@@ -77,6 +84,7 @@ class Workload:
         self._stopping = asyncio.Event()
         self._give_up = asyncio.Event()
         self._api = ApiClient(headers=headers, timeout_s=REQUEST_S, connect_s=CONNECT_S)
+        self._patient_api = ApiClient(headers=headers, timeout_s=PATIENT_REQUEST_S, connect_s=CONNECT_S)
         self._clients: list[asyncio.Task[None]] = []
         self._watchers: dict[str, Watcher] = {}
         self._watching: list[asyncio.Task[None]] = []
@@ -88,6 +96,7 @@ class Workload:
     async def start(self) -> None:
         """Start the clients. Raises Stalled if the cluster accepts no write."""
         await self._api.__aenter__()
+        await self._patient_api.__aenter__()
         self.history.start = await self._mark("first")
         self.history.acked.clear()
         self.last_ack = time.monotonic()
@@ -97,7 +106,7 @@ class Workload:
             self._watchers[f"that began at {name}"] = watcher
             self._watching.append(asyncio.create_task(watcher.run()))
             loops: list[Callable[[int], Awaitable[None]]] = [self._write_once] * self._writers
-            loops += [self._read_once, self._read_pair]
+            loops += [self._race_conditions, self._read_once, self._read_pair]
             self._clients += [asyncio.create_task(self._client(number, work)) for work in loops]
 
     async def stop(self) -> History:
@@ -121,6 +130,7 @@ class Workload:
             task.cancel()
         await asyncio.gather(*self._clients, *self._watching, return_exceptions=True)
         await self._api.close()
+        await self._patient_api.close()
 
     async def _mark(self, name: str) -> int:
         """Write once, which must succeed. Returns the index."""
@@ -241,6 +251,53 @@ class Workload:
         name = self._names[turn % len(self._names)]
         self.history.served.append(Served(name, what, asked, time.monotonic()))
 
+    # --- conditional writes -----------------------------------------------------------------------
+
+    async def _race_conditions(self, home: int) -> None:
+        """Read a key at another replica, then try to replace, create and delete it at this one, concurrently."""
+        key = self._key("key")
+        version = version_of(await self._ask(home + 1, "GET", f"{PATH}/{key}"))
+        await asyncio.gather(
+            self._write_if(home, key, f"v{next(self._values)}", version),
+            self._write_if(home, key, f"v{next(self._values)}", 0),
+            self._write_if(home, key, ABSENT, None),
+        )
+
+    async def _write_if(self, home: int, key: str, value: str, version: int | None) -> None:
+        """Send one write as curl or Terraform would, and record its outcome.
+
+        Args:
+            version: The version that the key must have: 0 if it must not exist, None for any.
+        """
+        method, body = ("DELETE", None) if value == ABSENT else ("PUT", document(key, value))
+        url = f"{self._urls[home]}{PATH}/{key}"
+        called = time.monotonic()
+        write = Operation(self._names[home], key, called, None, write=value)
+        try:
+            answer = await self._patient_api.ask(method, url, body=body, headers=_condition(version))
+        except ClientConnectorError:
+            return  # nothing was sent
+        except FAILURES:
+            answer = None
+        if answer is None or answer.status == 504:
+            self.history.unknown += 1
+            self.history.operations.append(write)
+        elif answer.status in (200, 201):
+            request_id = answer.headers[REQUEST_ID_HEADER]
+            self._served(home, f"{method} {url}", called)
+            self._acknowledged(request_id, answer.index, {key: value or None})
+            self.history.operations.append(replace(write, returned=time.monotonic()))
+            if version is not None:
+                self.history.required_versions[request_id] = version
+        elif answer.status == 412 or (answer.status == 404 and method == "DELETE"):
+            # The client acts on the state that a rejection reports, so that must be current.
+            self.history.rejected += 1
+            self._read(home, key, called, value_of(answer.body.get("current")))
+        elif answer.status not in (409, 429, 503):
+            self.history.found.append(
+                Unforeseen(f"{method} {url} was answered {answer.status}: {answer.body}")
+            )
+
     # --- reads ------------------------------------------------------------------------------------
 
     async def _read_once(self, home: int) -> None:
@@ -283,6 +340,12 @@ class Workload:
         headers = {REQUEST_ID_HEADER: request_id} if request_id else {}
         url = self._urls[turn % len(self._urls)] + path
         return await self._api.ask(method, url, body=body, headers=headers)
+
+
+def _condition(version: int | None) -> dict[str, str]:
+    if version is None:
+        return {}
+    return {"If-Match": f'"{version}"'} if version else {"If-None-Match": "*"}
 
 
 def version_of(answer: ApiResponse) -> int:

@@ -27,7 +27,7 @@ from chaos.guarantees import (
     check_read_your_writes,
     check_watch,
 )
-from chaos.workload.linearizability import Operation, check
+from chaos.workload.linearizability import Linearizable, Operation, check
 from mesh.documents.codec import decode_value
 from mesh.resource import ResourceKey
 from raftstore.types import Commit, Event, FeedItem, Key, Op
@@ -51,6 +51,8 @@ class History:
     """Everything that the clients of one run recorded. `start`: earlier log entries are ignored.
 
     served: writes and linearizable reads, by replica. cut_off: the replicas that the test disconnected.
+    required_versions: by request ID, the condition of each acknowledged conditional write; 0 for an absent key.
+    rejected: the number of writes that got status 404 or 412.
     """
 
     start: int = 0
@@ -62,7 +64,9 @@ class History:
     cut_off: list[CutOff] = field(default_factory=list)
     watches: dict[str, list[FeedItem]] = field(default_factory=dict)
     found: list[Violation] = field(default_factory=list)
+    required_versions: dict[str, int] = field(default_factory=dict)
     unknown: int = 0
+    rejected: int = 0
 
     @property
     def watched(self) -> int:
@@ -145,6 +149,7 @@ def judge(history: History, logs: Mapping[str, Sequence[Commit]]) -> list[Violat
     log = max(logs.values(), key=len)
     checks: list[Callable[[], object]] = [
         lambda: check(history.operations, initial=ABSENT),
+        lambda: check_conditions(history.required_versions, log),
         lambda: check_durable(history.acked, log),
         lambda: check_exactly_once(history.acked, log),
         lambda: check_read_your_writes(history.reads, log),
@@ -175,6 +180,18 @@ def _violations(checks: Iterable[Callable[[], object]]) -> list[Violation]:
         except Violation as violation:
             found.append(violation)
     return found
+
+
+def check_conditions(required_versions: Mapping[str, int], log: Sequence[Commit]) -> None:
+    """Verify that each conditional write replaced the version that it required. Raises Linearizable."""
+    for commit in log:
+        for event in commit.events:
+            required = required_versions.get(event.request_id)
+            if required is not None and required != event.previous_version:
+                raise Linearizable(
+                    f"the write at index {commit.index} required version {required} of {event.key.name}, "
+                    f"but replaced version {event.previous_version}"
+                )
 
 
 def check_logs_agree(logs: Mapping[str, Sequence[Commit]]) -> None:

@@ -15,6 +15,7 @@ from chaos.processes import preload
 from chaos.processes.faults import FAULTS
 from chaos.processes.volumes import Volume
 from chaos.workload.trial import Fault, trial
+from cp.limits import INDEX_WAIT_S
 from cp.runtime.settings.schema import Config
 
 LACKING = missing(["mkfs.ext4", "fsfreeze", preload.COMPILER])
@@ -42,7 +43,9 @@ CASES = [
 ]
 
 
-async def violations_of(fault: Fault, size: int, harness: MeshHarness) -> list[Violation]:
+async def violations_of(
+    fault: Fault, size: int, harness: MeshHarness, fault_s: float = FAULT_S
+) -> list[Violation]:
     """Inject a fault into a new cluster, in which each replica has its own disk."""
     cluster = await harness.cluster(size=size, settings=SETTINGS, start=False)
     if fault.needs == preload.COMPILER:
@@ -58,7 +61,7 @@ async def violations_of(fault: Fault, size: int, harness: MeshHarness) -> list[V
         # A build that does not sync must lose the writes of the workload, but not the mesh that they need.
         for volume in volumes:
             await volume.sync()
-        report = await trial(cluster, fault, FAULT_S, "t0")
+        report = await trial(cluster, fault, fault_s, "t0")
     print(report.line())
     return list(report.violations)
 
@@ -66,6 +69,13 @@ async def violations_of(fault: Fault, size: int, harness: MeshHarness) -> list[V
 @pytest.mark.parametrize(("fault", "size"), CASES)
 async def test_fault(fault: Fault, size: int, harness: MeshHarness) -> None:
     assert await violations_of(fault, size, harness) == []
+
+
+@pytest.mark.long
+async def test_partition_that_outlasts_the_wait_for_a_quorum(harness: MeshHarness) -> None:
+    """Release 0.4.0 fails this: after that wait, it rejected writes because of its stale view."""
+    (partition,) = (fault for fault in FAULTS if fault.name == "partition-leader")
+    assert await violations_of(partition, 3, harness, fault_s=4 * INDEX_WAIT_S) == []
 
 
 @pytest.mark.long

@@ -28,6 +28,7 @@ async def test_a_right_control_plane_is_found_right() -> None:
     assert violations == []
     assert len(history.acked) >= WRITES_ENOUGH and history.unknown == 0
     assert len(history.reads) > 20 and history.watched > WRITES_ENOUGH
+    assert history.rejected and history.required_versions
     assert any(not each.is_write for each in history.operations)
 
 
