@@ -14,7 +14,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from cp.api.context import Context
 from cp.api.requests.auditing import audit_failure
-from cp.api.requests.auth import USER, Authorizer
+from cp.api.requests.auth import USER, Authorizer, depends_on_view
 from cp.api.requests.consistency import INDEX
 from cp.api.requests.cors import Cors
 from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
@@ -22,6 +22,7 @@ from cp.api.requests.scope import check_scope
 from cp.api.routing import Route, served_routes
 from cp.auth.rights import Right
 from cp.enrollment.addresses import published_version
+from cp.http_errors import Problem
 from cp.net.request_body import BODY_TIMEOUT
 from cp.net.slow_clients import connection_of
 from raftmesh_api.headers import INDEX_HEADER, REPLICAS_HEADER, REQUEST_ID_HEADER, STALE_HEADER
@@ -110,12 +111,7 @@ def _around(
         try:
             preflight = cors.preflight(request)
             if preflight is None:
-                authorizer.admit(request, _right(request, routes))
-                if request.match_info.http_exception is None:
-                    check_scope(request, routes[request.match_info.handler].scope)
-                if USER in request and (connection := connection_of(request)) is not None:
-                    connection.authenticated()
-                context.store.check_unlocked()  # while the worker stops
+                await _admit(request, context, authorizer, routes)
             response = preflight or await handler(request)
         except Exception as error:  # the catch-all: the client gets a response to every failure
             audit_failure(request, context, error)
@@ -134,10 +130,30 @@ def _around(
     return around
 
 
-def _right(request: web.Request, routes: Mapping[Handler, Route]) -> Right:
-    """The right that a request requires; unknown paths require READ, to not reveal which paths exist."""
+async def _admit(
+    request: web.Request, context: Context, authorizer: Authorizer, routes: Mapping[Handler, Route]
+) -> None:
+    """Authorize a request, and wait for the view that its route needs. Raises Problem or StoreError."""
     match = request.match_info
-    return Right.READ if match.http_exception is not None else routes[match.handler].right
+    route = routes[match.handler] if match.http_exception is None else None
+
+    def authorize() -> None:
+        request.pop(USER, None)  # it may be from an older view
+        # Unknown paths require a user, to not reveal which paths exist.
+        authorizer.admit(request, route.right if route else Right.READ)
+        if route is not None:
+            check_scope(request, route.scope)
+
+    if request.method not in ("GET", "HEAD") and depends_on_view(request, context):
+        await context.live.recheck_if_rejected(authorize, Problem)
+    else:
+        authorize()
+    if USER in request and (connection := connection_of(request)) is not None:
+        connection.authenticated()
+    context.store.check_unlocked()  # while the worker stops
+    if route is not None and route.confirm_view:
+        await context.live.confirmed()
+        authorize()  # the newer view may have revoked the user
 
 
 def _route(request: web.Request) -> str:

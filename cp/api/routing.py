@@ -98,6 +98,7 @@ class Route:
     for_kind: Callable[[Kind], Operation | bool] | None
     scope: Scope = Scope.CLUSTER
     endpoint: Endpoint[Any, Any] | None = None
+    confirm_view: bool = False
 
     @property
     def template(self) -> str:
@@ -136,6 +137,7 @@ def route(
     parameters: Sequence[Spec] = (),
     body: Spec | None = None,
     for_kind: Callable[[Kind], Operation | bool] | None = None,
+    confirm_view: bool = True,
 ) -> Callable[[F], F]:
     """Declare the handler of one or more endpoints. The other arguments are those of `Operation`.
 
@@ -151,6 +153,8 @@ def route(
         tag: The group of the operation in `/openapi.json`.
         for_kind: For a path with `{plural}`, which is described once for each kind. Returns whether the route serves
             the kind, or the operation if it depends on the kind.
+        confirm_view: Whether a quorum must confirm the view before the handler runs, unless the method is GET. Turn
+            it off only if the route must work without a quorum, or confirms its rejections itself (ADR 265).
 
     Raises:
         TypeError: The handler has a parameter that cannot be supplied, does not return the endpoint's response
@@ -166,6 +170,7 @@ def route(
             method, path = str(endpoint).split()
             _check_parameters(function, path)
             declared = Route(method, path, right, function, tag, operation, for_kind, scope)
+            declared = replace(declared, confirm_view=confirm_view and method != "GET")
             if isinstance(endpoint, Endpoint):
                 _check_return_type(function, endpoint)
                 declared = replace(declared, endpoint=endpoint)

@@ -189,7 +189,14 @@ def _check_name_is_free(reader: Reader, dataplane: Resource, holder: JoinedName 
 
 
 def claim_use(
-    reader: Reader, claims: Mapping[str, Any], limit: int, name: str, secret: str, *, is_vacant: bool = False
+    reader: Reader,
+    claims: Mapping[str, Any],
+    limit: int,
+    name: str,
+    secret: str,
+    *,
+    is_vacant: bool = False,
+    is_pending: bool = False,
 ) -> Txn | None:
     """Return the transaction that counts one use of a replica's or a zone's join token.
 
@@ -198,6 +205,7 @@ def claim_use(
         limit: The number of uses that it allows.
         secret: A random value that only the joining machine knows.
         is_vacant: Whether the name is free even if another machine has used the token under it.
+        is_pending: Whether the join has a further step, after which the caller submits `complete_use`.
 
     Returns:
         None if this machine has already used the token under this name, and repeats its request.
@@ -206,8 +214,7 @@ def claim_use(
         CannotEnroll: The token is used up, or another machine has used it under this name.
     """
     token_id = claims["jti"]
-    # No mesh has a colon in its name, so this is never the record of a proxy.
-    suffix = _digest(f"{token_id}:{name}")
+    suffix = _use_suffix(claims, name)
     holder = JOINED_NAME.get(reader, suffix)
     if holder is not None and hmac.compare_digest(holder.secret, _digest(secret)):
         return None
@@ -217,7 +224,7 @@ def claim_use(
     if holder is not None and not is_vacant:
         raise CannotEnroll(f"another machine has already used the join token as {name!r}; create another one")
     records = (
-        JOINED_NAME.resource(JoinedName(claims["exp"], token_id, _digest(secret), "", 0), suffix),
+        _use_record(claims, name, secret, is_pending=is_pending),
         JOIN_TOKEN_USES.resource(JoinTokenUses(claims["exp"], uses.count + 1, limit), token_id),
     )
     return Txn(
@@ -225,6 +232,30 @@ def claim_use(
         preconditions=tuple(require_unchanged(reader, record.key) for record in records),
         cause=f"{name} joins: use {uses.count + 1} of {limit} of the join token {token_id}",
     )
+
+
+def complete_use(claims: Mapping[str, Any], name: str, secret: str) -> Txn:
+    """Return the transaction that records a pending use of a join token as complete."""
+    record = _use_record(claims, name, secret, is_pending=False)
+    return Txn((put_of(record),), cause=f"{name} has joined")
+
+
+def is_use_complete(reader: Reader, claims: Mapping[str, Any], name: str) -> bool:
+    """Return whether a host has joined under this name with the token that has these claims."""
+    holder = JOINED_NAME.get(reader, _use_suffix(claims, name))
+    return holder is not None and not holder.is_pending
+
+
+def _use_record(claims: Mapping[str, Any], name: str, secret: str, *, is_pending: bool) -> Resource:
+    holder = JoinedName(
+        claims["exp"], claims["jti"], _digest(secret), id="", issued_s=0, is_pending=is_pending
+    )
+    return JOINED_NAME.resource(holder, _use_suffix(claims, name))
+
+
+def _use_suffix(claims: Mapping[str, Any], name: str) -> str:
+    # No mesh has a colon in its name, so this is never the record of a proxy.
+    return _digest(f"{claims['jti']}:{name}")
 
 
 def join_tokens_for(reader: Reader, mesh: str, name: str, now_s: float) -> Iterator[str]:

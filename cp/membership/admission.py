@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from cp.auth.tokens import USER, InvalidToken, verify
-from cp.enrollment.join_tokens import NO_NAME, CannotEnroll, claim_use
+from cp.enrollment.join_tokens import NO_NAME, CannotEnroll, claim_use, is_use_complete
 from cp.membership.secret import CREDENTIAL_PREFIX, ClusterKey
 from mesh.reader import Reader
 from mesh.records import JOINING_REPLICA
@@ -96,6 +96,12 @@ def predecessor(members: Sequence[Member], request: JoinRequest) -> Member | Non
     return next((member for member in others if member.address == request.address), None)
 
 
+def was_added(reader: Reader, claims: Mapping[str, Any], request: JoinRequest) -> bool:
+    """Return whether a join token has already made this replica a member, which it does only once."""
+    # The cluster secret is not used up, and a host that has it is meant to return after its removal.
+    return not has_cluster_secret(request) and is_use_complete(reader, claims, request.node_id)
+
+
 def obstacles(
     reader: Reader, members: Sequence[Member], claims: Mapping[str, Any], request: JoinRequest
 ) -> Iterator[str]:
@@ -105,6 +111,12 @@ def obstacles(
         claim_use(reader, claims, grant.uses, request.node_id, request.secret)
     except CannotEnroll as error:
         yield f"{error} with `raftmesh cluster token`"
+    addresses = {member.id: member.address for member in members}
+    if was_added(reader, claims, request) and addresses.get(request.node_id) != request.address:
+        yield (
+            f"{request.node_id} has used this join token, and was removed or has changed its address since; "
+            "create another one with `raftmesh cluster token`"
+        )
     if grant.node_id not in ("", request.node_id):
         yield f"raft.nodeId: the join token is valid for {grant.node_id}, not for {request.node_id}"
     if not _is_id_available(reader, members, request):
@@ -120,7 +132,7 @@ def registration(
 ) -> Txn:
     """Return the transaction that uses the token and reserves the ID, for a request without obstacles."""
     grant = grant_in(claims)
-    use = claim_use(reader, claims, grant.uses, request.node_id, request.secret)
+    use = claim_use(reader, claims, grant.uses, request.node_id, request.secret, is_pending=True)
     use = use or Txn((), cause=f"{request.node_id} repeats its request to join")
     replaces = grant.replaces
     former = predecessor(members, request)

@@ -5,8 +5,8 @@ plan's preconditions cover the state that it has read, so two writers never over
 replicas they use.
 
 This replica may lag behind one through which the client has just written. So a refusal that depends on the state, such
-as a missing mesh or another version, is only returned after the view has caught up with the leader. An accepted write
-needs no such check, because the log checks its preconditions.
+as a missing mesh or another version, is only returned after a quorum has confirmed the view (ADR 265). An accepted
+write needs no such check, because the log checks its preconditions.
 
 Each request is applied at most once. Its attempt N has the ID `<request id>#N`, so a client that retries with the same
 request ID repeats the same attempts, and the log answers each with its first outcome.
@@ -47,8 +47,9 @@ from raftstore.types import Outcome, Txn
 T = TypeVar("T")
 Amend = Callable[[Plan], object]
 """Adds writes to a plan, or refuses it by raising Problem. It runs for each attempt, so it must do nothing else."""
-# The HTTP statuses that a stale view can cause: invalid (no such mesh), not found, in use, and precondition failed.
-_STATE_MAY_REFUSE = frozenset({400, 404, 409, 412})
+# The HTTP statuses that a stale view can cause: invalid (no such mesh), forbidden (no such role), not found,
+# not allowed (managed by Global), in use, and precondition failed.
+_STATE_MAY_REFUSE = frozenset({400, 403, 404, 405, 409, 412})
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +165,7 @@ class ResourceWriter:
             outcome = await self._submit(write_plan, origin, f"{request_id}#{attempt}", deadline)
             if outcome.applied:
                 return Written(outcome.index, self._results(write_plan, outcome), write_plan)
-            await self._live.wait_for(outcome.index, INDEX_WAIT_S)
+            await self._live.reach(outcome.index)
             expected = write_plan.expected.get(outcome.failed_precondition or 0)
             if expected is not None:
                 raise precondition_failed(expected, self._live.view.get(*expected))
@@ -185,25 +186,20 @@ class ResourceWriter:
 
         If it raises a Problem that a stale view could have caused, catch up with the leader, and call it once more if
         the view was indeed behind.
+
+        Raises:
+            Problem: The check fails on a current view.
+            StoreError: The check fails, and no quorum confirms that the view is current.
         """
         view = self._live.view
         try:
             return await run_check(check, view)
         except Problem as refused:
-            if refused.status not in _STATE_MAY_REFUSE or not await self._has_more_than(view):
+            if refused.status not in _STATE_MAY_REFUSE:
+                raise
+            if (await self._live.confirmed()).index == view.index:
                 raise
         return await run_check(check, self._live.view)
-
-    async def _has_more_than(self, view: View) -> bool:
-        """Catch up with the leader, and return whether the live view is now newer than `view`.
-
-        The result is False if the leader cannot be reached, or catching up takes too long.
-        """
-        try:
-            committed = await self._store.read_index(timeout_s=INDEX_WAIT_S)
-        except StoreError:
-            return False
-        return await self._live.wait_for(committed, INDEX_WAIT_S) and self._live.index > view.index
 
     @staticmethod
     def _timed_out(origin: Origin, attempts: int) -> StoreError:

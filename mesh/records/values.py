@@ -77,7 +77,7 @@ class JoinedName(msgspec.Struct, frozen=True):
 
     expires_s, join: when its join token expires, and the id of that token. secret: the SHA-256 of what only the machine
     knows. id, issued_s: `jti` and `iat` of its own token. services: those of its Dataplane, sorted; None until it has
-    registered one.
+    registered one. is_pending: whether a replica has used the token, but has not been made a member yet.
     """
 
     expires_s: float
@@ -86,6 +86,7 @@ class JoinedName(msgspec.Struct, frozen=True):
     id: str
     issued_s: int
     services: list[str] | None = None
+    is_pending: bool = False
 
 
 class JoiningReplica(msgspec.Struct, frozen=True):

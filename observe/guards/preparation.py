@@ -32,7 +32,8 @@ from raftmesh_api.guards import Guard as GuardResponse
 
 
 async def guard_write(context: Context, write: WriteRequest, asked: GuardRequest) -> PreparedGuard:
-    """Return the guard of a write that is not committed yet. Raises Problem."""
+    """Return the guard of a write that is not committed yet. Raises Problem or StoreError."""
+    await context.live.confirmed()  # a stale view may have a conflicting guard that has finished
     watched, warnings = await _plan_guard(context, write, undoes_security=asked.undoes_security)
     guard_id, amend = await new_guard(context, asked, watched, origin=write.origin, requester=write.requester)
 

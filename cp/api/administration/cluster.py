@@ -158,7 +158,7 @@ async def remove_member(request: web.Request, context: Context, id: str) -> Repl
     return await _status_after(context, pending)
 
 
-@route(TAKE_SNAPSHOT, right=Right.OPERATE, tag="cluster")
+@route(TAKE_SNAPSHOT, right=Right.OPERATE, tag="cluster", confirm_view=False)
 async def take_snapshot(context: Context) -> TakenSnapshot:
     """Take a snapshot of the log now."""
     return TakenSnapshot(await operable_store(context).snapshot())

@@ -10,7 +10,7 @@ import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.consistency import view_at, view_for
+from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Reply, read_body, route
 from cp.auth.rights import Right, Scope
@@ -18,7 +18,7 @@ from cp.auth.tokens import InvalidToken, unverified_claims
 from cp.enrollment.join_tokens import CannotEnroll
 from cp.enrollment.zone_tokens import join_of
 from cp.http_errors import Problem, not_valid
-from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
+from cp.limits import WRITE_RACES_MAX
 from cp.net.request_body import read_object
 from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.write.checks import control_plane_of
@@ -107,7 +107,7 @@ async def enroll_zone(request: web.Request, context: Context) -> EnrolledZone:
         raise not_valid(TITLE, [FieldError("token", str(error))]) from None
     zone = str(claims.get("Zone"))
     token_id = str(claims.get("jti"))
-    view = await _current_view(context)
+    view = await context.live.confirmed()
     joined = GLOBAL_LINK.get(view)
     if joined is not None and joined.join_token == token_id:
         # A script may repeat the command long after the token has expired.
@@ -171,7 +171,7 @@ async def _record_link(context: Context, origin: Origin, link: GlobalLink, token
     def handed_over(view: View) -> list[CopyChange]:
         return [*named_as_by_global(view), *returned_on_joining(view, link.cluster)]
 
-    unchanged = require_unchanged(await _current_view(context), GLOBAL_LINK.key())
+    unchanged = require_unchanged(await context.live.confirmed(), GLOBAL_LINK.key())
     await _change(context, origin.actor, handed_over, JOINING, unchanged)
     return await _write(
         context, origin, [PutOp(_global_secret(TOKEN, token)), PutOp(GLOBAL_LINK.document(link))]
@@ -183,7 +183,7 @@ async def leave_global(request: web.Request, context: Context) -> Empty:
     """Leave Global, and keep all resources."""
     _require_no_setting(context)
     origin = origin_of(request, context)
-    view = await _current_view(context)
+    view = await context.live.confirmed()
     keys = (
         GLOBAL_LINK.key(),
         GLOBAL_REPLICAS.key(),
@@ -197,10 +197,6 @@ async def leave_global(request: web.Request, context: Context) -> Empty:
 
     await _change(context, origin.actor, kept, LEAVING, Absent(Key(*GLOBAL_LINK.key())))
     return Empty()
-
-
-async def _current_view(context: Context) -> View:
-    return await view_at(context, await context.store.read_index(timeout_s=INDEX_WAIT_S))
 
 
 async def _change(
@@ -219,7 +215,7 @@ async def _change(
         store=context.store, live=context.live, actor=actor, cause=cause, via=via, preconditions=[link]
     )
     for _ in range(WRITE_RACES_MAX):
-        if not (changes := remaining(await _current_view(context))):
+        if not (changes := remaining(await context.live.confirmed())):
             return
         for txn in to.transactions(map(unit_of, changes)):
             outcome = await submit_and_wait(txn, context.store, context.live)

@@ -21,7 +21,6 @@ from cp.auth.rights import Right
 from cp.http_errors import Problem
 from cp.key_rotation.inventory import lost_credentials, new_rotation, replaced_keys
 from cp.key_rotation.waiting import awaited
-from cp.limits import INDEX_WAIT_S
 from cp.pki.encryption.rotation import member_ids
 from cp.write.plan import Plan
 from kds.channel import CannotConnect
@@ -44,7 +43,7 @@ async def get_key_rotation(request: web.Request, context: Context) -> KeyRotatio
 async def start_key_rotation(request: web.Request, context: Context) -> KeyRotationStatus:
     """Start to replace all keys of the cluster, or change the options of the running rotation."""
     asked = await read_body(request, START_KEY_ROTATION, TITLE)
-    view = await view_at(context, await context.store.read_index(timeout_s=INDEX_WAIT_S))
+    view = context.live.view
     _check_allowed(request, context, view)
     members = member_ids(await context.store.status())
     now_s = context.live.clock.now()

@@ -51,6 +51,7 @@ async def locate_local_token(request: web.Request, context: Context) -> Json:
     CREATE_SIGN_IN_LINK,
     right=Right.READ,
     scope=Scope.SHARED,
+    confirm_view=False,
     tag="tokens",
     parameters=[query("reusable", FLAG, "reusable for 12 hours, instead of single-use within 2 minutes")],
 )
@@ -83,6 +84,7 @@ async def create_sign_in_link(request: web.Request, context: Context) -> Reply[S
 @route(
     "POST /login/session",
     right=Right.SIGN_IN_CODE,
+    confirm_view=False,
     tag="tokens",
     response=obj({"token": TEXT}),
     body=obj({"code": TEXT}),

@@ -76,7 +76,7 @@ class _Logins:
             raise Problem(429, "Too many requests", detail, headers={"Retry-After": "60"})
 
 
-@route(BEGIN_LOGIN, right=Right.LOGIN, tag="tokens")
+@route(BEGIN_LOGIN, right=Right.LOGIN, tag="tokens", confirm_view=False)
 async def begin_login(request: web.Request, context: Context) -> DeviceLogin:
     """Begin a login at the OpenID Connect provider."""
     with context.services.get_or_create(_Logins, context.config.api_server.authn.oidc).admit(
@@ -95,6 +95,7 @@ async def begin_login(request: web.Request, context: Context) -> DeviceLogin:
 @route(
     FINISH_LOGIN,
     right=Right.LOGIN,
+    confirm_view=False,
     tag="tokens",
     responses={
         "202": describe_json(schema_of(PendingLogin), "not confirmed yet; poll again after the interval"),

@@ -15,7 +15,7 @@ from cp.api.resources.crud import origin_of
 from cp.auth.revocations import Revocations
 from cp.auth.tokens import LOCAL_REVOCATIONS, USER, Keys, of_dataplanes, read_lists
 from cp.http_errors import Problem
-from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
+from cp.limits import WRITE_RACES_MAX
 from cp.runtime.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
 from cp.write.writer import Origin
@@ -83,9 +83,7 @@ class ListWriter:
         origin = replace(self.origin, cause=self.origin.cause or cause, request_id="", retry=False)
         async with context.services.get_or_create(_WriteLock):
             for _ in range(WRITE_RACES_MAX):
-                await context.live.wait_for(
-                    await context.store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S
-                )
+                await context.live.confirmed()
                 try:
                     await context.resources.write(self._operations(lists, change), origin)
                 except Problem as problem:

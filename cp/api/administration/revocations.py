@@ -18,7 +18,14 @@ from cp.api.requests.auth import claims_of, token_of, user_of
 from cp.api.requests.kinds import may_see
 from cp.api.routing import read_body, route
 from cp.auth.builtin_roles import MESH_OWNER, PREFIX
-from cp.auth.issued.obtained import Commits, descendants, instances_with, written_by
+from cp.auth.issued.obtained import (
+    Commits,
+    descendants,
+    describe_decisions,
+    instances_with,
+    silences_by,
+    written_by,
+)
 from cp.auth.issued.records import descends_from, keys_of, usable
 from cp.auth.login.local_admin import SESSION_PREFIX
 from cp.auth.revocations import ID, Revocations, qualified_issuer
@@ -33,7 +40,7 @@ from cp.auth.tokens import (
 )
 from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.http_errors import Problem, bad_request
-from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
+from cp.limits import WRITE_RACES_MAX
 from cp.runtime.settings.federation import is_federated
 from cp.zones.claims import is_connected
 from mesh.kinds.mesh import MESH
@@ -69,7 +76,7 @@ async def revoke_tokens(request: web.Request, context: Context) -> RevokedTokens
     """
     asked = await read_body(request, REVOKE_TOKENS, TITLE)
     _validate(asked)
-    keys = await context.resources.check_with_view(partial(_keys_to_revoke, asked))
+    keys = _keys_to_revoke(asked, context.live.view)
     context.access.authorize_resource(user_of(request, context), KINDS[keys.kind], keys.revocation_lists[0])
     if context.config.api_server.read_only:
         raise Problem(405, TITLE, "apiServer.readOnly is true: this control plane accepts no writes")
@@ -100,7 +107,7 @@ async def _end_obtained(
 ) -> RevokedTokens:
     """Revoke or list all that was obtained with the revoked tokens. Raises Problem, StoreError."""
     context = writer.context
-    view = await _current_view(context)
+    view = await context.live.confirmed()
     user = _user_of(asked, keys, view)
     # The local token has the administrator's name, too. Retiring the shared token must not stop every proxy.
     is_default = bool(asked.issued_by) or (keys == USER and user != ADMIN.name)
@@ -128,16 +135,11 @@ async def _end_obtained(
     warnings += _remaining_tokens(usable(view, obtained, context.live.clock.now()))
     warnings += _remaining_instances(writer, kept, revoked, cascades=cascades and bool(tokens))
     warnings += _remaining_members(view, [*_named(asked, keys, view), *obtained])
-    users = {user, *(token.name for token in obtained if token.type == "user")} - {"", ADMIN.name}
-    warnings += await _remaining_resources(request, context, commits, users)
+    users = {user, *(token.name for token in obtained if token.type == "user")} - {""}
+    warnings += _remaining_silences(context, users)
+    # The local token has the administrator's name, too, and may have written nearly everything.
+    warnings += await _remaining_resources(request, context, commits, users - {ADMIN.name})
     return RevokedTokens(warnings, issued, [f"{instance.mesh}/{instance.name}" for instance in revoked])
-
-
-async def _current_view(context: Context) -> View:
-    index = await context.store.read_index(timeout_s=INDEX_WAIT_S)
-    if not await context.live.wait_for(index, INDEX_WAIT_S):
-        raise Problem(503, TITLE, "this replica is behind its cluster, and may miss tokens; retry")
-    return context.live.view
 
 
 def _named(asked: TokenRevocation, keys: Keys, view: View) -> list[IssuedToken]:
@@ -186,7 +188,7 @@ async def _revoke_instances(request: web.Request, writer: ListWriter, instances:
             await writer.change_instances(
                 mesh, partial(added_to, mesh=mesh), "revoke the instances of revoked tokens"
             )
-    view = await _current_view(writer.context)
+    view = await writer.context.live.confirmed()
     for instance in instances:
         if instance.id in revoked_instances(view, instance.mesh):
             audit_request(
@@ -236,7 +238,7 @@ async def _revoke_issued(
     revoked: list[str] = []
     unwritten = await _revoke_unrecorded(writer, issuer) if asked.issued_by or asked.user else []
     for _ in range(WRITE_RACES_MAX):
-        view = await _current_view(context)
+        view = await context.live.confirmed()
         ids_by_keys: dict[Keys, set[str]] = {}
         for token in usable(view, _obtained(asked, own_keys, view), context.live.clock.now()):
             # A deleted mesh has neither signing keys nor a list.
@@ -376,11 +378,26 @@ async def _remaining_resources(
     request: web.Request, context: Context, commits: Commits, users: set[str]
 ) -> list[str]:
     written = await asyncio.to_thread(written_by, context.live.view, commits, users) if users else []
-    visible = [key for key in written if may_see(request, context, KINDS[key.kind], key)]
-    if not visible:
-        return []
-    names = some_of([f"{key.kind} {key.name}" for key in visible], _NAMES_SHOWN)
-    return [f"the resources that it wrote stay: {names}; see `raftmesh history --actor`"]
+    # Kinds without a path are internal records and silences, which have warnings of their own.
+    visible = [
+        key for key in written if KINDS[key.kind].path and may_see(request, context, KINDS[key.kind], key)
+    ]
+    warnings = []
+    if visible:
+        names = some_of([f"{key.kind} {key.name}" for key in visible], _NAMES_SHOWN)
+        warnings.append(f"the resources that it wrote stay: {names}; see `raftmesh history --actor`")
+    if decisions := sorted(set(describe_decisions(written))):
+        warnings.append(f"its decisions stay, so review them: {some_of(decisions, _NAMES_SHOWN)}")
+    return warnings
+
+
+def _remaining_silences(context: Context, users: set[str]) -> Iterator[str]:
+    silences = silences_by(context.live.view, users, context.live.clock.now())
+    if names := [f"{silence.display_name} ({silence.spec.code})" for silence in silences]:
+        yield (
+            f"its silences still mute problems: {some_of(names, _NAMES_SHOWN)}; "
+            "end each with `raftmesh silence expire ID`"
+        )
 
 
 def _could_read_keys(view: View, user: str) -> bool:

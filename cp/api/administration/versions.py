@@ -8,7 +8,6 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
-from cp.api.requests.consistency import synced_view
 from cp.api.routing import route
 from cp.auth.rights import Right
 from cp.http_errors import Problem
@@ -26,7 +25,7 @@ async def finish_upgrade(request: web.Request, context: Context) -> FinishedUpgr
 
     Idempotent. A replica that is replaced by an older build at this very moment is refused afterwards.
     """
-    actor = await _begin(request, context)
+    actor = user_of(request, context).name
     view, status = context.live.view, await context.store.status()
     before, target = cluster_version(view), target_of(status)
     if target > before:
@@ -42,7 +41,7 @@ async def discard_unreadable(request: web.Request, context: Context) -> Discarde
 
     A replica serves this only while no other one can read its unreadable records.
     """
-    actor = await _begin(request, context)
+    actor = user_of(request, context).name
     unreadable = context.live.unreadable
     chosen = {
         Key(*key): unreadable[key] for key in islice(unreadable, min(TXN_PRECONDITIONS_MAX, TXN_WRITES_MAX))
@@ -54,14 +53,6 @@ async def discard_unreadable(request: web.Request, context: Context) -> Discarde
         )
     names = ["/".join(filter(None, key)) for key in chosen]
     return DiscardedRecords(deleted=names, remaining=len(context.live.unreadable))
-
-
-async def _begin(request: web.Request, context: Context) -> str:
-    """Wait until the view has all that is committed, and return the user's name."""
-    user = user_of(request, context)
-    if not await synced_view(context).wait_for(await context.store.read_index(), INDEX_WAIT_S):
-        raise Problem(503, "Service unavailable", "this replica is behind; use another replica, or retry")
-    return user.name
 
 
 async def _commit(context: Context, txn: Txn) -> None:

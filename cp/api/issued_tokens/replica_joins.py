@@ -21,8 +21,8 @@ from cp.api.schemas import describe_json, schema_of
 from cp.auth.rights import Right
 from cp.auth.tokens import InvalidToken
 from cp.enrollment.addresses import own_url, server_ca
+from cp.enrollment.join_tokens import complete_use
 from cp.http_errors import Problem, bad_request, not_valid
-from cp.limits import INDEX_WAIT_S
 from cp.membership import admission, probes
 from cp.membership.files import found_cluster
 from cp.membership.formation import HostState
@@ -65,6 +65,7 @@ from raftstore.net.certificates import (
 from raftstore.port import Member, Status
 from raftstore.settings import parse_address
 from raftstore.state.membership_record import Refused
+from raftstore.types import Txn
 
 JOIN_TITLE = "Could not join the cluster"
 _RESTARTING = describe_json(
@@ -133,7 +134,7 @@ def _ca_id(config: Config) -> str:
     return cluster_id(Path(config.raft.tls_dir) / CA_CERT) if config.raft.tls_dir else ""
 
 
-@route(JOIN_CHALLENGE, right=Right.JOIN_TOKEN, tag="cluster")
+@route(JOIN_CHALLENGE, right=Right.JOIN_TOKEN, tag="cluster", confirm_view=False)
 async def answer_challenge(request: web.Request, context: Context) -> JoinChallengeResponse:
     """Describe this replica to a new host. Only a client with the cluster secret can read the response."""
     try:
@@ -167,7 +168,7 @@ async def _cluster_keys(config: Config) -> list[ClusterKey]:
         return []
 
 
-@route(JOIN_CLUSTER, right=Right.JOIN_TOKEN, tag="cluster")
+@route(JOIN_CLUSTER, right=Right.JOIN_TOKEN, tag="cluster", confirm_view=False)
 async def join_cluster(request: web.Request, context: Context) -> Reply[JoinResponse]:
     """Admit a replica as an observer, and issue its certificate.
 
@@ -178,7 +179,7 @@ async def join_cluster(request: web.Request, context: Context) -> Reply[JoinResp
     await _verified_claims(request, context, asked)
     certificate = await asyncio.to_thread(_issue_certificate, context.config, asked)
     unreachable = await probes.probe(asked.address, probes.greeting(asked.secret))
-    await _catch_up(context)
+    await context.live.confirmed()  # with all revocations, uses and removals
     claims = await _verified_claims(request, context, asked)
     # The view is read before the members, so a replica that joins meanwhile is in one, or fails the transaction.
     view = context.live.view
@@ -194,11 +195,13 @@ async def join_cluster(request: web.Request, context: Context) -> Reply[JoinResp
         audit_refusal(request, context, "; ".join(response.problems))
     if response.problems or asked.dry_run:
         return Reply(response)
-    txn = admission.registration(view, status.members, claims, asked, context.live.clock.now())
-    outcome = await context.store.submit(replace(txn, actor=ACTOR, request_id=request_id(), via=status.id))
-    if not outcome.applied:
-        raise Problem(503, JOIN_TITLE, "write conflict: another replica is joining; retry")
-    await _add_observer(context, status, asked)
+    # A member that repeats its request is not added again, because that could undo a concurrent removal.
+    if not admission.was_added(view, claims, asked):
+        await _commit(
+            context, admission.registration(view, status.members, claims, asked, context.live.clock.now())
+        )
+        # A client that disconnects must not become a member whose join stays repeatable.
+        await asyncio.shield(_add_observer(context, status, claims, asked))
     audit.record("replica-joined", name=asked.node_id, credential=claims["jti"], address=request.remote)
     response = _describe_cluster(context, await context.store.status(), [])
     return Reply(replace(response, certificate=certificate), with_keys=True)
@@ -225,20 +228,15 @@ async def _verified_claims(request: web.Request, context: Context, asked: JoinRe
             return admission.verify_secret(
                 await _cluster_keys(context.config), asked, ca_id, live.clock.now()
             )
-        return admission.verify_token(live.view, asked.token, ca_id, live.clock.now())
+        return await live.recheck_if_rejected(
+            lambda: admission.verify_token(live.view, asked.token, ca_id, live.clock.now()), InvalidToken
+        )
     except InvalidToken as error:
         audit_refusal(request, context, str(error))
         reason = str(error).partition("; ")[0]
         raise Problem(
             403, JOIN_TITLE, f"{reason}; create another token with `raftmesh cluster token`"
         ) from None
-
-
-async def _catch_up(context: Context) -> None:
-    """Wait for all committed revocations and uses. Raises Problem, StoreError."""
-    index = await context.store.read_index(timeout_s=INDEX_WAIT_S)
-    if not await context.live.wait_for(index, INDEX_WAIT_S):
-        raise Problem(503, JOIN_TITLE, "this replica is behind its cluster; retry")
 
 
 def _issue_certificate(config: Config, asked: JoinRequest) -> MemberCertificate:
@@ -274,7 +272,14 @@ def _describe_cluster(context: Context, status: Status, problems: list[str]) -> 
     )
 
 
-async def _add_observer(context: Context, status: Status, asked: JoinRequest) -> None:
+async def _commit(context: Context, txn: Txn) -> None:
+    via = context.config.raft.node_id
+    outcome = await context.store.submit(replace(txn, actor=ACTOR, request_id=request_id(), via=via))
+    if not outcome.applied:
+        raise Problem(503, JOIN_TITLE, "write conflict: another replica is joining; retry")
+
+
+async def _add_observer(context: Context, status: Status, claims: dict[str, Any], asked: JoinRequest) -> None:
     store = operable_store(context)
     try:
         # The probe has shown that this address now leads to the new replica.
@@ -284,3 +289,4 @@ async def _add_observer(context: Context, status: Status, asked: JoinRequest) ->
     except Refused as refused:
         # Usually another change of the members is under way.
         raise Problem(503, JOIN_TITLE, str(refused)) from refused
+    await _commit(context, complete_use(claims, asked.node_id, asked.secret))

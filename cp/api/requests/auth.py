@@ -55,6 +55,13 @@ class Authorizer:
         self._context.access.authorize_path(user, right)
 
 
+def depends_on_view(request: web.Request, context: Context) -> bool:
+    """Return whether keys or roles in the log decide about a request's access, so that a newer view might grant it."""
+    if (token := token_of(request)) is not None:
+        return not is_local(token)
+    return context.config.api_server.authn.open_to_network or bool(_client_certificate(request, context))
+
+
 def _no_user(request: web.Request, context: Context) -> Problem:
     detail = "the request needs a token"
     if context.config.api_server.authn.localhost_is_admin:

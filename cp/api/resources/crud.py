@@ -119,7 +119,13 @@ def _describe_put(kind: Kind) -> Operation | bool:
     )
 
 
-@route(*(f"PUT {path}" for path in _PATHS), right=Right.WRITE, scope=Scope.MESH, for_kind=_describe_put)
+@route(
+    *(f"PUT {path}" for path in _PATHS),
+    right=Right.WRITE,
+    scope=Scope.MESH,
+    for_kind=_describe_put,
+    confirm_view=False,
+)
 async def put_resource(request: web.Request, context: Context) -> web.Response:
     """Create or replace a resource."""
     kind, key = key_of(request)
@@ -146,7 +152,13 @@ def _describe_delete(kind: Kind) -> Operation | bool:
     return not kind.read_only and Operation(f"Delete a {kind.name}", ref("Written"), parameters=parameters)
 
 
-@route(*(f"DELETE {path}" for path in _PATHS), right=Right.WRITE, scope=Scope.MESH, for_kind=_describe_delete)
+@route(
+    *(f"DELETE {path}" for path in _PATHS),
+    right=Right.WRITE,
+    scope=Scope.MESH,
+    for_kind=_describe_delete,
+    confirm_view=False,
+)
 async def delete_resource(request: web.Request, context: Context) -> web.Response:
     """Delete a resource."""
     _, key = key_of(request)

@@ -20,7 +20,6 @@ from cp.api.schemas import READ, WRITE
 from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem
-from cp.limits import INDEX_WAIT_S
 from cp.rollouts import actions, kubernetes, mtls_rollout
 from cp.rollouts.actions import TITLE
 from cp.rollouts.blockers import describe_blockers
@@ -198,9 +197,7 @@ def _state_of(context: Context, view: View, mesh: str) -> MeshState:
 
 async def _current_state(context: Context, mesh: str) -> MeshState:
     """Return the mesh with all committed writes. Raises Problem, or StoreError without a quorum."""
-    live = synced_view(context)
-    await live.wait_for(await context.store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S)
-    return _state_of(context, live.view, mesh)
+    return _state_of(context, await synced_view(context).confirmed(), mesh)
 
 
 def _expect_run(state: MeshState, run_id: str) -> RolloutRun:

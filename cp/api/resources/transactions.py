@@ -69,6 +69,7 @@ IF_UNCHANGED = query("ifUnchangedSince", MOMENT, "fail with 412 if one of the re
         *WRITE[2:],
     ),
     body=BODY,
+    confirm_view=False,
 )
 async def commit_transaction(request: web.Request, context: Context) -> JsonReply[Written | Plan]:
     """Many writes, all or none."""
@@ -121,6 +122,7 @@ async def read_operations(request: web.Request, context: Context, *, is_dry: boo
             replace(each, from_kubernetes=False) if each.from_kubernetes else each for each in operations
         ]
     if since := request.query.get("ifUnchangedSince"):
+        await context.live.confirmed()  # a stale view would map a time to an earlier index
         then = await view_at(context, moment(since, context.live, "ifUnchangedSince"))
         operations = [_if_unchanged(operation, then) for operation in operations]
     return operations

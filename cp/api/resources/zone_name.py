@@ -7,7 +7,7 @@ import asyncio
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.consistency import view_at, view_for
+from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Reply, read_body, route
 from cp.auth.rights import Right
@@ -39,7 +39,7 @@ async def name_zone(request: web.Request, context: Context) -> Reply[ZoneNaming]
         raise not_valid(TITLE, [FieldError("name", reason)])
     user = origin_of(request, context).actor
     for _ in range(WRITE_RACES_MAX):
-        view = await view_at(context, await context.store.read_index(timeout_s=INDEX_WAIT_S))
+        view = await context.live.confirmed()
         now_s = context.live.clock.now()
         effects, txn = await asyncio.to_thread(propose, context.config, view, body.name, user, now_s)
         if txn is None or body.dry_run:

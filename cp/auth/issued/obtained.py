@@ -4,19 +4,33 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 from cp.auth.revocations import Revocations
 from cp.runtime.view.history import Entry
+from mesh import records
+from mesh.kinds.observability.silences import GLOBAL_SILENCE, MESH_SILENCE, SilenceSpec
 from mesh.kinds.security.revoked_instances import Instance
 from mesh.proxies.credential import credential_in
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN
-from mesh.records.record import RECORD_KIND
+from mesh.records.record import Record
 from mesh.records.tokens import IssuedToken
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
 _INSIGHT = "DataplaneInsight"
+# The internal records with which an operator grants access or overrides a safeguard. `{}` is the record's suffix.
+_DECISIONS: tuple[tuple[Record[Any], str], ...] = (
+    (records.READMITTED_TOKENS, "the readmission of expired tokens"),
+    (records.ZONE_PERMISSIONS, "the permissions of zone {}"),
+    (records.ZONE_TAKEOVER, "the takeover of zone {}"),
+    (records.CONFIRMATION, "the confirmation of held changes for zone {}"),
+    (records.CONFIRMATION_FOR_ZONE, "the confirmation of held changes in zone {}"),
+    (records.GLOBAL_LINK, "the link to Global"),
+    (records.MTLS_SKIPPED, "the proxies skipped in the mTLS switch of mesh {}"),
+    (records.ROLLOUT_RUNS, "a rollout in mesh {}"),
+)
 Commits = Sequence[tuple[View, Entry]]
 """The retained commits, oldest first, each with the view before it."""
 
@@ -64,7 +78,22 @@ def _deleted_insights(commits: Commits) -> Iterator[Resource]:
 
 
 def written_by(view: View, commits: Commits, users: set[str]) -> list[ResourceKey]:
-    """Return the existing resources that one of these users has written in the retained history."""
+    """Return the existing resources and records that one of these users has written in the retained history."""
     events = (event for _, entry in commits for event in entry.commit.events)
     keys = {ResourceKey(*event.key) for event in events if event.actor in users}
-    return sorted(key for key in keys if key.kind != RECORD_KIND and view.get(*key) is not None)
+    return sorted(key for key in keys if view.get(*key) is not None)
+
+
+def describe_decisions(keys: Iterable[ResourceKey]) -> Iterator[str]:
+    """Yield a description for each key whose record grants access or overrides a safeguard."""
+    for key in keys:
+        for record, description in _DECISIONS:
+            if record.matches(key):
+                yield description.format(record.suffix_of(key))
+
+
+def silences_by(reader: Reader, users: set[str], now_s: float) -> Iterator[Resource[SilenceSpec]]:
+    """Yield the active silences of these users. A silence names its author, so it is found without the history."""
+    for silence in (*GLOBAL_SILENCE.list(reader), *MESH_SILENCE.list(reader)):
+        if silence.spec.created_by in users and now_s < silence.spec.ends_at:
+            yield silence

@@ -71,7 +71,7 @@ class Enroller:
             return web.Response(status=status, text=reason)
 
         try:
-            self._verify(token, kind, mesh)
+            await self._live.recheck_if_rejected(lambda: self._verify(token, kind, mesh), InvalidToken)
             asked = msgspec.json.decode(await read_body(request), type=_Request)
             if asked.dataplane.get("type") == ("Dataplane" if is_for_ingress else "ZoneIngress"):
                 option = "--service" if is_for_ingress else "--ingress"

@@ -2,7 +2,8 @@
 
 The token is in the header `Authorization`, `?type=&name=` name the proxy, and the body is not read. The response is
 `{"token": …, "renewIn": …, "expiresIn": …}`, in seconds from now, so that the runner's clock does not matter. Errors
-are plain text: 401 if the token is not valid, 409 if it is valid but cannot be renewed here.
+are plain text: 401 if the token is not valid, 409 if it is valid but cannot be renewed here, and 503 in place of
+both while no quorum confirms the view.
 """
 
 from __future__ import annotations
@@ -59,7 +60,10 @@ class TokenRenewal:
         """Return the HTTP handler."""
         now_s = self._clock()
         try:
-            renewal = self._renewed(token_in(request.headers), now_s)
+            attempt = partial(self._renewed, token_in(request.headers), now_s)
+            renewal = await self._live.recheck_if_rejected(attempt, InvalidToken, NotRenewable)
+        except StoreError as error:
+            return web.Response(status=503, text=str(error))
         except InvalidToken as error:
             return web.Response(status=401, text=str(error))
         except NotRenewable as error:

@@ -22,7 +22,7 @@ import heapq
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import aclosing
-from typing import NamedTuple, cast
+from typing import NamedTuple, TypeVar, cast
 
 from cp.limits import CATCH_UP_RETRY_S, FEED_RETRY_S_MAX, FEED_RETRY_S_MIN, FOLD_S_MAX, INDEX_WAIT_S
 from cp.runtime.metrics import Metrics
@@ -33,7 +33,7 @@ from mesh.errors import BadRequest
 from mesh.resource import ResourceKey
 from mesh.tasks.backoff import Backoff
 from mesh.view import Change, Changes, View
-from raftstore.errors import Compacted, StoreError
+from raftstore.errors import Compacted, StoreError, Unavailable
 from raftstore.port import Store
 from raftstore.types import (
     OLDEST,
@@ -49,6 +49,8 @@ from raftstore.types import (
 
 log = logging.getLogger(__name__)
 
+T = TypeVar("T")
+UNCONFIRMED = "no quorum has confirmed this replica's keys and roles; use another replica, or retry"
 UNREADABLE_LOGGED_MAX = 20
 
 # Called on the event loop after each step. The commit is None for a snapshot.
@@ -133,6 +135,36 @@ class LiveView:
             async with asyncio.timeout(timeout_s):
                 await reached
         return reached.done() and not reached.cancelled()
+
+    async def confirmed(self) -> View:
+        """Return a view with everything that was committed before this call (Raft's ReadIndex).
+
+        Raises:
+            StoreError: No quorum responds, or the view does not catch up in time.
+        """
+        await self.reach(await self._store.read_index(timeout_s=INDEX_WAIT_S))
+        return self.view
+
+    async def reach(self, index: int) -> None:
+        """Wait until the view includes a committed index. Raises Unavailable after INDEX_WAIT_S."""
+        if not await self.wait_for(index, INDEX_WAIT_S):
+            raise Unavailable("this replica is behind its cluster; use another replica, or retry")
+
+    async def recheck_if_rejected(self, check: Callable[[], T], *rejections: type[Exception]) -> T:
+        """Return the result of a credential check. If it raises a rejection, repeat it on a confirmed view.
+
+        A stale view may be missing a signing key or a role, and clients take a rejection as final.
+
+        Raises:
+            Unavailable: The view cannot be confirmed. The message is fit for an unauthenticated client.
+        """
+        with contextlib.suppress(*rejections):
+            return check()
+        try:
+            await self.confirmed()
+        except StoreError as error:
+            raise Unavailable(UNCONFIRMED) from error
+        return check()
 
     async def catch_up(self) -> None:
         """If the view is empty, wait until it has commits, or until a quorum confirms that there are none.

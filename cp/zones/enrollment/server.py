@@ -20,7 +20,6 @@ from cp.auth.tokens import ZONE, InvalidToken, NoSigningKey, token_in
 from cp.enrollment.join_tokens import CannotEnroll, claim_use
 from cp.enrollment.zone_tokens import issue_zone_token, verify_zone_join
 from cp.http_errors import Problem
-from cp.limits import INDEX_WAIT_S
 from cp.net.request_body import read_json
 from cp.runtime.audit import RefusalLog
 from cp.runtime.settings.schema import Config
@@ -75,7 +74,9 @@ class ZoneEnroller:
 
         try:
             # Anybody can reach this port, so the body is only read for a valid token.
-            claims = verify_zone_join(self._live.view, token, "cp", self._live.clock.now())
+            claims = await self._live.recheck_if_rejected(
+                lambda: verify_zone_join(self._live.view, token, "cp", self._live.clock.now()), InvalidToken
+            )
             body = await read_json(request.clone(client_max_size=BODY_BYTES_MAX + 1), BODY_BYTES_MAX)
             applicant = _Applicant(
                 token, claims, msgspec.convert(body, Request), address, self._live.clock.now()
@@ -97,9 +98,7 @@ class ZoneEnroller:
     async def _enroll(self, applicant: _Applicant) -> Response:
         if not self._config.multizone.global_.kds.auth.zone_token.enable_issuer:
             raise CannotEnroll("Global does not issue zone tokens (enableIssuer is false)")
-        if not await self._live.wait_for(await self._store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S):
-            raise Problem(503, TITLE, "this replica is behind its cluster")
-        view = self._live.view
+        view = await self._live.confirmed()
         token, record = issue_zone_token(view, applicant.claims, applicant.zone, int(applicant.now_s))
         _, copies = await run_check(applicant.review, view)
         operations = [PutOp(to_document(copy)) for copy in copies]
@@ -145,12 +144,17 @@ class _Applicant:
         """
         zone = self.zone
         verify_zone_join(view, self.token, "cp", self.now_s)
-        # These two refusals come alone, so that a stolen token reveals nothing about Global's meshes.
+        # These refusals come alone, so that a stolen token reveals nothing about Global's meshes.
         if not permissions_of(view, zone).allows_address(self.address):
             raise CannotEnroll(
                 f"zone {zone} may not connect from {self.address}; see `raftmesh zone allow {zone} --from` on Global"
             )
         use = claim_use(view, self.claims, 1, zone, self.request.cluster_key)
+        # The token's first use has created the Zone. A removal before the join was complete had no token to revoke.
+        if use is None and view.get("Zone", "", zone) is None:
+            raise CannotEnroll(
+                f"zone {zone} was removed after it used this join token; create another with `raftmesh zone join-token`"
+            )
         review = review_offer(view, zone, self.request.offer)
         conflicts = review.conflicts
         if reason := why_name_is_taken(view, zone, self.holder):

@@ -24,7 +24,7 @@ from cp.initial_resources import ADMIN_TOKEN
 from cp.pki.certificates.kept_certificate import restore_certificate
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.keyring import KEYRING, DataKeys, read_keyring
-from cp.restore.later_revocations import merged_lists
+from cp.restore.later_revocations import merged_lists, merged_uses
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.security_profile import resolve_strict
 from mesh.formats.settings import SettingsError
@@ -47,7 +47,10 @@ from raftstore.state.records import State
 from raftstore.state.snapshot import Header, SnapshotReader
 from raftstore.types import Key, Record
 
-_REVIVED = "Warning: tokens and instances that were revoked after the backup are valid again; see --revocations-from.\n"
+_REVIVED = (
+    "Warning: tokens and instances that were revoked after the backup are valid again, and so are join tokens that "
+    "were used since; see --revocations-from.\n"
+)
 _AFTER_RESTORE = (
     "Warning: signing keys that were deleted after the backup are valid again, and later "
     "signing keys are lost; see `raftmesh docs operations/backup#tokens-after-a-restore`.\n"
@@ -185,7 +188,8 @@ def _with_settings(flags: ReplicaFlags) -> ReplicaFlags:
     "--revocations-from",
     "newer",
     type=PATH,
-    help="a newer backup or a stopped replica's data directory, whose revocations are kept; the same for all voters",
+    help="a newer backup or a stopped replica's data directory, whose revocations and uses of join tokens are kept; "
+    "the same for all voters",
 )
 @output_option()
 def restore(
@@ -209,7 +213,8 @@ def restore(
             progress.show(f"verifying {file}")
             state = read_backup(file).state
             records = _decrypted(state, flags.config)
-            lists = list(merged_lists(records, _newer_records(newer, flags.config), state.index))
+            newer_records = _newer_records(newer, flags.config)
+            lists = list(merged_lists(records, newer_records, state.index))
             progress.show(f"writing {len(records)} records")
             omitted = _omitted_secrets(records, user_token_key, flags.config)
             header = restore_store(
@@ -219,14 +224,16 @@ def restore(
                 node_id=node_id,
                 voters=voters,
                 without=omitted,
-                replacements=lists,
+                replacements=[*lists, *merged_uses(records, newer_records, state.index)],
             )
         kept = restore_certificate(records, data_dir) if len(voters) == 1 else None
     except (StoreError, OSError, SettingsError) as error:
         raise CommandError(str(error)) from error
     lines = [f"restored {header.records} records at index {header.index} into {data_dir} for {node_id}"]
     if newer:
-        lines.append(f"kept the revocations of {newer}, in {pluralize(len(lists), 'list')}")
+        lines.append(
+            f"kept the revocations of {newer}, in {pluralize(len(lists), 'list')}, and its uses of join tokens"
+        )
     if omitted:
         lines.append(
             "the key for user tokens will be replaced: log in again, or use the replica's local token"

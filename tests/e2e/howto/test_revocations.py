@@ -5,6 +5,7 @@ Each type of token has a row: a function that uses such a token for all that it 
 
 from __future__ import annotations
 
+import json
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import NamedTuple
@@ -190,6 +191,37 @@ def test_revocations_end_everything_and_outlast_a_restore(hosts: Hosts) -> None:
     # This server knows only what the restored cluster tells it.
     start(east, "backend", "raftmesh dp run backend --port 8080")
     assert_ended(hosts, used)
+
+
+def test_a_removed_replica_cannot_repeat_its_join(hosts: Hosts) -> None:
+    east, member = hosts["east"], hosts["member"]
+    join = f"{CP_RUN} --join {token_from(east, 'raftmesh cluster token --observer --uses 1')}"
+    # With this file, a host repeats the same request, as after a lost response.
+    attempt = json.dumps({"node_id": "second", "secret": "0" * 64})
+    interrupt = f"rm -rf data; mkdir -p data/cluster; echo '{attempt}' > data/cluster/joining.json"
+    run(member, interrupt)
+    start_replica(member, join)
+    kill(member, "cp", "TERM")
+    run(member, "pgrep -c -g $(cat cp.pid) -r D,R,S", "0")
+    run(east, "raftmesh cluster remove second")
+    run(member, interrupt)
+    assert "was removed" in member.run(f"timeout 60 env {join}").stdout
+    assert "second" not in run(east, "raftmesh cluster members")
+
+
+def test_a_restore_keeps_the_later_uses_of_join_tokens(hosts: Hosts) -> None:
+    east = hosts["east"]
+    token = token_from(east, "raftmesh generate join-token --service worker --uses 1")
+    run(east, "raftmesh backup -o before.backup")
+    (request,) = caller(east, "worker", 10013, f"--join-token {token}")
+    expect_status(east, request, 200)
+    kill(east, "cp", "TERM")
+    run(east, "pgrep -c -g $(cat cp.pid) -r D,R,S", "0")
+    run(east, "mv data lost; raftmesh restore before.backup --data-dir data --revocations-from lost")
+    start_replica(east)
+    second = hosts["newcomer"].run(f"timeout 60 raftmesh dp run worker --port 8080 --join-token {token}")
+    assert "limit of uses (1)" in second.stdout
+    assert "revoked 1 token" in run(east, f"echo {token} | raftmesh revoke token -f - --with-issued")
 
 
 def test_revocations_end_everything_in_a_zone_that_is_cut_off(hosts: Hosts) -> None:

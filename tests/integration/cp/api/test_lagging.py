@@ -10,6 +10,8 @@ import pytest
 
 from chaos.memory.store import MemoryStore
 from chaos.waiting import REACTION_S, eventually
+from cp.api.routing import PARAMETER, served_routes
+from cp.auth.tokens import USER, key_document, new_key
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from raftstore.errors import Unavailable
@@ -133,10 +135,59 @@ async def test_of_a_repeated_write_too(replicas: tuple[Api, Api, Behind]) -> Non
     assert (refused.status, refused.headers["ETag"]) == (412, new)
 
 
-async def test_a_refusal_stands_when_nobody_can_be_asked(replicas: tuple[Api, Api, Behind]) -> None:
-    _, other, store = replicas
+async def test_no_write_is_rejected_from_an_unconfirmed_view(replicas: tuple[Api, Api, Behind]) -> None:
+    first, other, store = replicas
     store.refuse = Unavailable("no quorum")
-    assert (await other.delete(T1)).status == 404
+    etag = (await first.put(T1, TIMEOUT)).headers["ETag"]
+    await first.mesh("new")
+    deletion = {"op": "delete", "type": "MeshTimeout", "mesh": "default", "name": "t1"}
+    answers = [
+        await other.delete(T1),
+        await other.put(T1, TIMEOUT, headers={"If-Match": etag}),
+        await other.put(
+            "/meshes/default", {"type": "Mesh", "name": "default"}, headers={"If-None-Match": "*"}
+        ),
+        await other.put("/meshes/new/meshtimeouts/t1", TIMEOUT | {"mesh": "new"}),
+        await other.call("POST", "/transactions", {"operations": [deletion]}),
+    ]
+    assert [answer.status for answer in answers] == [503] * len(answers)
+    # No view would accept this one.
+    assert (await other.put(T1, "{")).status == 400
+    store.refuse = None
+    assert (await other.delete(T1)).status == 200
+
+
+async def test_every_other_writing_route_needs_a_confirmed_view(api: Api) -> None:
+    api.store.refuse = Unavailable("no quorum")
+    answered = set()
+    for route in served_routes(api.worker.context):
+        if route.method != "GET" and "{plural}" not in route.path:
+            answer = await api.call(route.method, PARAMETER.sub("missing", route.path), {})
+            if answer.status != 503:
+                answered.add(route.path)
+    without_quorum = {f"/login/{step}" for step in ("links", "session", "device", "token")}
+    without_quorum |= {"/cluster/snapshot", "/cluster/join/challenge"}
+    # A join is confirmed after its body was read, and this one is malformed.
+    assert answered == without_quorum | {"/cluster/join"}
+
+
+@pytest.mark.slow
+async def test_credentials_are_not_rejected_from_an_unconfirmed_view(make_api: ApiFactory) -> None:
+    first = await make_api(**SETTINGS)
+    await first.mesh()
+    await user(first, "ann")
+    store = Behind(first.store)
+    other = await make_api(store, **SETTINGS)
+    store.news.clear()
+    store.refuse = Unavailable("no quorum", "cp-2")
+    key = key_document(USER, new_key()) | {"name": f"{USER.prefix}-2"}
+    assert (await first.put(f"/globalsecrets/{key['name']}", key)).status == 201
+    admin = await user(first, "ann", "mesh-system:admin")
+    unconfirmed = await other.put(T1, TIMEOUT, headers=admin)
+    assert unconfirmed.status == 503
+    assert "cp-2" not in unconfirmed.text
+    store.refuse = None
+    assert (await other.put(T1, TIMEOUT, headers=admin)).status == 201
 
 
 async def test_the_current_secret_keeps_what_it_holds(api: Api) -> None:

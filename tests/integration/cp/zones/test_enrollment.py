@@ -117,6 +117,13 @@ async def test_an_interrupted_join_continues_only_in_its_cluster(
     await join(cli, api, token)
 
 
+async def test_a_removal_ends_an_interrupted_join(api: Api, on_global: Api, cli: Cli) -> None:
+    token = await invite(cli, on_global)
+    await api.call("POST", "/global-link/enrollment", {"token": token, "step": "reserve"})
+    assert (await cli("zone", "remove", "east", api=on_global)).status == 0
+    assert "was removed after it used this join token" in await refusal(cli, api, token)
+
+
 async def test_a_name_stays_with_a_cluster_that_is_away(
     make_api: ApiFactory, api: Api, on_global: Api, cli: Cli
 ) -> None:

@@ -9,6 +9,7 @@ import pytest
 from chaos.builders import dataplane
 from chaos.waiting import eventually
 from cp.auth.users import ONLY_MESH
+from cp.runtime.view.history import History
 from mesh.analysis.codes import CODES, SECURITY_CODES
 from observe.api import silences
 from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
@@ -58,6 +59,34 @@ async def test_only_owners_mute_a_service(make_api: ApiFactory) -> None:
         await apply(api, profile("backend") | {"labels": labels}, headers=owner)
         (stored,) = api.worker.live.view.list("MeshServiceProfile")
         assert (stored.display_name, stored.namespace) == ("backend", "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["mallory", "mesh-system:admin"])
+async def test_a_revocation_lists_the_silences_of_its_user(make_api: ApiFactory, name: str) -> None:
+    api = await make_api(**SETTINGS)
+    await until_there(api, "GlobalSecret", "admin-user-token")
+    problem = await offline_backend(api)
+    own = (await silence(api, problem, await user(api, name, "mesh-system:admin"))).json
+    other = (await silence(api, problem, await user(api, "ann", "mesh-system:admin"))).json
+    # A silence can last longer than the history.
+    api.worker.live.history = History(api.worker.live.view)
+    revoked = await api.call("POST", "/tokens/revocations", {"type": "user", "name": name})
+    assert f"{own['id']} ({own['code']})" in revoked.text
+    assert "raftmesh silence expire" in revoked.text
+    # The other user's token was issued by the built-in administrator.
+    assert (other["id"] in revoked.text) == (name == "mesh-system:admin")
+
+
+@pytest.mark.slow
+async def test_a_revocation_lists_the_other_decisions_of_its_user(make_api: ApiFactory) -> None:
+    api = await make_api(**SETTINGS, KUMA_MODE="global")
+    await until_there(api, "GlobalSecret", "admin-user-token")
+    mallory = await user(api, "mallory", "mesh-system:admin")
+    allowed = await api.put("/zone-links/east/permissions", {"meshes": ["default"]}, headers=mallory)
+    assert allowed.status == 200, allowed.text
+    revoked = await api.call("POST", "/tokens/revocations", {"type": "user", "name": "mallory"})
+    assert "the permissions of zone east" in revoked.text
 
 
 async def test_only_a_profile_without_a_service_gets_a_warning(api: Api) -> None:

@@ -10,7 +10,9 @@ from msgspec.structs import replace
 from chaos.stored_resources import view_of
 from cp.auth.issued.records import keys_of, record_of
 from cp.auth.tokens import USER, InvalidToken, issue, key_document, new_key, user_claims, verify
+from cp.enrollment.join_tokens import complete_use
 from cp.membership.admission import KEYS, ReplicaGrant, obstacles, registration, verify_token
+from cp.membership.secret import CREDENTIAL_PREFIX
 from mesh.documents.codec import decode_value
 from mesh.resource import ResourceKey
 from mesh.view import View
@@ -24,11 +26,12 @@ LEADER = Member("a", "a:1", "leader", True)
 REQUEST = JoinRequest("", "b", "b:1", "secret", "")
 
 
-def after_admission() -> View:
+def after_admission(*, is_added: bool = False) -> View:
     writes = registration(View.empty(), [LEADER], CLAIMS, REQUEST, 0).writes
-    return view_of(
-        decode_value(ResourceKey(*put.key), put.value, 1, 0, 0) for put in writes if isinstance(put, Put)
-    )
+    if is_added:
+        writes += complete_use(CLAIMS, REQUEST.node_id, REQUEST.secret).writes
+    values = {ResourceKey(*put.key): put.value for put in writes if isinstance(put, Put)}
+    return view_of(decode_value(key, value, 1, 0, 0) for key, value in values.items())
 
 
 @pytest.mark.slow
@@ -52,6 +55,19 @@ def test_a_repeated_request_is_not_another_use() -> None:
     assert not list(obstacles(after_admission(), members, CLAIMS, REQUEST))
     (reason,) = obstacles(after_admission(), members, CLAIMS, JoinRequest("", "c", "c:1", "other", ""))
     assert "limit of uses (1)" in reason
+
+
+def test_a_removed_replica_cannot_repeat_its_join() -> None:
+    added = after_admission(is_added=True)
+    assert not list(obstacles(added, [LEADER, Member("b", "b:1", "observer", False)], CLAIMS, REQUEST))
+    (reason,) = obstacles(added, [LEADER], CLAIMS, REQUEST)
+    assert "was removed" in reason
+    assert not list(obstacles(added, [LEADER], CLAIMS | {"jti": "second"}, REQUEST))
+    assert not list(obstacles(added, [LEADER], CLAIMS, replace(REQUEST, token=CREDENTIAL_PREFIX)))
+
+
+def test_a_join_that_broke_off_before_the_replica_was_added_can_be_repeated() -> None:
+    assert not list(obstacles(after_admission(), [LEADER], CLAIMS, REQUEST))
 
 
 def test_no_id_is_given_twice() -> None:
